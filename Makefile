@@ -172,18 +172,19 @@ bench-backups: ## measure puts, memory and a restore with scheduled backups; nee
 browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
 	go -C test/programs run ./browser
 
-.PHONY: console console-libs bench-console browser-tools
+.PHONY: console console-bundle bench-console browser-tools
 console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
 	node --test --test-concurrency=1 test/browser/*.test.js
 
 bench-console: browser-tools ## measure the first view of the web console, a tree with KEYS (1000000) keys, and the CPU time of an open page
 	KEYS=$(KEYS) node test/browser/measure.js
 
-browser-tools: build
+browser-tools: console-bundle
+	$(MAKE) build
 	command -v chromium >/dev/null && PATH="$$PATH:/usr/sbin" command -v nginx >/dev/null || apt-get install -y --no-install-recommends chromium nginx
 	npm --prefix test/browser ci --no-audit --no-fund
 
-console-libs: ## bundle the JavaScript libraries of the web console after a change in tools/console (needs Node.js 20)
+console-bundle: ## bundle the web console after a change in internal/console/ui or tools/console (needs Node.js 20)
 	npm --prefix tools/console ci --no-audit --no-fund
 	npm --prefix tools/console run bundle
 
@@ -200,7 +201,7 @@ bench-restart: build ## measure the restart time and the memory of a member with
 	go -C test/bench run ./restart -binary "$(CURDIR)/bin/concord" -keys $(KEYS)
 
 .PHONY: bench bench-client
-bench: bench-client bench-peers bench-history bench-journal bench-locks bench-handover
+bench: bench-release bench-client bench-peers bench-history bench-journal bench-locks bench-handover
 bench: bench-config bench-embedded bench-restart ## measure the main figures of docs/contributing/benchmarks.md
 
 bench-client: build ## compare Concord's Go client on Concord with etcd's client on etcd, with 1,000 goroutines
@@ -208,6 +209,14 @@ bench-client: build ## compare Concord's Go client on Concord with etcd's client
 		go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -stores $$store,etcd -members $$members -conns $$members \
 			-ops put,get -clients 1000 -keys 10000 -rounds 5 -duration 1s || exit 1; \
 	done; done
+
+# The last release. Further commits can follow after commas.
+RELEASES ?= 0d2ee2be
+.PHONY: bench-release
+bench-release: NETWORK = -rounds 5
+bench-release: ## compare the working tree with RELEASES (the last release) and with etcd, using etcd's benchmark tool (downloads etcd)
+	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord
+	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord-stripped" -releases $(RELEASES) -duration 1s $(NETWORK)
 
 PEERS ?= main
 .PHONY: bench-peers

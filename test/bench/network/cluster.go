@@ -155,6 +155,8 @@ func (s *settings) startTwin(ctx context.Context, of *servers, more string) (*se
 func (c *servers) launch(i int) (err error) {
 	cmd := exec.Command(c.program, c.args[i]...)
 	cmd.Stderr = os.Stderr
+	// Members of version 0.1.0 reject the variables for the profiles of clients.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CONCORD_PROFILE") })
 	c.processes[i], err = cluster.Start(cmd, "")
 	return err
 }

@@ -30,6 +30,7 @@ import (
 type settings struct {
 	programs       map[string]string // by name of the store's program, see kind
 	stores, ops    []string
+	releases       []string // commits, which are also the names of their stores
 	clients, conns []int
 	members        int
 	rounds, turns  int
@@ -70,7 +71,11 @@ func main() {
 	flag.BoolVar(&s.fresh, "fresh", false, "restart all members before each round; the speed of two processes of the same program differs by a few percent")
 	flag.BoolVar(&s.together, "together", false, "measure all stores at the same time instead of alternately; other load on the machine then affects all stores equally, so that differences of 1 % in CPU time per operation are visible")
 	flag.StringVar(&peers, "peers", "", "print a table of the ratios of Concord to etcd: main for the main rows, all for all rows; ignores -stores, -ops, -members, -clients, -value and -keys")
-	flag.StringVar(&s.only, "rows", "", "with -peers: measure only the rows whose name contains this text")
+	flag.Func("releases", "print a table of the ratios of Concord to etcd and to these comma-separated commit hashes, newest first; ignores the same flags as -peers", func(list string) error {
+		s.releases = strings.Split(list, ",")
+		return nil
+	})
+	flag.StringVar(&s.only, "rows", "", "with -peers or -releases: measure only the rows whose name contains this text")
 	flag.StringVar(&s.dir, "dir", "", "data directory on a real disk, not in memory (default: a temporary directory)")
 	flag.Parse()
 	debug.SetGCPercent(800) // the clients should leave as much CPU time as possible to the servers
@@ -101,7 +106,7 @@ func numbers(name, list string) (all []int) {
 	return all
 }
 
-// run measures the selected operations or, if the flag -peers is set, compares Concord with etcd.
+// run measures the selected operations or prints the table of the flag -peers or -releases.
 func (s *settings) run(ctx context.Context, peers string) (err error) {
 	if s.dir == "" {
 		if s.dir, err = os.MkdirTemp("", "concord-network-"); err != nil {
@@ -113,6 +118,9 @@ func (s *settings) run(ctx context.Context, peers string) (err error) {
 		if s.programs["etcd"], err = s.build(ctx, "etcd", "go.etcd.io/etcd/server/v3"); err != nil {
 			return err
 		}
+	}
+	if s.releases != nil {
+		return s.measureReleases(ctx)
 	}
 	if peers != "" || slices.Contains(s.stores, minimal) {
 		if s.programs[minimal], err = s.build(ctx, "minimal-server", "./minimal/server"); err != nil {

@@ -222,9 +222,14 @@ func (s *settings) measureRow(ctx context.Context, clusters []*servers, r row) e
 
 // ratioToEtcd formats the ratios of a store's values to those of etcd. results[i][j] is the result of store i in round j.
 func ratioToEtcd[R any](results [][]R, store int, value func(R) float64) string {
+	return ratioOf(results[store], results[slices.Index(peerStores, "etcd")], value)
+}
+
+// ratioOf formats the ratios of the values of two stores in the same rounds.
+func ratioOf[R any](own, other []R, value func(R) float64) string {
 	var ratios []float64
-	for round, etcd := range results[slices.Index(peerStores, "etcd")] {
-		ratios = append(ratios, value(results[store][round])/value(etcd))
+	for round := range other {
+		ratios = append(ratios, value(own[round])/value(other[round]))
 	}
 	return shortRatio(ratios)
 }

@@ -181,7 +181,7 @@ func startMinimal(program string) (*cluster.Process, error) {
 
 // measureStart compares the duration and the CPU time of 'concord get' and 'etcdctl get'. The CPU
 // time is the more reliable result, because other load on the machine affects it much less than the
-// duration. The command 'version' only starts the program, so its duration is the lower bound.
+// duration.
 func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 	const runs = 50
 	etcdctl, err := s.build(ctx, "etcdctl", "go.etcd.io/etcd/etcdctl/v3")
@@ -190,14 +190,13 @@ func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 	}
 	own := *s
 	own.members = 1
-	cpu, took := make([][]float64, 4), make([][]float64, 4)
+	cpu, took := make([][]float64, 2), make([][]float64, 2)
 	concord := strings.Split(s.programs["concord"], ",")[0]
 	err = own.withCluster(ctx, "concord", func(ctx context.Context, c *servers) error {
 		get := []string{"get", "ready", "--endpoints", c.endpoints[0]}
 		for range runs {
 			for i, cmd := range []*exec.Cmd{
 				exec.CommandContext(ctx, concord, get...), exec.CommandContext(ctx, etcdctl, get...),
-				exec.CommandContext(ctx, concord, "version"), exec.CommandContext(ctx, etcdctl, "version"),
 			} {
 				start := time.Now()
 				if out, err := cmd.CombinedOutput(); err != nil {
@@ -213,8 +212,7 @@ func (s *settings) measureStart(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	return []string{
-		compareLine("CPU time of `concord get` and `etcdctl get`, in ms", cpu[:2]),
-		compareLine("duration of `concord get` and `etcdctl get`, in ms", took[:2]),
-		compareLine("duration of `concord version` and `etcdctl version`, in ms", took[2:]),
+		compareLine("CPU time of `concord get` and `etcdctl get`, in ms", cpu),
+		compareLine("duration of `concord get` and `etcdctl get`, in ms", took),
 	}, nil
 }

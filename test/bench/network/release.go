@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/test/cluster"
+)
+
+// releaseRow is one load in the table of the flag -releases.
+type releaseRow struct {
+	name    string
+	members []int
+	stores  []string // the first one is compared with the others
+	measure measureRound
+}
+
+// measureRound puts a load on a cluster once. A result has no latencies if the load does not measure them.
+type measureRound func(context.Context, *servers) (result, error)
+
+func (s *settings) releaseRows() []releaseRow {
+	const many = "--clients 100 --conns 10 "
+	one, both := []int{1}, []int{1, 3}
+	all := slices.Concat([]string{"concord"}, s.releases, []string{"etcd"})
+	own, last := []string{"concord-" + withOwnClient, "etcd"}, all[:2]
+	return []releaseRow{
+		{"benchmark put", one, all, s.etcdTool(20_000, many+"put --total 20000 --val-size 256 --key-space-size 10000")},
+		{"benchmark range", one, all, s.etcdTool(20_000, many+"range ready --total 20000")},
+		{"benchmark lease-keepalive", one, all, s.etcdTool(15_000, many+"lease-keepalive --total 15000")},
+		{"benchmark watch", both, all, s.etcdTool(300_000, "--clients 10 --conns 10 watch --put-total 300 --streams 10 --watch-per-stream 100")},
+		{"1,000 watches, 100 puts per second", one, last, s.steadyEvents},
+		{"own Go client, put", both, own, s.goClient("put")},
+		{"own Go client, get", both, own, s.goClient("get")},
+		{"concord bench put", both, last, s.benchCommand("put")},
+		{"concord bench get", both, last, s.benchCommand("get")},
+	}
+}
+
+// measureReleases compares Concord with earlier commits and with etcd.
+func (s *settings) measureReleases(ctx context.Context) (err error) {
+	s.value, s.keys, s.conns = 256, 10_000, []int{10}
+	if s.programs["benchmark"], err = s.build(ctx, "benchmark", "go.etcd.io/etcd/v3/tools/benchmark"); err != nil {
+		return err
+	}
+	for _, commit := range s.releases {
+		s.programs[commit] = filepath.Join(s.dir, "concord-"+commit)
+		if err := cluster.BuildCommit(ctx, commit, filepath.Join(s.dir, "source-"+commit), s.programs[commit]); err != nil {
+			return err
+		}
+	}
+	fmt.Printf("Each ratio divides the value of Concord by the other value: the median and the range of %d alternating rounds.\n\n", s.rounds)
+	fmt.Println("| members | load | compared with | per second | throughput ratio | CPU time in µs | CPU time ratio | median latency in ms |")
+	fmt.Println("|---|---|---|---|---|---|---|---|")
+	for _, r := range s.releaseRows() {
+		if !strings.Contains(r.name, s.only) {
+			continue
+		}
+		for _, s.members = range r.members {
+			if err := s.compareStores(ctx, r, nil); err != nil {
+				return fmt.Errorf("%s: %w", r.name, err)
+			}
+		}
+	}
+	if !strings.Contains("concord get", s.only) {
+		return nil
+	}
+	lines, err := s.measureStart(ctx)
+	if err == nil {
+		fmt.Println("\n| measurement | Concord | etcd | ratio |\n|---|---|---|---|\n" + strings.Join(lines, "\n"))
+	}
+	return err
+}
+
+// compareStores starts the missing clusters of a row, measures them, and prints the results. Each row has
+// new clusters, because a faster store would otherwise begin with more data from the previous row.
+func (s *settings) compareStores(ctx context.Context, r releaseRow, clusters []*servers) error {
+	if len(clusters) < len(r.stores) {
+		return s.withCluster(ctx, r.stores[len(clusters)], func(ctx context.Context, c *servers) error {
+			return s.compareStores(ctx, r, append(clusters, c))
+		})
+	}
+	results := make([][]result, len(clusters))
+	for round := range s.rounds {
+		for n := range clusters {
+			i := (round + n) % len(clusters)
+			measured, err := r.measure(ctx, clusters[i])
+			if err != nil {
+				return fmt.Errorf("%s: %w", clusters[i].name, err)
+			}
+			results[i] = append(results[i], measured)
+		}
+	}
+	for i := 1; i < len(results); i++ {
+		fmt.Printf("| %d | %s | %s | %s |\n", s.members, r.name, r.stores[i], compareCells(results[0], results[i]))
+	}
+	return nil
+}
+
+func compareCells(own, other []result) string {
+	rate, cpu := func(r result) float64 { return r.rate }, func(r result) float64 { return r.cpu }
+	latency := "not measured"
+	if p50 := func(r result) float64 { return r.p50.Seconds() * 1000 }; own[0].p50 > 0 {
+		latency = fmt.Sprintf("%.1f / %.1f", median(own, p50), median(other, p50))
+	}
+	return fmt.Sprintf("%.0f / %.0f | %s | %.1f / %.1f | %s | %s", median(own, rate), median(other, rate), ratioOf(own, other, rate),
+		median(own, cpu), median(other, cpu), ratioOf(own, other, cpu), latency)
+}
