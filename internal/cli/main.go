@@ -36,7 +36,7 @@ func Main() int {
 	}
 	args := etcd.CommandArgs(os.Args)
 	std, flush := cmdutil.Streams{In: childprocess.Input(os.Stdin), Out: os.Stdout, Err: os.Stderr}, func() {}
-	root := NewRootCommand(std)
+	root := newRootFor(args, std)
 	cmd, _, _ := root.Find(args) // execute reports an unknown command
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		if !cmdutil.Has(cmd, cmdutil.Temporary) {
@@ -44,7 +44,7 @@ func Main() int {
 		}
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()
-		root = NewRootCommand(std)
+		root = newRootFor(args, std)
 	}
 	ctx, stop := signalContext(cmd)
 	discardGRPCLog()
@@ -87,7 +87,7 @@ func discardGRPCLog() {
 
 // Run runs the command in args, and returns its exit code.
 func Run(ctx context.Context, args []string, std cmdutil.Streams) int {
-	return execute(ctx, NewRootCommand(std), args)
+	return execute(ctx, newRootFor(args, std), args)
 }
 
 func execute(ctx context.Context, root *cobra.Command, args []string) int {

@@ -38,7 +38,10 @@ configuration and service discovery. It supports the etcd v3 API.
   concord watch --prefix svc/     print changes as they happen`
 
 // NewRootCommand returns the command concord with all its subcommands.
-func NewRootCommand(std cmdutil.Streams) *cobra.Command {
+func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil, std) }
+
+// newRootFor returns the command concord with at least the subcommands that the arguments need.
+func newRootFor(args []string, std cmdutil.Streams) *cobra.Command {
 	root := cmdutil.NewGroup("concord", "A strongly consistent key-value store", rootHelp)
 	root.SilenceErrors, root.SilenceUsage, root.Version = true, true, concord.Version
 	root.SetIn(std.In)
@@ -56,7 +59,7 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return cmp.Or(cmdutil.CheckOutputFlag(cmd), flagvalue.Check(cmd.Flags(), std.Err))
 	}
-	addCommands(root, std)
+	addCommands(root, args, std)
 	rejectUnknownTopics(root)
 	cmdutil.ApplyProperties(root)
 	checkArgs(root)
@@ -64,8 +67,9 @@ func NewRootCommand(std cmdutil.Streams) *cobra.Command {
 	return root
 }
 
-// addCommands adds the top-level commands to root, in the groups of the help.
-func addCommands(root *cobra.Command, std cmdutil.Streams) {
+// addCommands adds the top-level commands to root, in the groups of the help. It stops after the command
+// that the first argument names, because the construction of all commands takes a quarter of the start time.
+func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 	type constructors = []func(cmdutil.Streams) *cobra.Command
 	for _, group := range []struct {
 		title    string
@@ -107,6 +111,9 @@ func addCommands(root *cobra.Command, std cmdutil.Streams) {
 			cmd := newCommand(std)
 			cmd.GroupID = group.title
 			root.AddCommand(cmd)
+			if len(args) > 0 && args[0] == cmd.Name() {
+				return
+			}
 		}
 	}
 	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std), cluster.NewDefragCommand(std))

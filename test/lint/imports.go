@@ -31,6 +31,7 @@ var mayImport = map[string]string{
 	"internal/pasttime":     "internal/duration",
 	"internal/resources":    "",
 	"internal/wakeup":       "",
+	"internal/stack":        "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":         "internal/storage/vfs",
@@ -64,7 +65,7 @@ var mayImport = map[string]string{
 	"internal/member/peertls":   "",
 	"internal/member/rules":     "kv internal/state/machine",
 	"internal/member/stats":     "kv internal/replica internal/storage/snapshot",
-	"internal/member/watch":     "kv observe internal/state",
+	"internal/member/watch":     "kv observe internal/stack internal/state",
 	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
@@ -106,7 +107,7 @@ var mayImport = map[string]string{
 	"internal/api/wire":      "kv coord history service internal/keyclass",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
-		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat",
+		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat internal/stack",
 	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
 		"internal/keyclass internal/lockkey internal/registry/layout internal/pager internal/retry " +
 		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
@@ -120,7 +121,7 @@ var mayImport = map[string]string{
 	"internal/console":          "internal/api/httpapi",
 	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
-	"internal/server": "internal/cmdline " +
+	"internal/server": "internal/cmdline internal/stack " +
 		"kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
 		"internal/server internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
