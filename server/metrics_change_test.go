@@ -183,8 +183,8 @@ func requests(l *metricsWatcher) {
 func teams(l *metricsWatcher) {
 	n, ctx := concordtest.Start(l.T, 1, concord.Schemas(schema.Compile)).Node(0), l.Context()
 	l.serve(n, server.Config{})
-	must(n.SetQuota(ctx, kv.QuotaChange{Prefix: "a/", MaxKeys: new(int64(2))}))(l.T)
-	must(struct{}{}, n.SetSchema(ctx, kv.Schema{Prefix: "a/", Document: `{"additionalProperties": false}`, Warn: true}))(l.T)
+	must(n.Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "a/", MaxKeys: new(int64(2))}))(l.T)
+	must(struct{}{}, n.Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "a/", Document: `{"additionalProperties": false}`, Warn: true}))(l.T)
 	must(n.Put(ctx, "a/b", "1"))(l.T)
 	l.waitFor("concord_quota_used_ratio", "concord_schema_violations_total")
 }
