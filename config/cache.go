@@ -83,6 +83,7 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 		return nil, err
 	}
 	return start(ctx, func(ctx context.Context, b *Binding[T]) error {
+		defer f.cache.Close()
 		keys := keymirror.NewTracker(s)
 		keys.OnError = f.cache.EraseIfDenied
 		defer keys.Close()

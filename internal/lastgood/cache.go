@@ -23,6 +23,12 @@ import (
 // DefaultWait is how long a start waits for the cluster if the user has set no limit. It is longer than an election.
 const DefaultWait = 5 * time.Second
 
+// savePause is the time until a failed save is repeated.
+const savePause = 2 * time.Second
+
+// ErrOutputKept tells [Cache.Fallback] that the start succeeds with an existing file instead of the saved keys.
+var ErrOutputKept = errors.New("the output file is kept")
+
 // Options are the options of [Open].
 type Options struct {
 	// Path must be in an existing directory.
@@ -46,6 +52,7 @@ type Cache struct {
 	denied   time.Time // of the last denial
 	inUse    bool      // from a successful Fallback until the next Save
 	reported string
+	unsaved  *content // of the last Save, while its write is repeated
 }
 
 // Open returns an error if the path cannot be a cache, for example because it is another file. It writes nothing.
@@ -66,8 +73,8 @@ func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// Save stores keys from the cluster that the program has accepted. It only reports a failure, because the program can run
-// without the file. It does not compare revisions, because a restore lowers them.
+// Save stores keys from the cluster that the program has accepted. It reports a failure, and repeats the write in the
+// background until the next Save or [Cache.Close]. It does not compare revisions, because a restore lowers them.
 func (c *Cache) Save(s *keymirror.Snapshot) {
 	if c == nil {
 		return
@@ -85,7 +92,8 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 			c.report("the cache %s is replaced: %v", err)
 		}
 	}
-	if err := writeFile(c.options.Path, next); err == nil {
+	c.unsaved = next
+	if err := c.writeUnsaved(); err == nil {
 		c.reported = ""
 	} else if old != nil && !sameReads(old.Reads, next.Reads) && os.Truncate(c.options.Path, 0) == nil {
 		c.report("the cache %s cannot be updated, so its outdated values were erased: %v", err)
@@ -96,6 +104,40 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 		c.inUse = false
 		c.report("switched from the cache %s to the values of the cluster at revision %d", next.Revision)
 	}
+}
+
+// writeUnsaved schedules another attempt if it fails. The caller holds mu.
+func (c *Cache) writeUnsaved() error {
+	next := c.unsaved
+	if err := writeFile(c.options.Path, next); err != nil {
+		time.AfterFunc(savePause, func() { c.repeatSave(next) })
+		return err
+	}
+	c.unsaved = nil
+	return nil
+}
+
+func (c *Cache) repeatSave(next *content) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.unsaved != next {
+		return
+	}
+	if other, err := readFile(c.options.Path); err == nil && other.Time.After(next.Time) { // saved by another process
+		c.unsaved = nil
+	} else if c.writeUnsaved() == nil {
+		c.report("the cache %s is up to date again")
+	}
+}
+
+// Close stops repeating a failed save.
+func (c *Cache) Close() {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unsaved = nil
 }
 
 func sameReads(a, b []keymirror.Read) bool {
@@ -121,7 +163,7 @@ func (c *Cache) EraseIfDenied(result error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.denied = time.Now()
+	c.denied, c.unsaved = time.Now(), nil
 	if _, err := readFile(c.options.Path); errors.Is(err, errEmpty) || errors.Is(err, errErased) || errors.Is(err, errOtherFile) {
 		return
 	}
@@ -146,7 +188,10 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != nil {
+	if errors.Is(err, ErrOutputKept) {
+		c.report("the output file is kept, because it can be newer than the cache %s; the values of the cluster are not used: %v", cause)
+		return nil
+	} else if err != nil {
 		c.report("the cache %s is not used: %v", err)
 		return cause
 	}

@@ -63,6 +63,7 @@ func (f *fixture) open(o Options) {
 	o.Path, o.Report = f.path, func(message string) { f.log = message }
 	f.cache, err = Open(f, o)
 	f.must(err)
+	f.t.Cleanup(f.cache.Close)
 }
 
 func (f *fixture) save() { f.cache.Save(f.read(keymirror.NewSnapshot(f))) }
@@ -121,6 +122,32 @@ func TestFallback(t *testing.T) {
 			})
 			if !errors.Is(err, c.want) || used != (c.want == nil) || !strings.Contains(f.log, c.log) {
 				t.Errorf("%s: error %v, used %t, message %q; want %v and %q", name, err, used, f.log, c.want, c.log)
+			}
+		})
+	}
+}
+
+func TestRepeatedSave(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*fixture)
+		want      kv.ClusterID // 0 without saved values
+	}{
+		"repeated":      {func(*fixture) {}, 1},
+		"closed":        {func(f *fixture) { f.cache.Close() }, 0},
+		"denied":        {func(f *fixture) { f.cache.EraseIfDenied(kv.ErrPermissionDenied) }, 0},
+		"later save":    {func(f *fixture) { f.cluster = 2; f.save() }, 2},
+		"other process": {func(f *fixture) { f.cluster = 2; f.open(Options{}); f.save() }, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.must(os.RemoveAll(filepath.Dir(f.path)))
+			f.save()
+			time.Sleep(5 * savePause / 2)
+			f.must(os.Mkdir(filepath.Dir(f.path), 0o700))
+			c.meanwhile(f)
+			time.Sleep(savePause)
+			if got, err := readFile(f.path); (err == nil) != (c.want != 0) || err == nil && got.Cluster != c.want {
+				t.Errorf("%s: saved %v, %v; want the cluster %v", name, got, err, c.want)
 			}
 		})
 	}

@@ -150,6 +150,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		if r.cache, err = openCache(env, s, o.cacheFile, subject, o.files); err != nil {
 			return err
 		}
+		defer r.cache.Close()
 		r.keys.OnError = r.cache.EraseIfDenied
 		if err := r.loadFirst(ctx); err != nil {
 			return err

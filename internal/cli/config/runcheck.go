@@ -2,6 +2,7 @@ package config
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -51,10 +52,11 @@ func (r *runner) loadCached(ctx context.Context, cause error) error {
 		if r.entries, err = r.entriesOf(ctx, saved); err != nil {
 			return err
 		}
-		if r.revision = saved.Revision(); r.dir.HadNewer(r.entries, r.revision) {
-			return fmt.Errorf("%s has newer values; to use the cache, delete that directory", r.files)
+		r.revision, err = saved.Revision(), r.runCheck(ctx, r.entries)
+		if r.files != "" {
+			r.dir.BeforeRead() // also replace files that another command has written during this start
 		}
-		return r.runCheck(ctx, r.entries)
+		return err
 	})
 }
 
@@ -73,7 +75,11 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		files := keyfiles.Files{Dir: filepath.Join(private, "files"), Access: r.dir.Access}
+		// The check can run as any user that --owner and --mode permit. Other users cannot list the random name.
+		if err := os.Chmod(private, 0o711); err != nil {
+			return fmt.Errorf("create the directory for --check: %w", err)
+		}
+		files := keyfiles.Files{Dir: filepath.Join(private, rand.Text()), Access: r.dir.Access}
 		if err := files.Replace(entries, 0); err != nil {
 			return fmt.Errorf("write the files for --check: %w", err)
 		}

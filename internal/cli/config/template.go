@@ -209,6 +209,7 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 	if r.cache, err = openCache(r.env, s, r.cacheFile, fmt.Sprintf("the file %q", path), path); err != nil {
 		return err
 	}
+	defer r.cache.Close()
 	if !r.once {
 		return r.follow(ctx, s)
 	}
@@ -252,8 +253,8 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 		if err != nil {
 			return err
 		}
-		if r.hasOther(output) {
-			return fmt.Errorf("%s has other content, which can be newer; to use the cache, delete that file", r.file.Path)
+		if r.hasOther(output) && r.validAndChangedSince(ctx, saved.Record().Time) {
+			return lastgood.ErrOutputKept
 		}
 		if err := r.install(ctx, output, saved.Revision()); err != nil {
 			return errors.New(withoutTemporaryName(err))
