@@ -173,6 +173,9 @@ func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 // that the data of this member is the valid data. Start the members of the other cluster with
 // [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
 // prevents clients from using two separate stores as if they were one.
+//
+// In a recovered cluster, KeepData only forgets the old members that were found before this start and
+// no longer respond. If they return with a leader, the recovered cluster rejects writes again.
 func KeepData() Option { return func(c *config) { c.KeepData = true } }
 
 // ServeConflict makes [Open] return a member instead of the error [ErrClusterConflict]. This member

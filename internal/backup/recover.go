@@ -228,12 +228,21 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	if len(next.Removed) == 0 {
 		return nil
 	}
-	b, err := memberfile.LoadBranches(r.fs, r.dir)
-	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
+	b, err := branchesAfter(r.fs, r.dir, r.done.Member.ID, m, next)
+	if err != nil {
 		return err
 	}
-	b.Recoveries = append(b.Completed(next.Member, func(id uint64) bool { return m.Removed(kv.MemberID(id)) }), next)
 	return memberfile.SaveBranches(r.fs, r.dir, b)
+}
+
+// branchesAfter returns the branches in dir with one more recovery. self and m are the member ID and the state before it.
+func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
+	b, err := memberfile.LoadBranches(fsys, dir)
+	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
+		return b, err
+	}
+	b.Recoveries = append(b.Completed(self, func(id uint64) bool { return m.Removed(kv.MemberID(id)) }), next)
+	return b, nil
 }
 
 // replay restores m from the newest valid snapshot and the whole log, and returns the cluster time

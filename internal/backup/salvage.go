@@ -46,7 +46,8 @@ func Inspect(dir string) (Salvaged, error) {
 // directory is damaged, if this member cannot copy the data from other members. It recovers the
 // newest valid snapshot and the log up to the first damage. Later entries are lost, even if they
 // were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
-// and its revision comes from the clock. The damaged directory is renamed, not deleted.
+// and its revision comes from the clock. The damaged directory is renamed, not deleted. As after
+// [Recover], the new cluster and the old one detect each other as two histories.
 //
 // Salvage may be repeated after an interruption or a crash. [datadir.FinishReplace] completes an interrupted
 // Salvage when the member starts.
@@ -167,11 +168,23 @@ func (s *salvage) replace() (err error) {
 	if s.done.Plan, err = (Plan{Members: []kv.Member{{Name: name}}, Now: time.Now()}).withDefaults(); err != nil {
 		return err
 	}
+	// The recovery is also recorded without other members, because the lost entries can have added some.
+	next := memberfile.Recovery{ID: randomID(), Member: uint64(s.done.Plan.Members[0].ID), OldCluster: uint64(s.m.Cluster())}
+	for _, other := range s.done.Others {
+		next.Addrs = append(next.Addrs, other.PeerAddrs...)
+	}
+	branches, err := branchesAfter(s.fs, s.dir, s.done.Member.ID, s.m, next)
+	if err != nil {
+		return err
+	}
 	build := filepath.Join(s.dir, datadir.BuildingDir)
 	if err := removeAll(s.fs, build); err != nil {
 		return err
 	}
-	if s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan); err != nil {
+	if s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan); err == nil {
+		err = memberfile.SaveBranches(s.fs, build, branches)
+	}
+	if err != nil {
 		return errors.Join(err, removeAll(s.fs, build))
 	}
 	s.done.RenamedTo, err = datadir.Replace(s.fs, s.dir)

@@ -83,6 +83,9 @@ func (n *Node) newBootstrapper(
 		return nil, err
 	}
 	set := bootstrap.Settings{ClusterName: n.cfg.Token, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Keep: n.cfg.KeepData}
+	if n.contacts != nil {
+		set.Lineage = n.contacts.Lineage()
+	}
 	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
 	set.Level = min(cmp.Or(n.cfg.InitialLevel, n.cfg.level()), n.cfg.level())
 	if g := &n.cfg.Cluster; g.Name != "" {

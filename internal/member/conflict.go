@@ -36,13 +36,21 @@ const resolveRecovery = "to keep the old data, as after a rehearsal, stop all re
 const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
 	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
 
+// keepIgnored is the counterpart of rejoinIgnored for two histories.
+const keepIgnored = "--keep-data has no effect, because it was set before this member last found the other side: " +
+	"first restart it without --keep-data; then, "
+
 func (n *Node) conflictAdvice() string {
 	if n.cfg.OperatorManaged {
 		return resolveManagedConflict
 	}
 	advice := resolveConflict
-	if h := n.histories.Conflict(); h != nil && !h.BothRecovered {
+	h := n.histories.Conflict()
+	if h != nil && !h.BothRecovered {
 		advice = resolveRecovery
+	}
+	if h != nil && h.Reject && h.KeepIgnored {
+		return keepIgnored + advice
 	}
 	if n.cfg.Rejoin {
 		return rejoinIgnored + advice

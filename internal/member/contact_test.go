@@ -324,3 +324,68 @@ func TestAskPeer(t *testing.T) {
 		})
 	}
 }
+
+// A decision covers only the members that were known and silent when the operator made it.
+func TestKeepDataDecidesOnlyKnownConflict(t *testing.T) {
+	t.Parallel()
+	f := newTwoSites(t)
+	stopAll := func() {
+		for i := range 4 {
+			f.close(i)
+		}
+	}
+	staysRejected := func(when string) {
+		t.Helper()
+		for range 4 {
+			if _, err := f.nodes[3].Put(t.Context(), "k", "v"); !errors.Is(err, ErrClusterConflict) {
+				t.Fatalf("put %s: %v, want ErrClusterConflict", when, err)
+			}
+			time.Sleep(f.nodes[3].cfg.ElectionTimeout)
+		}
+	}
+	f.openMember(3, serveConflict)
+	f.waitPut(3, false)
+	f.close(3)
+	f.openMember(3, keepData)
+	staysRejected("beside the running original")
+	stopAll()
+	f.openMember(3, keepData)
+	staysRejected("with a forgotten setting")
+	if next := f.conflictCondition(3).Next; !strings.Contains(next, "restart it without --keep-data") {
+		t.Errorf("next step %q, want a restart without --keep-data", next)
+	}
+	f.close(3)
+	f.openMember(3, serveConflict)
+	f.close(3)
+	f.openMember(3, keepData)
+	f.waitPut(3, true)
+	f.open(0, 1, 2)
+	f.waitPut(3, false)
+}
+
+func TestSalvagedMemberIsRecoveredHistory(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 3, 1)
+	f.open(0)
+	f.open(1)
+	f.waitPut(1, true)
+	f.close(1)
+	f.close(0)
+	succeeds[backup.Salvaged](t)(backup.Salvage(f.dirs[1]))
+	f.openMember(1)
+	f.openMember(2, Rejoin())
+	f.waitPut(2, true)
+	f.openMember(0, serveConflict)
+	f.waitConflict(0, "found")
+	if c := f.conflictCondition(0); !strings.Contains(c.Reason, "found a recovered copy") {
+		t.Fatalf("conflict of the original: %q, want only a recovered copy", c.Reason)
+	}
+	f.waitPut(1, false)
+	f.waitPut(2, false)
+	f.close(1)
+	f.close(2)
+	f.waitPut(0, true)
+	f.openMember(1, Rejoin(), noSeeds)
+	f.waitPut(1, true)
+	f.waitConflict(0, "")
+}

@@ -153,13 +153,13 @@ func (d *peerDiscovery) setAddrs(peer, client []string) {
 	d.Announce()
 }
 
-// unlistedAddrs returns the addresses of the processes with this cluster's ID that are not among members.
+// unlistedAddrs returns the addresses of the processes that have a cluster, but are not among members.
 func (d *peerDiscovery) unlistedAddrs(members []kv.Member) (addrs []string) {
 	if d == nil {
 		return nil
 	}
 	for _, p := range d.Processes() {
-		if p.ClusterID == d.self.Load().ClusterID && !slices.ContainsFunc(members, func(m kv.Member) bool { return uint64(m.ID) == p.ID }) {
+		if p.ClusterID != 0 && !slices.ContainsFunc(members, func(m kv.Member) bool { return uint64(m.ID) == p.ID }) {
 			addrs = append(addrs, addrsOf(p)...)
 		}
 	}

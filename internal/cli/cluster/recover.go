@@ -89,7 +89,8 @@ func (r *recoveryResult) checkOldCluster() error {
 	if names := r.inState(member.PeerWithLeader); len(names) > 0 {
 		return clierr.WithHint(
 			kv.Errorf(kv.FailedPrecondition, "the cluster still has a leader, according to %s; nothing was changed", strings.Join(names, ", ")),
-			"No recovery is necessary: start this member as before, or with --rejoin if its data is damaged. "+
+			"No recovery is necessary: start this member as before, or with --rejoin if its data is damaged "+
+				"or if another member was already recovered. "+
 				"To replace the cluster, stop its members first. With --force, the recovered member rejects writes while it reaches that cluster.")
 	}
 	if names := r.inState(member.PeerUnknown); len(names) > 0 {

@@ -29,6 +29,9 @@ type Settings struct {
 	// Keep is true if an operator has decided to keep the data of this process, although another
 	// cluster has the same name.
 	Keep bool
+	// Lineage contains the current and the previous IDs of the cluster. Clusters with a common ID are not reported as
+	// a [DuplicateCluster], because their members detect each other as two histories.
+	Lineage []uint64
 	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
 	History bool
 	// Level is the highest feature level that this process accepts for a new cluster; see [Proposal.Level].
@@ -215,7 +218,7 @@ func (m *Machine) Status() *Status {
 	s := &Status{
 		Version: version, ClusterName: m.settings.ClusterName, Name: m.settings.Name, Names: m.names, Expect: m.settings.Expect,
 		PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs, Record: m.rec, Keep: m.settings.Keep,
-		History: m.settings.History, Level: m.settings.Level,
+		History: m.settings.History, Level: m.settings.Level, Lineage: m.settings.Lineage,
 	}
 	var exists *ClusterExistsError
 	if errors.As(m.lastErr, &exists) {

@@ -23,8 +23,9 @@ func (m *Machine) key(id uint64, name string) string {
 func (m *Machine) receive(in Input, out *Output) {
 	s := in.Received
 	if r := &s.Record; m.rec.Phase == Formed {
+		related := slices.ContainsFunc(s.Lineage, func(id uint64) bool { return slices.Contains(m.settings.Lineage, id) })
 		if r.Phase == Formed && !s.Leaderless && s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names) &&
-			r.Proposal.Cluster != m.rec.Proposal.Cluster {
+			r.Proposal.Cluster != m.rec.Proposal.Cluster && !related {
 			out.Duplicate = &DuplicateCluster{
 				Cluster: m.rec.Proposal.Cluster, Addrs: m.settings.ownAddrs(),
 				Other: r.Proposal.Cluster, Name: s.Name, OtherAddrs: s.PeerAddrs, OtherKeep: s.Keep,

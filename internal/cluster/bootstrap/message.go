@@ -139,6 +139,8 @@ type Status struct {
 	// Keep is true if two clusters have the same name, and an operator has decided to keep the data
 	// of the sender.
 	Keep bool `json:"keep,omitempty"`
+	// Lineage is [Settings.Lineage]. Older programs send none.
+	Lineage []uint64 `json:"lineage,omitempty"`
 	// History is true if the sender wants a new cluster to record its history.
 	History bool `json:"history,omitempty"`
 	// Level is the highest feature level that the sender accepts for a new cluster. Programs below level 3 send none.

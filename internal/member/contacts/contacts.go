@@ -39,8 +39,8 @@ type Card struct {
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
-	// Keep is true if an operator has selected the data of the member.
-	Keep bool `json:"keep,omitempty"`
+	// Decided is the time since an operator has selected the data of the member, or 0 without a recent decision.
+	Decided time.Duration `json:"decided,omitempty"`
 }
 
 // Host gives an [Exchange] access to its member. All fields are required.
@@ -59,7 +59,7 @@ type Host struct {
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
 	// PeerAddrs returns all known addresses of a member.
 	PeerAddrs func(kv.Member) []string
-	// Discovered returns the addresses of the processes with this cluster ID that are not in the member list.
+	// Discovered returns the addresses of the processes that have a cluster, but are not in the member list.
 	Discovered func() []string
 	// Copies returns the addresses of the known processes on a copy of this member's data. Copied reports one.
 	Copies func() []string
@@ -158,7 +158,7 @@ func (e *Exchange) targets(members []kv.Member) []string {
 		for _, m := range members {
 			if m.ID != h.Member {
 				addrs = append(addrs, h.PeerAddrs(m)...)
-			} else if !sharesAddr(m.PeerAddrs, h.Addresses.announcement().Addrs) {
+			} else if !overlap(m.PeerAddrs, h.Addresses.announcement().Addrs) {
 				addrs = append(addrs, m.PeerAddrs...) // another member, or the original of this copy
 			}
 		}
@@ -167,8 +167,8 @@ func (e *Exchange) targets(members []kv.Member) []string {
 	return slices.Compact(addrs)
 }
 
-func sharesAddr(a, b []string) bool {
-	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
+func overlap[T comparable](a, b []T) bool {
+	return slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
 // Contact exchanges cards with the process at addr. It reports whether that process belongs to another history.
@@ -181,6 +181,11 @@ func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool)
 func (e *Exchange) Serve(other *Card) *Card {
 	e.receive(other)
 	return e.card()
+}
+
+// Lineage returns the current and the previous IDs of the cluster. Histories of one cluster have a common ID.
+func (e *Exchange) Lineage() []uint64 {
+	return memberfile.Lineage(uint64(e.host.Cluster), e.host.Histories.Recoveries())
 }
 
 func (e *Exchange) card() *Card {
@@ -199,7 +204,7 @@ func (e *Exchange) card() *Card {
 
 func (e *Exchange) receive(other *Card) (otherHistory bool) {
 	h := &e.host
-	if other.Cluster != h.Cluster || other.Process == e.process {
+	if !overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries)) || other.Process == e.process {
 		return false
 	}
 	own := e.card()

@@ -24,6 +24,8 @@ const (
 
 	// neighbourRounds is how long the card of another member of this history is valid, in units of [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
+	// decisionRounds is how long a member passes the decision of an operator to its neighbours, in the same unit.
+	decisionRounds = 12 * slowRounds
 )
 
 // HistoriesConfig configures [Histories].
@@ -43,11 +45,13 @@ type HistoriesConfig struct {
 // Conflict describes the other histories of a cluster.
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes: it belongs to a recovered history, another history has had a
-	// leader, and no operator has selected the data.
+	// Reject is true if this member must reject writes: it belongs to a recovered history, and another history has had
+	// a leader.
 	Reject bool
 	// BothRecovered is true if this history and another one come from separate recoveries.
 	BothRecovered bool
+	// KeepIgnored is true if the member runs with [HistoriesConfig.Keep], but that does not apply to this conflict.
+	KeepIgnored bool
 }
 
 // Histories tracks the history of a member, and the other histories of its cluster. Only an operator selects one
@@ -63,13 +67,16 @@ type Histories struct {
 	neighbours map[kv.MemberID]neighbour
 	saved      memberfile.Branches
 	saveFailed bool
+	decided    time.Time // when an operator selected the data of this member; zero if that no longer applies
 }
 
 // other is a member of another history.
 type other struct {
 	memberfile.Other
 	last time.Time // of its last card, or the start of this process
-	// abandoned is true if another member of its history has discarded its data.
+	led  time.Time // of its last card with a leader; zero if this process has received none
+	// abandoned is true if the member counts only while it responds: since it last reported a leader, an operator has
+	// selected this history, or has discarded the data of a member of the other one.
 	abandoned bool
 }
 
@@ -86,6 +93,10 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	}
 	for _, o := range saved.Others {
 		h.others[kv.MemberID(o.Member)] = &other{Other: o, last: time.Now()}
+	}
+	if cfg.Keep && saved.Keepable {
+		h.decided = time.Now()
+		h.abandon(h.decided)
 	}
 	h.update()
 	return h
@@ -176,6 +187,9 @@ func (h *Histories) observe(own, c *Card) relation {
 	case same:
 		if _, listed := own.Members[c.Member]; listed && c.Member != own.Member {
 			h.neighbours[c.Member] = neighbour{c, now}
+			if c.Decided > 0 {
+				h.abandon(now.Add(-c.Decided))
+			}
 		}
 		h.forget(c.Address.Addrs)
 	case differs:
@@ -189,9 +203,12 @@ func (h *Histories) observe(own, c *Card) relation {
 		}
 		o.Other = memberfile.Other{
 			Member: uint64(c.Member), Name: c.Name, Addrs: c.Address.Addrs, Older: len(mine) > 0, Newer: len(theirs) > 0,
-			HadLeader: o.HadLeader || c.Leader, Keep: c.Keep,
+			HadLeader: o.HadLeader || c.Leader,
 		}
 		o.last = now
+		if c.Leader {
+			o.led, o.abandoned, h.decided = now, false, time.Time{}
+		}
 	}
 	h.update()
 	return r
@@ -209,9 +226,16 @@ func (h *Histories) Rejoins(addrs []string) {
 // while they respond, so that a destroyed machine does not prolong the conflict.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
-	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return sharesAddr(o.Addrs, addrs) })
+	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
+	if len(h.others) < count {
+		h.abandon(time.Now())
+	}
+}
+
+// abandon applies a decision for this history to the members that have not reported a leader since then.
+func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
-		o.abandoned = o.abandoned || len(h.others) < count
+		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
 
@@ -219,7 +243,10 @@ func (h *Histories) forget(addrs []string) {
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.Recoveries, c.Others, c.Keep = h.recoveries, h.ownOthers(), h.cfg.Keep
+	c.Recoveries, c.Others = h.recoveries, h.ownOthers()
+	if !h.decided.IsZero() {
+		c.Decided = max(1, time.Since(h.decided))
+	}
 }
 
 func (h *Histories) ownOthers() (all []memberfile.Other) {
@@ -251,24 +278,16 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// selected reports whether an operator has selected this history, on any of its members.
-func (h *Histories) selected() bool {
-	for _, n := range h.neighbours {
-		if n.Keep {
-			return true
-		}
-	}
-	return h.cfg.Keep
-}
-
 // endRound removes the members that no longer count after a round of contacts.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.neighbours, func(_ kv.MemberID, n neighbour) bool { return began.Sub(n.at) > neighbourRounds*h.cfg.Interval })
-	selected := h.selected()
+	if began.Sub(h.decided) > decisionRounds*h.cfg.Interval {
+		h.decided = time.Time{}
+	}
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool {
-		if selected || o.abandoned {
+		if o.abandoned {
 			return o.last.Before(began)
 		}
 		return began.Sub(o.last) > otherExpiry && !(o.Older && o.HadLeader)
@@ -279,16 +298,16 @@ func (h *Histories) endRound(began time.Time) {
 // update computes the conflict, and saves the state if it has changed. mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
-	selected := h.selected()
 	if all := h.allOthers(); len(all) > 0 {
 		next = &Conflict{Found: describeOthers(all), Reject: slices.ContainsFunc(all, func(o memberfile.Other) bool {
-			return o.Older && o.HadLeader && (!selected || o.Keep)
+			return o.Older && o.HadLeader
 		})}
+		next.KeepIgnored = h.cfg.Keep && h.decided.IsZero()
 		next.BothRecovered = slices.ContainsFunc(all, func(o memberfile.Other) bool { return o.Older && o.Newer })
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// A member that always runs with Rejoin must not discard its data at an ordinary restart.
-	state.Discardable = next != nil && !h.cfg.Rejoin && (next.Reject || !selected)
+	// An option that is already set must not decide the conflict at an ordinary restart.
+	state.Discardable, state.Keepable = next != nil && !h.cfg.Rejoin, next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {
 		err := h.cfg.Save(state)
 		if err == nil {
@@ -307,7 +326,9 @@ func describeOthers(all []memberfile.Other) string {
 	all = slices.SortedStableFunc(slices.Values(all), func(a, b memberfile.Other) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member))
 	})
-	all = slices.CompactFunc(all, func(a, b memberfile.Other) bool { return a.Member == b.Member })
+	all = slices.CompactFunc(all, func(a, b memberfile.Other) bool {
+		return a.Member == b.Member || a.Name == b.Name && a.Newer == b.Newer && overlap(a.Addrs, b.Addrs) // a new ID after a rejoin
+	})
 	var original, branched []string
 	for _, o := range all {
 		text := fmt.Sprintf("%q at %s", o.Name, strings.Join(o.Addrs, " and "))

@@ -15,7 +15,7 @@ import (
 const BranchesName = "branches.json"
 
 // Branches describes the history of a cluster that a member belongs to. Each recovery from one member starts a
-// new history with the same cluster ID. The file exists only after a recovery or a conflict.
+// new history. The file exists only after a recovery or a conflict.
 type Branches struct {
 	// Recoveries have led to the history of this member, oldest first.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
@@ -23,6 +23,8 @@ type Branches struct {
 	Others []Other `json:"others,omitempty"`
 	// Discardable is set if the member discards its data when it is started to rejoin.
 	Discardable bool `json:"discardable,omitempty"`
+	// Keepable is set if a start with the option to keep the data is a decision about a known conflict.
+	Keepable bool `json:"keepable,omitempty"`
 }
 
 // Recovery is the start of a history. Members also send it to each other.
@@ -31,9 +33,22 @@ type Recovery struct {
 	ID uint64 `json:"id,string"`
 	// Member is the ID of the recovered member.
 	Member uint64 `json:"member,string"`
+	// OldCluster is the previous cluster ID if the recovery has changed it. Removed is then empty.
+	OldCluster uint64 `json:"old_cluster,string,omitempty"`
 	// Removed and Addrs are the IDs and the peer addresses of the other members.
 	Removed []uint64 `json:"removed"`
 	Addrs   []string `json:"addrs"`
+}
+
+// Lineage returns the current ID of a cluster, and the IDs that it had before these recoveries.
+func Lineage(cluster uint64, recoveries []Recovery) []uint64 {
+	ids := []uint64{cluster}
+	for _, r := range recoveries {
+		if r.OldCluster != 0 {
+			ids = append(ids, r.OldCluster)
+		}
+	}
+	return ids
 }
 
 // Other is a member of another history. Members also send it to each other.
@@ -47,8 +62,6 @@ type Other struct {
 	Newer bool `json:"newer,omitempty"`
 	// HadLeader is true if the other member has ever reported a leader.
 	HadLeader bool `json:"had_leader,omitempty"`
-	// Keep is true if an operator has selected the data of the other member.
-	Keep bool `json:"keep,omitempty"`
 }
 
 // Completed returns the recoveries without the last one if that was interrupted. A recovery saves this file before
