@@ -24,6 +24,10 @@ type Entry struct {
 	Null bool
 	// List is true if the file contains a list. Value is then JSON.
 	List bool
+	// Text is true if a format with types contains a string.
+	Text bool
+	// Path is nil unless the format has nested maps.
+	Path *Path
 
 	// outline is Key with each name in the form of [outlineOf]. It is empty if it is equal to Key.
 	outline string
@@ -50,6 +54,8 @@ var Formats = []Format{YAML, JSON, TOML, Env, Properties}
 // File is the content of a configuration file.
 type File struct {
 	Entries []Entry
+	// EmptyMaps contains the maps without names, which have no entry.
+	EmptyMaps []*Path
 	// Warnings describes the parts of the file that are in no entry, although the author probably expects
 	// them there. Each warning starts with its line number.
 	Warnings []string
@@ -119,7 +125,7 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 			return nil, fmt.Errorf("line %d: the file must contain a map of names and values", max(1, t.root.line))
 		}
 		var out collector
-		if err := t.root.flattenMap(nil, nil, &out); err != nil {
+		if err := t.root.flattenMap(nil, nil, nil, &out); err != nil {
 			return nil, err
 		}
 		out.warnOfEmptyMaps()
@@ -198,16 +204,15 @@ type collector struct {
 	index map[string]int
 	// firstEmpty describes the first of the empty maps. A chart of Helm can have hundreds.
 	firstEmpty string
-	emptyMaps  int
 }
 
 func (c *collector) warnOfEmptyMaps() {
 	const advice = "to store the text {}, write it in quotes"
-	if c.emptyMaps == 1 {
+	if len(c.EmptyMaps) == 1 {
 		c.Warnings = append(c.Warnings, c.firstEmpty+" is empty, so no key is written for it; "+advice)
-	} else if c.emptyMaps > 1 {
+	} else if len(c.EmptyMaps) > 1 {
 		c.Warnings = append(c.Warnings,
-			fmt.Sprintf("%s and %d more are empty, so no keys are written for them; %s", c.firstEmpty, c.emptyMaps-1, advice))
+			fmt.Sprintf("%s and %d more are empty, so no keys are written for them; %s", c.firstEmpty, len(c.EmptyMaps)-1, advice))
 	}
 }
 

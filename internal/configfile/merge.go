@@ -103,7 +103,9 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	}
 	for _, e := range m.result {
 		if !e.gone() {
-			merged = append(merged, Entry{Key: e.Key, Value: e.value.Value, Source: e.value.Source, Null: e.value.Null, List: e.value.List})
+			entry := *e.value
+			entry.Key, entry.Path, entry.outline = e.Key, e.Path, ""
+			merged = append(merged, entry)
 		} else if !e.value.Null && m.byKey[e.Key].gone() {
 			m.note(e.replacement, "replaces", e)
 		}

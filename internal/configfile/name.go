@@ -2,8 +2,24 @@ package configfile
 
 import (
 	"iter"
+	"slices"
 	"strings"
 )
+
+// Path is the position of a value in nested maps. Unlike a key, it shows which slashes are part of a name.
+type Path struct {
+	parent *Path
+	name   string
+}
+
+// Names returns the names from the top level to the value, or nil if p is nil.
+func (p *Path) Names() (names []string) {
+	for ; p != nil; p = p.parent {
+		names = append(names, p.name)
+	}
+	slices.Reverse(names)
+	return names
+}
 
 // A role is the way in which a key uses a name. In a/b=1, a is a map and a/b is a value.
 type role uint8

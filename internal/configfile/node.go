@@ -73,10 +73,10 @@ func (e *duplicateError) Error() string {
 	return fmt.Sprintf("line %d: the name %q exists already, in line %d", e.line, e.name, e.firstLine)
 }
 
-func (n *node) flattenMap(prefix, outlinePrefix []byte, out *collector) error {
+func (n *node) flattenMap(parent *Path, prefix, outlinePrefix []byte, out *collector) error {
 	for i, name := range n.names {
 		path, outline := append(prefix, name...), append(outlinePrefix, outlineOf(name)...)
-		if err := n.children[i].flatten(path, outline, out); err != nil {
+		if err := n.children[i].flatten(&Path{parent, name}, path, outline, out); err != nil {
 			return err
 		}
 		prefix, outlinePrefix = path[:len(prefix)], outline[:len(outlinePrefix)] // the next name reuses the memory
@@ -86,17 +86,17 @@ func (n *node) flattenMap(prefix, outlinePrefix []byte, out *collector) error {
 
 // flatten adds one entry to out for each leaf of n. A list counts as a single leaf, and its value
 // is the list encoded as JSON.
-func (n *node) flatten(path, outline []byte, out *collector) error {
+func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 	value := n.text
 	switch {
 	case n.kind == mapNode && len(n.children) == 0:
-		out.emptyMaps++
-		if out.emptyMaps == 1 {
+		out.EmptyMaps = append(out.EmptyMaps, at)
+		if len(out.EmptyMaps) == 1 {
 			out.firstEmpty = fmt.Sprintf("line %d: the map %q", n.line, path)
 		}
 		return nil
 	case n.kind == mapNode:
-		return n.flattenMap(append(path, '/'), append(outline, '/'), out)
+		return n.flattenMap(at, append(path, '/'), append(outline, '/'), out)
 	case n.kind == listNode:
 		var b strings.Builder
 		if err := n.writeJSON(&b, ":"); err != nil {
@@ -105,6 +105,7 @@ func (n *node) flatten(path, outline []byte, out *collector) error {
 		value = b.String()
 	}
 	e := Entry{Key: string(path), Value: []byte(value), Source: fmt.Sprintf("line %d", n.line), Null: n.null, List: n.kind == listNode}
+	e.Path, e.Text = at, n.kind == scalarNode && !n.typed && !n.null
 	n.warnOfChanges(e.Key, out)
 	return out.add(e.withOutline(string(outline)))
 }

@@ -40,7 +40,7 @@ func (t *visit) checkValue() {
 		if t.failed() || a.onlyFor != "" && a.onlyFor != v.jsonType() {
 			continue
 		}
-		if t.certain = t.certain && t.v.kind == exact; !a.accepts(&t.budget, v) {
+		if t.certain = t.certain && t.v.hasData(); !a.accepts(&t.budget, v) {
 			t.fail(a.keyword, a.expected)
 		}
 	}
@@ -142,7 +142,7 @@ func (c *compiler) enum(keyword *value, members []*value) func(*budget, *value) 
 	}
 	accepts := c.library(keyword, &jsonschema.Schema{Enum: data})
 	return func(b *budget, v *value) bool {
-		if v.kind != exact {
+		if !v.hasData() {
 			return hasMap
 		}
 		return accepts(b, v)

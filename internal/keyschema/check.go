@@ -18,6 +18,8 @@ func (f *failure) violation(name string) *Violation {
 	expected, keyPath := f.expected, f.at.key().path()
 	if inner := f.at.path()[len(keyPath):]; len(inner) > 0 {
 		expected += fmt.Sprintf(" (at %s in the value)", quote("/"+strings.Join(inner, "/")))
+	} else if len(keyPath) == 0 && name != "" {
+		expected += " (at the top level)"
 	} else if key := strings.Join(keyPath, "/"); key != name {
 		expected += fmt.Sprintf(" (at %s)", quote(key))
 	}
@@ -26,7 +28,7 @@ func (f *failure) violation(name string) *Violation {
 
 func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))) }
 
-// result has three states, because keys do not determine their file. With failures, no possible file is valid. If certain is
+// result has three states, because one key does not determine its file. With failures, no possible file is valid. If certain is
 // true, all are valid. Otherwise the result is open, and its negation is open too.
 type result struct {
 	failures []failure
@@ -42,6 +44,8 @@ type checker struct {
 	budget
 	schema               *Schema
 	nesting, emptyLevels int
+	// assumeEmptyMaps lets a missing name pass if the schema describes it as a map that may be empty.
+	assumeEmptyMaps bool
 }
 
 func (s *Schema) newChecker(steps int) *checker { return &checker{budget: budget{steps}, schema: s} }
@@ -69,6 +73,7 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 		t.certain = false
 	default:
 		v.describedAsMap = v.describedAsMap || n.describesMap || slices.Contains(n.types, "object")
+		v.hasMapRules = v.hasMapRules || n.describesMap
 		c.nesting++
 		t.checkValue()
 		t.checkMap()
@@ -83,22 +88,11 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// descend is like check, but tries all readings of v.
-func (c *checker) descend(n *node, v *value, prove bool) result {
-	if len(v.readings) == 0 {
-		return c.check(n, v, prove)
-	}
-	out, valid := result{certain: prove}, false
-	for _, reading := range v.readings {
-		r := c.check(n, reading, prove)
-		out.certain = out.certain && r.certain
-		if valid = valid || !r.failed(); valid {
-			out.failures = nil
-		} else if !out.failed() || !r.failures[0].wrongType(reading) {
-			out.failures = r.failures
-		}
-	}
-	return out
+// test checks the subschema of "if" or "not". Only maps that the document contains count for it.
+func (t *visit) test(n *node) result {
+	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
+	t.assumeEmptyMaps = false
+	return t.check(n, t.v, true)
 }
 
 // done reports whether further rules are irrelevant. Only CheckAll needs more than one failure.
@@ -127,7 +121,7 @@ func (t *visit) checkCombinations() {
 	t.checkAlternatives("anyOf", t.n.anyOf)
 	t.checkAlternatives("oneOf", t.n.oneOf)
 	if t.n.not != nil && !t.done() {
-		r := t.check(t.n.not, t.v, true)
+		r := t.test(t.n.not)
 		if t.certain = t.certain && r.failed(); r.certain {
 			t.fail("not", `a value that does not match the schema in "not"`)
 		}
@@ -138,7 +132,7 @@ func (t *visit) checkCombinations() {
 }
 
 func (t *visit) checkCondition() {
-	r := t.check(t.n.condition, t.v, true)
+	r := t.test(t.n.condition)
 	if r.failed() {
 		t.include(t.check(t.n.otherwise, t.v, t.certain))
 		return

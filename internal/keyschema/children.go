@@ -1,6 +1,9 @@
 package keyschema
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 const expectedRequired = "a value, because the name is required"
 
@@ -8,7 +11,7 @@ func (t *visit) checkChild(n *node, child *value) {
 	if n == nil || child.kind == absent || t.done() {
 		return
 	}
-	r := t.descend(n, child, t.certain)
+	r := t.check(n, child, t.certain)
 	r.evaluated = nil
 	if t.schema.unevaluated {
 		r.evaluated = []*value{child}
@@ -21,7 +24,7 @@ func (t *visit) checkMap() {
 	if t.done() || !n.describesMap || v.jsonType() != "object" {
 		return
 	}
-	if v.kind != exact && (n.additionalProperties != nil || n.propertyNames != nil || n.patternProperties != nil) {
+	if v.kind == someKeys && (n.additionalProperties != nil || n.propertyNames != nil || n.patternProperties != nil) {
 		t.certain = false
 	}
 	for _, child := range v.children {
@@ -30,7 +33,7 @@ func (t *visit) checkMap() {
 		}
 		t.checkProperty(child)
 	}
-	for i := 0; i < len(n.names) && t.certain && v.kind != exact; i++ {
+	for i := 0; i < len(n.names) && t.certain && v.kind == someKeys; i++ {
 		t.certain = !t.mayContain(v, n.names[i]) || v.byName[n.names[i]] != nil
 	}
 	t.checkRequired("required", n.required, expectedRequired)
@@ -79,7 +82,7 @@ func (t *visit) checkRequired(keyword string, names []string, expected string) {
 func (t *visit) checkDependency(d dependency) {
 	t.spend(1 + len(d.name)/bytesPerStep)
 	if child := t.v.byName[d.name]; child == nil || child.kind == absent {
-		if (t.certain || t.schema.unevaluated) && t.mayContain(t.v, d.name) {
+		if (t.certain || t.schema.unevaluated) && t.v.kind == someKeys && t.mayContain(t.v, d.name) {
 			t.include(result{evaluated: t.check(d.schema, t.v, false).evaluated})
 		}
 		return
@@ -93,7 +96,7 @@ func (t *visit) checkSize() {
 	if n.minProperties == 0 && n.maxProperties == unlimited {
 		return
 	}
-	t.certain = t.certain && t.v.kind == exact
+	t.certain = t.certain && t.v.kind != someKeys && count >= n.minProperties
 	switch {
 	case count > n.maxProperties:
 		t.fail("maxProperties", fmt.Sprintf("a map whose number of names is at most %d", n.maxProperties))
@@ -105,11 +108,17 @@ func (t *visit) checkSize() {
 // possibleNames returns an upper bound for the size of the map in the file.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
-	if t.v.kind == exact {
+	if t.v.kind == someKeys {
+		return unlimited
+	} else if !t.hidesEmptyMaps(t.v) {
 		return count
 	}
-	emptyMap := t.check(t.n.additionalProperties, &value{kind: someKeys}, false)
-	if t.v.kind == someKeys || t.n.patternProperties != nil || !emptyMap.failed() {
+	allowsEmptyMap := func(n *node) bool {
+		empty := &value{kind: exact, data: map[string]any{}}
+		return t.check(n, empty, true).certain && empty.describedAsMap
+	}
+	if allowsEmptyMap(t.n.additionalProperties) ||
+		slices.ContainsFunc(t.n.patternProperties, func(p patternProperty) bool { return allowsEmptyMap(p.schema) }) {
 		return unlimited
 	}
 	for _, name := range t.n.names {
@@ -151,7 +160,7 @@ func (t *visit) checkUnevaluated() {
 	if n == nil || t.failed() || !t.spend(len(t.v.children)) {
 		return
 	}
-	t.certain = t.certain && t.v.kind == exact
+	t.certain = t.certain && t.v.kind != someKeys
 	evaluated := map[*value]bool{}
 	for _, child := range t.evaluated {
 		evaluated[child] = true

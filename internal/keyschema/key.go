@@ -58,19 +58,6 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// validReadings returns nil if the budget does not suffice to find all.
-func (c *checker) validReadings(path []string, text string) (out []*value) {
-	for v := range c.readings(text) {
-		if c.probe(path, v) == nil {
-			out = append(out, v)
-		}
-	}
-	if c.exhausted() {
-		return nil
-	}
-	return out
-}
-
 // locate splits the name of a key into the names in the file, which can contain slashes. The path is nil if the schema allows
 // none. The failure belongs to the first path that was rejected. The value has no influence: otherwise a wrong value for db/port
 // would pass as the additional name "db/port".
@@ -145,14 +132,16 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 // maxEmptyLevels ends the search for required names in nested empty maps, which is endless in a recursive schema.
 const maxEmptyLevels = 4
 
+func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
+
 // mayContain reports whether the file can contain a name in the map v.
 func (c *checker) mayContain(v *value, name string) bool {
 	c.spend(1 + len(name)/bytesPerStep)
 	if child := v.byName[name]; child != nil {
 		return child.kind != absent
 	}
-	if v.kind != allKeys || c.emptyLevels == maxEmptyLevels || c.exhausted() {
-		return v.kind != exact
+	if !c.hidesEmptyMaps(v) || c.emptyLevels == maxEmptyLevels || c.exhausted() {
+		return v.kind == someKeys || c.hidesEmptyMaps(v)
 	}
 	c.emptyLevels++
 	defer func() { c.emptyLevels-- }()

@@ -6,7 +6,6 @@
 package keyschema
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ const MaxSize = 1 << 20
 
 const (
 	maxSteps     = 1_000_000     // to compile a schema, or to check one key
+	maxKeySteps  = 4 * maxSteps  // to check a key like a member, and then to choose its type
 	maxAllSteps  = 10 * maxSteps // for CheckAll, in addition to stepsPerKey
 	stepsPerKey  = 500
 	bytesPerStep = 32
@@ -42,7 +42,7 @@ type Schema struct {
 type Violation struct {
 	// Name is the key. For a rule that relates several keys, it is their map, and "" for the top level.
 	Name string
-	// Rule is a keyword such as "maximum", or [RuleLimit].
+	// Rule is a keyword such as "maximum", [RuleLimit] or [RuleName].
 	Rule string
 	// Expected continues the word "expected", as in "at most 65535". It can contain a path in a JSON value, but no value of a key.
 	Expected string
@@ -58,18 +58,6 @@ func (s *Schema) CheckPut(name string, value []byte) *Violation {
 	return violation
 }
 
-// CheckList is like CheckPut for a value that is a list in its file, and therefore cannot pass as text.
-func (s *Schema) CheckList(name string, value []byte) *Violation {
-	c := s.newChecker(maxSteps)
-	path, _ := c.locate(name)
-	if list, err := c.parse(string(value)); err == nil && path != nil {
-		if f := c.probe(path, list); f != nil {
-			return f.violation(name)
-		}
-	}
-	return s.CheckPut(name, value)
-}
-
 // Ignored returns the sorted keywords that check nothing and are no mere annotations, such as mistyped ones.
 func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices.Values(s.ignored))) }
 
@@ -82,42 +70,6 @@ func (s *Schema) CheckDelete(name string) *Violation {
 		return nil
 	}
 	return &Violation{name, "required", expectedRequired}
-}
-
-// CheckAll checks all keys of the prefix as one document. The result is sorted.
-func (s *Schema) CheckAll(values map[string][]byte) []Violation {
-	var out []Violation
-	all, root := s.newChecker(maxAllSteps+stepsPerKey*len(values)), &value{kind: allKeys}
-	for _, name := range slices.Sorted(maps.Keys(values)) {
-		c, text := s.newChecker(maxSteps), string(values[name])
-		path, violation := c.put(name, text)
-		var readings []*value
-		if violation != nil {
-			out = append(out, *violation)
-		} else {
-			readings = c.validReadings(path, text)
-		}
-		if path != nil {
-			root.insert(path, readings)
-		}
-		if !all.spend(maxSteps - c.steps) {
-			break
-		}
-	}
-	for _, f := range all.descend(s.root, root, false).failures {
-		name := strings.Join(f.at.key().path(), "/")
-		if !all.spend(maxText + len(name)) {
-			break
-		}
-		out = append(out, *f.violation(name))
-	}
-	if all.exhausted() {
-		out = append(out, *limitViolation(""))
-	}
-	slices.SortFunc(out, func(a, b Violation) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Rule, b.Rule), cmp.Compare(a.Expected, b.Expected))
-	})
-	return slices.Compact(out)
 }
 
 // Relations returns the sorted keywords of this schema that relate several keys. Only CheckAll checks them completely.

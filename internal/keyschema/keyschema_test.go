@@ -120,13 +120,13 @@ func TestRelations(t *testing.T) {
 		"host=a tls=true user=u":             "cert:required password:dependentRequired",
 		"host=a resources/a=1 resources/b=1": "resources:maxProperties",
 	} {
-		values := map[string][]byte{}
+		values := map[string]Key{}
 		for put := range strings.FieldsSeq(keys) {
 			name, text, _ := strings.Cut(put, "=")
-			values[name] = []byte(text)
+			values[name] = Key{Name: name, Value: []byte(text)}
 		}
 		var got []string
-		for _, v := range s.CheckAll(values) {
+		for _, v := range s.CheckAll(Document{Keys: values}) {
 			got = append(got, v.Name+":"+v.Rule)
 		}
 		if strings.Join(got, " ") != want {
@@ -223,7 +223,8 @@ func FuzzCheck(f *testing.F) {
 		}
 		s.Relations()
 		s.CheckDelete(name)
-		one, all := s.CheckPut(name, []byte(text)), s.CheckAll(map[string][]byte{name: []byte(text)})
+		s.CheckKey(Key{Name: name, Value: []byte(text), Path: strings.SplitN(name, "/", 2)})
+		one, all := s.CheckPut(name, []byte(text)), s.CheckAll(Document{Keys: map[string]Key{name: {Name: name, Value: []byte(text)}}})
 		if one != nil && (!slices.Contains(all, *one) || one.Name != name || len(one.Expected) > 3*maxText) {
 			t.Errorf("CheckPut: %v, CheckAll: %v", one, all)
 		}

@@ -1,10 +1,12 @@
 package keyschema
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
+	"maps"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/jsonschema-go/jsonschema"
@@ -16,7 +18,7 @@ type generator struct{ *rand.Rand }
 
 func pick[T any](g generator, choices ...T) T { return choices[g.IntN(len(choices))] }
 
-func (g generator) name() string { return pick(g, "a", "b", "cc") }
+func (g generator) name() string { return pick(g, "a", "a", "b", "b", "cc", "a/d") }
 
 func (g generator) file(depth int) map[string]any {
 	out := map[string]any{}
@@ -67,9 +69,10 @@ func (g generator) schema(depth int) any {
 	return out
 }
 
-// The library judges whole files. The keys of a valid file must pass, and the file as one JSON value must get the same verdict.
-func TestValidFilesPass(t *testing.T) {
-	for seed := range uint64(400) {
+// The library judges whole files. A valid file must pass, unless a name with a slash is refused. An invalid file must fail, unless
+// it is valid with converted values. The file as one JSON value must get exactly the library's verdict.
+func TestVerdictsOfLibrary(t *testing.T) {
+	for seed := range uint64(1000) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
 		document, _ := json.Marshal(map[string]any{"type": "object", "$ref": "#/$defs/a", "$defs": map[string]any{"a": g.schema(4)}})
 		var parsed jsonschema.Schema
@@ -86,25 +89,65 @@ func TestValidFilesPass(t *testing.T) {
 			if got := s.CheckPut("", text); (got == nil) != (invalid == nil) {
 				t.Fatalf("seed %d: %s\n%s: got %v, want %v", seed, document, text, got, invalid)
 			}
-			if bytes.Contains(text, []byte(":{}")) { // an empty map counts only where the schema describes a map
-				continue
-			}
-			if got := s.CheckAll(keysOf(t, configfile.JSON, text)); invalid == nil && got != nil {
-				t.Fatalf("seed %d: %s\n%s: %v", seed, document, text, got)
+			got := s.CheckAll(documentOf(t, text))
+			refused := strings.Contains(string(text), "/") && slices.ContainsFunc(got, func(v Violation) bool { return v.Rule == RuleName })
+			valid := func(v any) bool { return reference.Validate(v) == nil }
+			if invalid == nil && got != nil && !refused || invalid != nil && got == nil && !slices.ContainsFunc(conversions(file), valid) {
+				t.Fatalf("seed %d: %s\n%s: got %v, want %v", seed, document, text, got, invalid)
 			}
 		}
 	}
 }
 
-func keysOf(t *testing.T, format configfile.Format, text []byte) map[string][]byte {
+// conversions returns v with all combinations of scalars that have the same text.
+func conversions(v any) []any {
+	switch v := v.(type) {
+	case []any:
+		return []any{v}
+	case map[string]any:
+		all := []any{v}
+		for name, child := range v {
+			others := conversions(child)[1:]
+			for _, m := range all {
+				for _, other := range others {
+					changed := maps.Clone(m.(map[string]any))
+					changed[name] = other
+					all = append(all, changed)
+				}
+			}
+		}
+		return all
+	case nil:
+		return []any{nil, ""}
+	case string:
+		var other any
+		if v != "" && json.Unmarshal([]byte(v), &other) != nil {
+			return []any{v}
+		}
+		return []any{v, other}
+	}
+	text, _ := json.Marshal(v)
+	return []any{v, string(text)}
+}
+
+func documentOf(t *testing.T, text []byte) Document {
 	t.Helper()
-	file, err := configfile.Parse(format, text)
+	file, err := configfile.Parse(configfile.JSON, text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys := map[string][]byte{}
+	d := Document{Keys: map[string]Key{}, Complete: true}
 	for _, e := range file.Entries {
-		keys[e.Key] = e.Value
+		k := Key{Name: e.Key, Value: e.Value, Path: e.Path.Names()}
+		if e.List {
+			k.Type = List
+		} else if e.Text {
+			k.Type = Text
+		}
+		d.Keys[e.Key] = k
 	}
-	return keys
+	for _, m := range file.EmptyMaps {
+		d.EmptyMaps = append(d.EmptyMaps, Key{Name: strings.Join(m.Names(), "/"), Path: m.Names()})
+	}
+	return d
 }

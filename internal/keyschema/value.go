@@ -17,10 +17,10 @@ type kind uint8
 
 const (
 	exact    kind = iota // a JSON value
-	unknown              // one of its readings, or any value if it has none
+	unknown              // any value
 	absent               // a deleted key
 	someKeys             // a map that can have more names than its children
-	allKeys              // a map that can have more names only for empty maps, which create no key
+	allKeys              // a map of keys that has no more names than its children
 )
 
 // value is a part of a document.
@@ -31,13 +31,13 @@ type value struct {
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
 	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.
-	describedAsMap bool
-	name           string
-	parent         *value
-	children       []*value
-	byName         map[string]*value
-	readings       []*value
-	// data is an exact value as the library expects it, and cost is the number of steps to read it.
+	// hasMapRules is set only by such a keyword.
+	describedAsMap, hasMapRules bool
+	name                        string
+	parent                      *value
+	children                    []*value
+	byName                      map[string]*value
+	// data is a known value as the library expects it, and cost is the number of steps to read it.
 	data any
 	cost int
 }
@@ -55,23 +55,7 @@ func (v *value) add(name string, child *value) {
 	v.children, v.byName[name] = append(v.children, child), child
 }
 
-// insert adds a key. The caller must insert it before the keys below it.
-func (v *value) insert(path []string, readings []*value) {
-	for _, name := range path {
-		if v.kind == unknown {
-			v.kind = allKeys
-			if slices.ContainsFunc(v.readings, func(r *value) bool { return r.byName != nil }) { // this JSON supplies more names
-				v.kind = someKeys
-			}
-			v.readings = nil
-		}
-		if v.byName[name] == nil {
-			v.add(name, &value{kind: allKeys})
-		}
-		v = v.byName[name]
-	}
-	v.kind, v.readings = unknown, readings
-}
+func (v *value) hasData() bool { return v.kind == exact || v.data != nil }
 
 func (v *value) path() (names []string) {
 	for ; v.parent != nil; v = v.parent {

@@ -106,10 +106,11 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
 		return clierr.Usagef("--check and --dry-run cannot be combined")
 	}
-	entries, err := o.read(env.Streams, o.prune)
+	file, err := o.read(env.Streams, o.prune)
 	if err != nil {
 		return err
 	}
+	entries := file.Entries
 	if o.prefix != "" && !strings.HasSuffix(o.prefix, "/") {
 		fmt.Fprintf(env.Err, "note: --prefix does not end with /, so the key of %s is %s\n", entries[0].Key,
 			output.Printable([]byte(o.prefix+entries[0].Key)))
@@ -122,7 +123,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 		explainPlan(env.Streams, p)
 		warnOfVariables(env.Err, append(entries, similarKeys(ctx, s, o.prefix, entries, p)...))
-		if err := checkSchemas(ctx, env, s, o.prefix, entries, p); err != nil {
+		if err := checkSchemas(ctx, env, s, o, file, p); err != nil {
 			return err
 		}
 		if o.check || o.dryRun || p.Empty() {

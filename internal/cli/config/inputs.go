@@ -55,14 +55,15 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 	return all
 }
 
-// read returns the merged entries of all inputs. An input without any content can be the result of a failed command. It is an
+// read returns the merged content of all inputs. An input without any content can be the result of a failed command. It is an
 // error if it comes from a pipe, or if --prune would delete its keys.
-func (in *inputs) read(std cmdutil.Streams, prune bool) ([]configfile.Entry, error) {
+func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err
 	}
 	var all []configfile.Layer
 	var empty []string
+	var emptyMaps []*configfile.Path
 	matched := map[string]bool{}
 	for _, path := range in.files {
 		documents, err := in.readDocuments(std, path)
@@ -78,6 +79,7 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) ([]configfile.Entry, err
 				fmt.Fprintf(std.Err, "warning: %s: %s\n", path, warning)
 			}
 			all = append(all, configfile.Layer{Name: path, Entries: d.Entries, Directory: d.Line == 0})
+			emptyMaps = append(emptyMaps, d.EmptyMaps...)
 			values += len(d.Entries)
 		}
 		if values > 0 {
@@ -107,7 +109,7 @@ func (in *inputs) read(std cmdutil.Streams, prune bool) ([]configfile.Entry, err
 	for _, note := range notes {
 		fmt.Fprintf(std.Err, "note: %s\n", note)
 	}
-	return merged, nil
+	return &configfile.File{Entries: merged, EmptyMaps: emptyMaps}, nil
 }
 
 func isPipe(path string) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/keyschema"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -107,7 +108,7 @@ func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compi
 	case err != nil:
 		fmt.Fprintf(env.Err, "note: the existing keys were not checked: %v\n", err)
 	case len(values) > 0:
-		violations = s.violations(values)
+		violations = s.violations(keyschema.Document{Keys: values})
 		result += "; " + output.Count(len(violations), "violation") + " in " + output.Count(len(values), "existing key")
 	}
 	if ignored := s.rules.Ignored(); len(ignored) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -28,14 +29,15 @@ func compileSchema(s kv.Schema) (*compiledSchema, error) {
 }
 
 // readKeys returns the values of the prefix, by the rest of their keys.
-func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string][]byte, error) {
-	values := map[string][]byte{}
+func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]keyschema.Key, error) {
+	values := map[string]keyschema.Key{}
 	for page, err := range pager.Pages(ctx, store, pager.Prefix(s.Prefix)) {
 		if err != nil {
 			return nil, err
 		}
 		for _, k := range page.KVs {
-			values[string(k.Key[len(s.Prefix):])] = k.Value
+			name := string(k.Key[len(s.Prefix):])
+			values[name] = keyschema.Key{Name: name, Value: k.Value}
 		}
 	}
 	return values, nil
@@ -45,8 +47,8 @@ func (s *compiledSchema) public(v *keyschema.Violation) kv.Violation {
 	return kv.Violation{Key: s.Prefix + v.Name, Rule: v.Rule, Expected: v.Expected, Warn: s.Warn}
 }
 
-func (s *compiledSchema) violations(values map[string][]byte) (all []kv.Violation) {
-	for _, v := range s.rules.CheckAll(values) {
+func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
+	for _, v := range s.rules.CheckAll(d) {
 		all = append(all, s.public(&v))
 	}
 	return all
@@ -54,16 +56,17 @@ func (s *compiledSchema) violations(values map[string][]byte) (all []kv.Violatio
 
 // planCheck checks the result of an apply against the schemas.
 type planCheck struct {
-	env     *cmdutil.Env
-	client  *client.Client
-	prefix  string
-	plan    *apply.Plan
-	entries []configfile.Entry
-	own     map[string]bool // the keys in the files, and those that the plan deletes
+	env    *cmdutil.Env
+	client *client.Client
+	prefix string
+	plan   *apply.Plan
+	prune  bool
+	file   *configfile.File
+	own    map[string]bool // the keys in the files, and those that the plan deletes
 }
 
 // checkSchemas prints the violations that the keys would have after the plan. It returns an error if one prevents the plan.
-func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, prefix string, entries []configfile.Entry, p *apply.Plan) error {
+func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	schemas, err := c.Schemas(ctx)
 	if errors.Is(err, client.ErrOnlyHTTP2) {
 		fmt.Fprintln(env.Err, "note: this address accepts only gRPC, so schemas are checked only for each key")
@@ -71,10 +74,10 @@ func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, prefi
 	} else if err != nil && kv.CodeOf(err) != kv.Unsupported {
 		return fmt.Errorf("read the schemas: %w", err)
 	}
-	check := planCheck{env, c, prefix, p, entries, map[string]bool{}}
-	keys := make([]string, 0, len(entries)+len(p.Changes))
-	for _, e := range entries {
-		keys = append(keys, prefix+e.Key)
+	check := planCheck{env, c, o.prefix, p, o.prune, file, map[string]bool{}}
+	keys := make([]string, 0, len(file.Entries)+len(p.Changes))
+	for _, e := range file.Entries {
+		keys = append(keys, o.prefix+e.Key)
 	}
 	for _, change := range p.Changes {
 		keys = append(keys, change.Key)
@@ -114,49 +117,79 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	values, err := s.readKeys(ctx, c.client)
 	if kv.CodeOf(err) == kv.PermissionDenied {
 		fmt.Fprintf(c.env.Err, "note: without permission to read all of %q, rules that relate several keys are not checked\n", prefix)
-		return c.addLists(s, c.execute(s, map[string][]byte{})), nil
+		return c.singleViolations(s), nil
 	} else if err != nil {
 		return nil, err
 	}
 	tolerated := map[kv.Violation]bool{}
-	for _, v := range s.violations(values) {
+	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
 		tolerated[v] = !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
-	if rejected := c.execute(s, values); len(rejected) > 0 && !s.Warn {
+	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)
+	if rejected := c.deleteKeys(s, values); len(rejected) > 0 && !s.Warn {
 		c.plan.DeleteAsRanges(prefix)
 	}
-	all := s.violations(values)
+	d := c.document(prefix)
+	maps.Copy(values, d.Keys)
+	showsMaps := !slices.ContainsFunc(c.file.Entries, func(e configfile.Entry) bool { return e.Path == nil })
+	d.Keys, d.Complete = values, showsMaps && replacesAll && len(values) == len(d.Keys)
+	all := s.violations(d)
 	for i, v := range all {
 		all[i].Warn = v.Warn || tolerated[v]
 	}
-	return c.addLists(s, all), nil
+	return all, nil
 }
 
-// addLists adds the lists in the files whose keys are valid only as text.
-func (c *planCheck) addLists(s *compiledSchema, all []kv.Violation) []kv.Violation {
-	for _, e := range c.entries {
-		if name, ok := strings.CutPrefix(c.prefix+e.Key, s.Prefix); ok && e.List && s.rules.CheckPut(name, e.Value) == nil {
-			if v := s.rules.CheckList(name, e.Value); v != nil {
-				all = append(all, s.public(v))
+// document returns the part of the files that is below prefix.
+func (c *planCheck) document(prefix string) keyschema.Document {
+	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
+	created := map[string]bool{}
+	for _, change := range c.plan.Changes {
+		created[change.Key] = change.Old == nil
+	}
+	for _, e := range c.file.Entries {
+		if name, ok := strings.CutPrefix(c.prefix+e.Key, prefix); ok {
+			k := keyschema.Key{Name: name, Value: e.Value, Path: e.Path.Names()}
+			if !created[c.prefix+e.Key] && len(k.Path) > strings.Count(e.Key, "/") {
+				k.Path = nil // 'concord dump' nests at every slash, also in example.com/team
 			}
+			if e.List {
+				k.Type = keyschema.List
+			} else if e.Text {
+				k.Type = keyschema.Text
+			}
+			d.Keys[name] = k
+		}
+	}
+	for _, m := range c.file.EmptyMaps {
+		path := m.Names()
+		if name, ok := strings.CutPrefix(c.prefix+strings.Join(path, "/"), prefix); ok {
+			d.EmptyMaps = append(d.EmptyMaps, keyschema.Key{Name: name, Path: path})
+		}
+	}
+	return d
+}
+
+// singleViolations checks each key by itself.
+func (c *planCheck) singleViolations(s *compiledSchema) []kv.Violation {
+	all, keys := c.deleteKeys(s, nil), c.document(s.Prefix).Keys
+	for _, name := range slices.Sorted(maps.Keys(keys)) {
+		if v := s.rules.CheckKey(keys[name]); v != nil {
+			all = append(all, s.public(v))
 		}
 	}
 	return all
 }
 
-// execute makes the planned changes in values, and returns the violations that a member would find in them.
-func (c *planCheck) execute(s *compiledSchema, values map[string][]byte) (all []kv.Violation) {
+// deleteKeys makes the planned deletions in values, and returns the violations that a member would find in them.
+func (c *planCheck) deleteKeys(s *compiledSchema, values map[string]keyschema.Key) (all []kv.Violation) {
 	for _, change := range c.plan.Changes {
-		var v *keyschema.Violation
 		if name, ok := strings.CutPrefix(change.Key, s.Prefix); ok && change.New == nil {
-			v = s.rules.CheckDelete(name)
 			delete(values, name)
-		} else if ok {
-			v, values[name] = s.rules.CheckPut(name, change.New), change.New
-		}
-		if v != nil {
-			all = append(all, s.public(v))
+			if v := s.rules.CheckDelete(name); v != nil {
+				all = append(all, s.public(v))
+			}
 		}
 	}
 	return all
