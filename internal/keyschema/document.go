@@ -217,7 +217,8 @@ func (v *value) collectData() {
 	}
 	data := map[string]any{}
 	for _, child := range v.children {
-		if child.collectData(); child.hasData() {
+		child.collectData()
+		if child.hasData() {
 			data[child.name] = child.data
 			v.cost += 1 + child.cost
 		}
