@@ -447,7 +447,7 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The revision is compacted. No other worker has received the job if the lease still exists.
+	// The revision is compacted, or the watch was rejected. No other worker has received the job if the lease still exists.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

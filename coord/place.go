@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
@@ -158,8 +159,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	return nil
 }
 
-// wait waits until one of the keys is deleted after the given revision. It also returns after a
-// compaction, and the caller must then read the keys again. Each key has its own watch, so that
+// wait waits until one of the keys is deleted after the given revision. Like [waitEvent], it can return
+// earlier, so the caller must read the keys again. Each key has its own watch, so that
 // changes of other keys do not wake this client.
 func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) error {
 	if len(keys) == 1 {
@@ -177,8 +178,8 @@ func (p *place) wait(ctx context.Context, keys []kv.KeyValue, at kv.Revision) er
 	return err
 }
 
-// waitDelete waits until key is deleted after the given revision. It also returns after a
-// compaction, and the caller must then read the key again.
+// waitDelete waits until key is deleted after the given revision. Like [waitEvent], it can return
+// earlier, so the caller must read the key again.
 func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) error {
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
@@ -199,7 +200,11 @@ func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	return cmp.Or(err, lost)
 }
 
-// waitEvent waits for the first event of a watch, or for a compaction error.
+// pollInterval is the time between the reads of a client that may not open another watch.
+const pollInterval = time.Second
+
+// waitEvent waits for the first event of a watch. It also returns nil after a compaction, and after pollInterval if
+// a limit rejects the watch. The caller must therefore read the keys again.
 func waitEvent(ctx context.Context, s kv.Watcher, w kv.WatchRequest) error {
 	return waitBatch(retry.WithoutResume(ctx), s, w, func(b *kv.WatchBatch) bool { return len(b.Events) > 0 })
 }
@@ -210,6 +215,9 @@ func waitBatch(ctx context.Context, s kv.Watcher, w kv.WatchRequest, wanted func
 		switch {
 		case errors.Is(err, kv.ErrCompacted):
 			return nil
+		case errors.Is(err, kv.ErrTooManyWatches), errors.Is(err, kv.ErrTooManyStreams):
+			retry.Sleep(ctx, pollInterval)
+			return context.Cause(ctx)
 		case err != nil:
 			return err
 		case wanted(&batch):
