@@ -63,7 +63,10 @@ var errorTable = []errorRow{
 		oldMessage: "more requests than this caller may make; nothing was done, try again more slowly",
 	},
 	{err: kv.ErrTooManyStreams, reason: "TOO_MANY_STREAMS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
-	{err: kv.ErrTooManyWatches, reason: "TOO_MANY_WATCHES", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests)},
+	{
+		err: kv.ErrTooManyWatches, reason: "TOO_MANY_WATCHES", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
+		advice: "close unused watches, or ask an administrator to raise the limit",
+	},
 	{
 		err: kv.ErrTooManyLogins, reason: "TOO_MANY_LOGINS", grpc: like(rpctypes.ErrGRPCRequestTooManyRequests),
 		oldMessage: "too many wrong passwords came from this address; this one was not looked at, try again later",

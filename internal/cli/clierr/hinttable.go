@@ -53,6 +53,7 @@ var hints = []hint{
 	{is: kv.ErrCompacted, text: "Use a later revision. 'concord cluster retention' prints how long old revisions are retained."},
 	{is: kv.ErrFutureRevision, text: "The output of 'concord get KEY -o json' contains the latest revision."},
 	{is: kv.ErrLeaseNotFound, text: "The lease has expired or was revoked. 'concord lease ls' lists the existing leases."},
+	{is: kv.ErrTooManyWatches, text: "An administrator can raise the limit of a token with 'concord token set NAME --watches N'."},
 	{is: kv.ErrTooManyLeases, text: "Revoke unused leases. An administrator can raise the limit with 'concord token set NAME --leases N'."},
 	{is: kv.ErrTokenSuspended, text: "An administrator can end the suspension with 'concord token resume NAME'."},
 	{is: kv.ErrLeaseExists, text: "Omit --id, or use another ID."},
