@@ -171,3 +171,25 @@ func TestCallersWithoutQuorum(t *testing.T) {
 		t.Errorf("report %+v, %v; want callers and two missing members", r, err)
 	}
 }
+
+func TestUserWithNameOfToken(t *testing.T) {
+	t.Parallel()
+	f, ctx := newTeamCluster(t), t.Context()
+	f.change(kv.TokenChange{Leases: new(int64(1))})
+	f.must(nil, f.admin.SetLeaseRules(ctx, kv.LeaseRules{Protect: true}))
+	f.must(f.admin.AddUser(ctx, kv.NewUser{Name: "token:team", Password: "password"}))
+	user, err := client.New(client.Config{Endpoints: []string{f.members[1].base}, User: "token:team", Password: "password"})
+	f.must(user, err)
+	defer user.Close()
+	own, err := user.Grant(ctx, kv.Grant{TTL: time.Hour})
+	f.must(own, err)
+	if u := f.usage(); u.Requests != 0 || u.Leases != 0 {
+		t.Errorf("usage of the unused token: %+v", u)
+	}
+	other, err := f.clientWith(1, f.secret).Grant(ctx, kv.Grant{TTL: time.Hour})
+	f.must(other, err)
+	if _, err := user.Revoke(ctx, other.ID); !errors.Is(err, kv.ErrPermissionDenied) {
+		t.Errorf("the user revokes the lease of the token: %v", err)
+	}
+	f.must(user.Revoke(ctx, own.ID))
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -159,7 +160,7 @@ func (l *Limits) Callers() []kv.CallerUsage {
 // identify returns the sender whose limits apply to a request. Without valid credentials, this is the client's address.
 func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
-		return l.named(c.Certificate)
+		return l.named(auth.CallerName(c.Certificate, false))
 	}
 	if c.Token == "" {
 		return l.anonymous(c.Origin)
@@ -180,8 +181,9 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	if user.User == "" {
 		return l.anonymous(c.Origin)
 	}
-	s := l.named(user.User)
-	if strings.HasPrefix(c.Token, kv.TokenPrefix) {
+	isAccessToken := strings.HasPrefix(c.Token, kv.TokenPrefix)
+	s := l.named(auth.CallerName(user.User, isAccessToken))
+	if isAccessToken {
 		s.mark = user.Token
 	}
 	l.callers.addToken(hash, s)

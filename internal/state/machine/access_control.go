@@ -14,6 +14,7 @@ import (
 type accessControl struct {
 	// Owned by the goroutine that applies entries.
 	caller     auth.Subject
+	callerMark uint64 // see [kv.Caller.Token]
 	tokens     *auth.LoginTokens
 	nextExpiry kv.Time // when the next access token expires
 	// Written by that goroutine, read by any goroutine.
@@ -68,6 +69,12 @@ func (m *Machine) Subject(c *kv.Caller) auth.Subject {
 	return m.access.published.Load().subject(commandCallerOf(c), kv.Time(m.clusterTime.Load()))
 }
 
+// callerName returns the [auth.CallerName] for the current command.
+func (m *Machine) callerName() string {
+	_, isAccessToken := m.AuthTables().TokenLimits(m.access.callerMark)
+	return auth.CallerName(string(m.recorder.user), isAccessToken)
+}
+
 // authorizeCommand decodes the caller of the current command and stores its permissions
 // in m.access. It returns an error if the caller may not run any command of kind k.
 // Transactions are authorized later, because this depends on their keys.
@@ -75,6 +82,7 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	caller := &m.access.caller
 	c := d.caller(flags)
 	*caller, m.recorder.user = m.access.published.Load().subject(c, m.applied.time), c.name
+	m.access.callerMark = c.token
 	if !caller.Restricted() {
 		return nil
 	}

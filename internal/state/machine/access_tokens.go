@@ -71,7 +71,7 @@ func (m *Machine) tokenOfCommand(d *decoder) kv.AccessToken {
 	n := kv.AccessToken{Created: m.applied.time}
 	copy(n.ID[:], d.take(uint64(len(n.ID))))
 	if m.ClusterLevel() >= Level3 {
-		n.Creator, n.Origin = string(m.recorder.user), m.access.caller.Origin()
+		n.Creator, n.Origin = m.callerName(), m.access.caller.Origin()
 	}
 	return n
 }

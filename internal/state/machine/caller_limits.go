@@ -81,16 +81,16 @@ func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	if limit == 0 || m.leaseExists(id) {
 		return nil
 	}
-	if n := m.shared.leases.CreatedBy(string(m.recorder.user)); n >= limit {
+	if n := m.shared.leases.CreatedBy(m.callerName()); n >= limit {
 		return kv.Errorf(kv.ResourceExhausted, "%w: %s has %d, and its limit is %d", kv.ErrTooManyLeases, m.recorder.user, n, limit)
 	}
 	return nil
 }
 
 func (m *Machine) recordCreator(id kv.LeaseID) {
-	if user := m.recorder.user; len(user) > 0 && m.ClusterLevel() >= Level3 {
-		m.shared.leases.SetCreator(id, string(user))
-		m.applied.hash.bytes(user)
+	if name := m.callerName(); name != "" && m.ClusterLevel() >= Level3 {
+		m.shared.leases.SetCreator(id, name)
+		m.applied.hash.bytes([]byte(name))
 	}
 }
 
@@ -103,7 +103,7 @@ func (m *Machine) authorizeRevoke(id kv.LeaseID) error {
 		return m.authorizeLease(id)
 	}
 	l, _ := m.shared.leases.Get(id)
-	if m.Settings().ProtectLeases && l.Creator != string(m.recorder.user) && m.access.caller.CheckRight(kv.ManageCluster) != nil {
+	if m.Settings().ProtectLeases && l.Creator != m.callerName() && m.access.caller.CheckRight(kv.ManageCluster) != nil {
 		return errProtectedLease
 	}
 	return nil
