@@ -138,6 +138,35 @@ func TestOpenDirectoryOfLevel3(t *testing.T) {
 	}
 }
 
+// TestOpenDirectoryWithQuotas opens a data directory with the optional sections of the state format 7.
+func TestOpenDirectoryWithQuotas(t *testing.T) {
+	t.Parallel()
+	for _, replay := range []bool{false, true} {
+		dir := t.TempDir()
+		extract(t, filepath.Join("testdata", "level3-teams.tar.gz"), dir)
+		if replay {
+			if err := os.Remove(filepath.Join(dir, "d", "snap", "000000000000000a.snap")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n := open(t, filepath.Join(dir, "d"))
+		quotas, quotaErr := n.rules.Quotas(t.Context())
+		schema, schemaErr := n.rules.Schema(t.Context(), "a/")
+		tokens, _, err := n.AccessTokens(t.Context())
+		if err = errors.Join(err, quotaErr, schemaErr); err != nil {
+			t.Fatal(err)
+		}
+		want := []any{
+			[]kv.Quota{{Prefix: "a/", MaxBytes: 1024, MaxKeys: 5, Bytes: 8, Keys: 1}}, `{"properties":{"port":{"type":"integer"}}}`,
+			kv.TokenLimits{Rate: 10, Watches: 20, Leases: 30, Suspended: true}, true,
+		}
+		got := []any{quotas, strings.TrimSpace(schema.Document), tokens[0].Limits, n.machine.Settings().ProtectLeases}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("replay %v (-want +got):\n%s", replay, diff)
+		}
+	}
+}
+
 // checkReleasedData opens the member in dir and compares its data with what was written. many is the number of
 // keys with the prefix many/, and more contains keys that only some directories have.
 func checkReleasedData(t *testing.T, dir string, many int, port string, more ...string) {

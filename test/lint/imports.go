@@ -123,7 +123,7 @@ var mayImport = map[string]string{
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
 	"internal/server": "internal/cmdline internal/stack " +
 		"kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
-		"internal/server internal/telemetry/metrics",
+		"internal/server internal/state/auth internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
 	// Programs. Commands use the HTTP API only through package client.

@@ -288,7 +288,8 @@ ${"  ".repeat(Math.min(t,40))}`;return e.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*
     <//>`}var vo=y(()=>{S();I();q();ve();H();Be();oe();Y();B();to();Xt()});async function wu(e,t){let o=[];if(e.length===0)return o;let{schemas:n}=await D("cluster/schemas",{},t),r=n.map(({prefix:c})=>_(c)),s=e.filter(({key:c})=>r.some(a=>c.startsWith(a))).map(({key:c,value:a})=>({...Pe("key",c),...a!==void 0&&Pe("value",a)}));for(;s.length>0;){let c={writes:s.splice(0,bu)};o.push(...(await z("POST","cluster/schemas/check",{json:c,signal:t})).violations)}return o}function oo(e,t,o=0){let n=L(async c=>(await new Promise(a=>setTimeout(a,o)),c.aborted?[]:wu(e(),c)),t).data??[],r=n.some(({warn:c})=>!c),s=n.length>0&&i`
     <${M} tone=${r?"bad":"warn"}>
       <strong>${r?"The schema rejects this change.":"This change violates a schema that only warns."}</strong>
-      ${n.slice(0,zs).map(({key:c,rule:a,expected:l})=>i`<br /><code>${J(c)}</code>: expected ${l} (rule ${a})`)}
+      ${n.slice(0,zs).map(({key:c,rule:a,expected:l})=>i`
+        <br /><code>${J(c)}</code>: expected ${l} (rule ${a})`)}
       ${n.length>zs&&i`<br />and ${w(n.length-zs,"more key")}`}
     <//>`;return{rejected:r,notice:s}}var zs,bu,_n=y(()=>{S();I();q();H();oe();B();zs=5,bu=500});function hc({name:e,entry:t,onClose:o}){let n=oo(()=>[{key:e}],[]);async function r(){try{await Qt("DELETE",e,t)}catch(c){throw xe(c)===412?new Error("another client has just changed the key; nothing was deleted"):c}ee(`Deleted ${C(e)}`)}let s={concord:x("del",[e],{"if-rev":t.item.mod_revision}),curl:R("DELETE","keys",{params:{key:e},header:un(t).join(": ")})};return i`
     <${G} title="Delete a key" verb="Delete key" danger disabled=${n.rejected} ...${{run:r,onClose:o,equivalent:s}}>

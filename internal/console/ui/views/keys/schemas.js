@@ -43,7 +43,8 @@ export function useSchemas(writes, inputs, pause = 0) {
   const notice = all.length > 0 && html`
     <${Notice} tone=${rejected ? 'bad' : 'warn'}>
       <strong>${rejected ? 'The schema rejects this change.' : 'This change violates a schema that only warns.'}</strong>
-      ${all.slice(0, listed).map(({ key, rule, expected }) => html`<br /><code>${showText(key)}</code>: expected ${expected} (rule ${rule})`)}
+      ${all.slice(0, listed).map(({ key, rule, expected }) => html`
+        <br /><code>${showText(key)}</code>: expected ${expected} (rule ${rule})`)}
       ${all.length > listed && html`<br />and ${count(all.length - listed, 'more key')}`}
     <//>`;
   return { rejected, notice };

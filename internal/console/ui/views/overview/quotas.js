@@ -22,7 +22,10 @@ const columns = [
   { name: 'Prefix', cell: (q) => html`<a href=${link('keys', { prefix: toBytes(q.prefix) })}>${showText(q.prefix)}</a>` },
   { name: 'Keys', kind: 'number', cell: (q) => share(q.keys, q.max_keys, number) },
   { name: 'Size', kind: 'number', cell: (q) => share(q.bytes, q.max_bytes, size) },
-  { name: 'Used', kind: 'number', cell: (q) => html`<${Badge} tone=${used(q) < 0.8 ? 'plain' : 'warn'}>${Math.round(100 * used(q))} %<//>` },
+  {
+    name: 'Used', kind: 'number',
+    cell: (q) => html`<${Badge} tone=${used(q) < 0.8 ? 'plain' : 'warn'}>${Math.round(100 * used(q))} %<//>`,
+  },
 ];
 
 /** Shows the fullest quotas, and nothing in a cluster without quotas. */
