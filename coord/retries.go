@@ -117,6 +117,9 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		return j.endMove(ctx, j.replace(ctx, ops), 0, reason)
 	}
 	err := j.replace(ctx, append(ops, delayClaim([]byte(name+claimKeys+entry), delay, reason)))
+	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota has room for the delay without its reason
+		err = j.replace(ctx, append(ops, delayClaim([]byte(name+claimKeys+entry), delay, "")))
+	}
 	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
 		err = errors.Join(err, j.replace(ctx, ops))
 	}

@@ -34,9 +34,9 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 		return check, nil
 	}
 	if _, isJob := n.jobMemory(t, size); isJob {
-		check.Allowance = machine.ClaimsJob
-		if slices.ContainsFunc(t.Success, func(op kv.Op) bool { return op.Kind == kv.OpDelete && bytes.Contains(op.Key, []byte("/jobs/")) }) {
-			check.Allowance = machine.MovesJob
+		check.Allowance = machine.WorksOnJob
+		if slices.ContainsFunc(t.Success, storesReason) {
+			check.Allowance = machine.StoresReason
 		}
 	}
 	if n.authorizeTxn(ctx, t) != nil { // other teams must not use up the pace
@@ -49,6 +49,11 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 		}
 	})
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
+}
+
+// storesReason reports whether a worker stores the reason of a failure with op: in the claim of a delay, or beside a dead letter.
+func storesReason(op kv.Op) bool {
+	return op.Kind == kv.OpPut && (op.TTL > 0 && len(op.Value) > 0 || bytes.HasSuffix(op.Key, []byte("/reason")))
 }
 
 // shrinks reports whether t writes fewer bytes than its keys have now.

@@ -37,10 +37,12 @@ type Allowance uint8
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// MovesJob permits twice the limit, or twice the use at the time when the quota was set.
-	MovesJob
-	// ClaimsJob permits claimKeys and claimBytes in addition, so that dead letters cannot stop the workers.
-	ClaimsJob
+	// StoresReason permits twice the limit, or twice the use at the time when the quota was set. Workers omit the reason
+	// of a failure that does not fit.
+	StoresReason
+	// WorksOnJob permits three times that limit or use, because each job can also have an empty claim of its own size during a
+	// delay. claimKeys and claimBytes are added for the running jobs.
+	WorksOnJob
 	// AnySize is for the writes of the cluster itself, such as the results of health checks.
 	AnySize
 )
@@ -56,8 +58,8 @@ func (q *quota) admit(g growth, a Allowance) error {
 		{"keys", q.keys.Load(), g.keys, q.maxKeys, q.initial.keys, claimKeys},
 		{"bytes", q.bytes.Load(), g.bytes, q.maxBytes, q.initial.bytes, claimBytes},
 	} {
-		twice := 2 * max(x.limit, x.initial) // overflows only for a limit that is never reached
-		allowed := [...]int64{WithinQuota: x.limit, MovesJob: twice, ClaimsJob: twice + x.claims, AnySize: math.MaxInt64}[a]
+		full := max(x.limit, x.initial) // its multiples overflow only for a limit that is never reached
+		allowed := [...]int64{WithinQuota: x.limit, StoresReason: 2 * full, WorksOnJob: 3*full + x.claims, AnySize: math.MaxInt64}[a]
 		if x.limit > 0 && x.added > 0 && x.used+x.added > max(x.limit, allowed) {
 			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more",
 				kv.ErrQuotaExceeded, q.prefix, x.used, x.limit, x.unit, x.added)

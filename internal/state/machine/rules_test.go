@@ -26,7 +26,7 @@ func TestQuotaJudgesNetChange(t *testing.T) {
 	wantError(t, "at level 1", m.apply(quotaOf("a/", 100, 2)), kv.ErrLevelTooLow)
 	m.atLevel3().mustApply(encodeOps(sized("a/1", 50), sized("a0", 500)))
 	m.mustApply(quotaOf("a/", 100, 2))
-	worker := &Verdict{Allowance: MovesJob}
+	worker := &Verdict{Allowance: StoresReason}
 	for i, c := range []struct {
 		command     []byte
 		want        error
@@ -41,7 +41,7 @@ func TestQuotaJudgesNetChange(t *testing.T) {
 		{encodeOps(nested(kv.Txn{Failure: []kv.Op{sized("a/2", 51)}})), nil, 100, 2},
 		{worker.Append(encodeOps(sized("a/4", 101))), kv.ErrQuotaExceeded, 100, 2},
 		{worker.Append(encodeOps(sized("a/4", 100))), nil, 200, 3},
-		{(&Verdict{Allowance: ClaimsJob}).Append(encodeOps(sized("a/4", 500))), nil, 600, 3},
+		{(&Verdict{Allowance: WorksOnJob}).Append(encodeOps(sized("a/4", 500))), nil, 600, 3},
 		{encodeOps(sized("a/4", 99)), nil, 199, 3},
 		{encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte("a/4"), IgnoreValue: true}), nil, 199, 3},
 		{encodeOps(sized("a/5", 500), deleteOf("a/", "\x00")), nil, 0, 0},
