@@ -26,9 +26,6 @@ const DefaultWait = 5 * time.Second
 // savePause is the time until a failed save is repeated.
 const savePause = 2 * time.Second
 
-// ErrOutputKept tells [Cache.Fallback] that the start succeeds with an existing file instead of the saved keys.
-var ErrOutputKept = errors.New("the output file is kept")
-
 // Options are the options of [Open].
 type Options struct {
 	// Path must be in an existing directory.
@@ -188,10 +185,7 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if errors.Is(err, ErrOutputKept) {
-		c.report("the output file is kept, because it can be newer than the cache %s; the values of the cluster are not used: %v", cause)
-		return nil
-	} else if err != nil {
+	if err != nil {
 		c.report("the cache %s is not used: %v", err)
 		return cause
 	}

@@ -253,9 +253,6 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 		if err != nil {
 			return err
 		}
-		if r.hasOther(output) && r.validAndChangedSince(ctx, saved.Record().Time) {
-			return lastgood.ErrOutputKept
-		}
 		if err := r.install(ctx, output, saved.Revision()); err != nil {
 			return errors.New(withoutTemporaryName(err))
 		}

@@ -106,13 +106,6 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// validAndChangedSince reports whether the file can have been written after t, and passes the check.
-func (r *renderer) validAndChangedSince(ctx context.Context, t time.Time) bool {
-	const rounding = 2 * time.Second // of modification times, on the least precise file systems
-	target, info, err := r.file.Target()
-	return err == nil && info != nil && info.ModTime().After(t.Add(-rounding)) && r.runCheck(ctx, target) == nil
-}
-
 // reloadAndSave saves the values after the reload, unless another command has replaced the file in the meantime.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
