@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"context"
 	"reflect"
 	"sync"
 	"time"
@@ -79,6 +80,45 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	return nil
 }
 
+// CloseIdleLeases revokes the leases that this process keeps in s for its next locks and jobs. Call it before a program
+// exits if its token has a limit of leases; they would otherwise count until they expire. It takes at most one second,
+// and also works if ctx has ended.
+func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
+	if !reflect.ValueOf(s).Comparable() {
+		return
+	}
+	keepers.mu.Lock()
+	k := keepers.byStore[s]
+	keepers.mu.Unlock()
+	if k == nil {
+		return
+	}
+	var revocations sync.WaitGroup
+	defer revocations.Wait()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for l := range k.leases { // the order has no effect
+		if k.dropIfIdle(l) {
+			revocations.Go(func() { k.revokeIdle(ctx, l) })
+		}
+	}
+}
+
+// dropIfIdle ends the renewal of a shared lease that no lock uses. The caller holds k.mu.
+func (k *keeper) dropIfIdle(l *Lease) (dropped bool) {
+	if dropped = l.shared && len(l.keys) == 0; dropped {
+		l.cancel(ErrReleased)
+		delete(k.leases, l)
+	}
+	return dropped
+}
+
+func (k *keeper) revokeIdle(ctx context.Context, l *Lease) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_, _ = k.store.Revoke(ctx, l.id) // if this fails, the lease expires
+}
+
 // remove ends the renewal of l. It has no effect if l was removed before.
 func (t *keeperTable) remove(l *Lease) {
 	t.mu.Lock()
@@ -130,8 +170,8 @@ func (k *keeper) run() {
 }
 
 // renewDue renews the leases whose renewal is due now or soon, so that several renewals happen
-// together. It stops renewing leases that are past their deadline, and shared leases that no lock
-// uses. It reports whether any leases remain.
+// together. It stops renewing leases that are past their deadline, and revokes shared leases that
+// no lock uses. It reports whether any leases remain.
 func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -145,9 +185,8 @@ func (k *keeper) renewDue() bool {
 			continue
 		}
 		due := !now.Before(l.nextRenewal.Add(-l.ttl / 6))
-		if due && l.shared && len(l.keys) == 0 {
-			l.cancel(ErrReleased) // no keys are attached to it, and it expires soon
-			delete(k.leases, l)
+		if due && k.dropIfIdle(l) {
+			l.renewals.Go(func() { k.revokeIdle(l.ctx, l) })
 			continue
 		}
 		if due {

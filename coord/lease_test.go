@@ -247,3 +247,18 @@ func TestPutAfterRelease(t *testing.T) {
 		mustRelease(t, next)
 	})
 }
+
+func TestIdleLeaseIsRevoked(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, s := t.Context(), c.Node(0)
+		held := mustAcquire(t, s, "held", TTL(time.Minute))
+		for _, end := range []func(){func() { time.Sleep(DefaultTTL / 2) }, func() { CloseIdleLeases(ctx, s) }} {
+			wantError(t, "release", mustAcquire(t, s, "idle").Release(ctx), nil)
+			end()
+			if all, err := s.Leases(ctx); err != nil || len(all.IDs) != 1 || all.IDs[0] != held.Lease().ID() {
+				t.Errorf("leases %v (%v), want only %v", all.IDs, err, held.Lease().ID())
+			}
+		}
+		wantError(t, "release", held.Release(ctx), nil)
+	})
+}

@@ -82,6 +82,7 @@ func NewElectCommand(std cmdutil.Streams) *cobra.Command {
 			if opts.watch {
 				return watchElection(ctx, &env.Printer, e, name, int64(opts.limit))
 			}
+			defer coord.CloseIdleLeases(ctx, c)
 			return lead(ctx, env, c, e, &opts, name, program)
 		})
 	})

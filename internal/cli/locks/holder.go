@@ -71,6 +71,7 @@ func (h *holder) run(ctx context.Context, program []string) error {
 	if lost := h.end(ctx); lost != nil {
 		return lost
 	}
+	coord.CloseIdleLeases(ctx, h.client) // ProgramResult can end the process with a signal
 	return cmdutil.ProgramResult(ctx, h.env.Streams, program[0], status, err)
 }
 

@@ -137,6 +137,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 		if err := checkConnection(ctx, c, name); err != nil {
 			return err
 		}
+		defer coord.CloseIdleLeases(ctx, c)
 		h := &holder{env: env, client: c, what: "lock " + output.Printable([]byte(name)), options: &opts.programOptions}
 		acquire := func(ctx context.Context) (err error) {
 			if h.lock, err = acquireLock(ctx, env.Streams, c, opts, name, program); err != nil {

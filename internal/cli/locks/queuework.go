@@ -136,7 +136,9 @@ func (w *worker) run(ctx context.Context, s *client.Client) error {
 	if w.untilEmpty {
 		running.Go(func() { w.stopWhenEmpty(w.stopping, q) })
 	}
-	if err := q.Work(working, w.runJob); working.Err() == nil {
+	err := q.Work(working, w.runJob)
+	coord.CloseIdleLeases(ctx, s)
+	if working.Err() == nil {
 		return fmt.Errorf("queue %s: %w", output.Printable([]byte(w.name)), err)
 	}
 	if w.emptied.Load() && ctx.Err() == nil { // a job that was added in the meantime stays in the queue
