@@ -179,14 +179,20 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	}
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
 	// wakes only one worker. If the holder crashes, the others wait for the TTL of this lock.
-	var j *Job
 	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(min(q.opts.ttl, DefaultTTL)))
-	if err != nil {
+	if errors.Is(err, kv.ErrQuotaExceeded) { // the rest of the quota is for jobs
+		return q.waitJob(ctx)
+	} else if err != nil {
 		return nil, err
 	}
 	defer func() { _ = l.Release(ctx) }() // if this fails, the lease expires
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()
+	return q.waitJob(ctx)
+}
+
+// waitJob watches the queue until it has claimed a job.
+func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 	err = retry.Do(ctx, backoff(), func() error {
 		for {
 			var at kv.Revision

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -40,4 +41,32 @@ func TestAllJobsFailInFullQuota(t *testing.T) {
 			t.Errorf("quota %v (%v) after %v, states %v, %d reasons", now, err, full, states, reasons)
 		}
 	})
+}
+
+func TestIdleWorkersLeaveRoomForJobs(t *testing.T) {
+	for _, limit := range []int64{1, 4} {
+		onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			_, err := c.Node(0).Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: &limit})
+			wantError(t, "set the quota", err, nil)
+			const workers = 6
+			q, done := NewQueue(c.Node(0), "q"), make(chan error, workers)
+			for range workers {
+				go func() {
+					j, err := q.Next(ctx)
+					if err == nil {
+						err = j.Done(ctx)
+					}
+					done <- err
+				}()
+			}
+			for range workers {
+				time.Sleep(time.Second)
+				_, err := q.Add(ctx, nil)
+				wantError(t, "add", err, nil)
+				wantError(t, "work", <-done, nil)
+			}
+		})
+	}
 }

@@ -69,7 +69,7 @@ func setQuota(ctx context.Context, env *cmdutil.Env, c *client.Client, change kv
 		fmt.Fprintf(env.Err, "note: the prefix does not end with /, so the quota also applies to keys such as %q\n", q.Prefix+"2/x")
 	}
 	if q.Used() > 1 {
-		fmt.Fprintln(env.Err, "warning: the prefix is above its quota; its keys remain, but cannot grow")
+		fmt.Fprintln(env.Err, "warning: the prefix is above its quota; its keys remain, but clients cannot add data")
 	}
 	if env.Format == "json" {
 		return output.PrintJSON(env.Out, wire.Quota(q))
