@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"slices"
-	"strconv"
 
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -39,8 +38,6 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 		if slices.ContainsFunc(t.Success, storesReason) {
 			check.Allowance = machine.StoresReason
 		}
-	} else if slices.ContainsFunc(t.Success, waitsForJob) {
-		check.Allowance = machine.WaitsForJob
 	}
 	if n.authorizeTxn(ctx, t) != nil { // other teams must not use up the pace
 		return check, nil
@@ -57,11 +54,6 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 // storesReason reports whether a worker stores the reason of a failure with op: in the claim of a delay, or beside a dead letter.
 func storesReason(op kv.Op) bool {
 	return op.Kind == kv.OpPut && (op.TTL > 0 && len(op.Value) > 0 || bytes.HasSuffix(op.Key, []byte("/reason")))
-}
-
-// waitsForJob reports whether op enters the lock for which the idle workers of a queue wait.
-func waitsForJob(op kv.Op) bool {
-	return op.Lease != 0 && bytes.HasSuffix(op.Key, strconv.AppendInt([]byte("/waiting/"), int64(op.Lease), 16))
 }
 
 // shrinks reports whether t writes fewer bytes than its keys have now.

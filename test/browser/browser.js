@@ -34,7 +34,7 @@ export async function openPage(t, url, options = {}) {
   const context = await (await launched).newContext({ viewport: { width: 1360, height: 800 }, ...options });
   context.setDefaultTimeout(timeout);
   const faults = [];
-  context.on('weberror', (error) => faults.push(error.error().stack));
+  context.on('weberror', (error) => faults.push(error.error().stack || String(error.error())));
   context.on('console', (message) => message.type() === 'error' && !message.text().startsWith('Failed to load') &&
     faults.push(message.text()));
   context.on('request', (request) => new URL(request.url()).origin !== new URL(url).origin && faults.push(`request to ${request.url()}`));

@@ -31,7 +31,7 @@ func (m *Machine) account(key []byte, before, after int64) bool {
 	return q != nil
 }
 
-// Allowance states how much of a quota a transaction may use. A queue can only be emptied with further writes.
+// Allowance states how far a transaction may exceed a quota. A queue can only be emptied with further writes.
 type Allowance uint8
 
 const (
@@ -45,8 +45,6 @@ const (
 	WorksOnJob
 	// AnySize is for the writes of the cluster itself, such as the results of health checks.
 	AnySize
-	// WaitsForJob permits half the limit, so that idle workers leave room for jobs. Further workers wait without a key.
-	WaitsForJob
 )
 
 const claimKeys, claimBytes = 1000, 1 << 20
@@ -60,11 +58,9 @@ func (q *quota) admit(g growth, a Allowance) error {
 		{"keys", q.keys.Load(), g.keys, q.maxKeys, q.initial.keys, claimKeys},
 		{"bytes", q.bytes.Load(), g.bytes, q.maxBytes, q.initial.bytes, claimBytes},
 	} {
-		full := min(max(x.limit, x.initial), math.MaxInt64/4)
-		allowed := [...]int64{
-			WithinQuota: x.limit, StoresReason: 2 * full, WorksOnJob: 3*full + x.claims, AnySize: math.MaxInt64, WaitsForJob: x.limit / 2,
-		}[a]
-		if x.limit > 0 && x.added > 0 && x.used+x.added > allowed {
+		full := max(x.limit, x.initial) // its multiples overflow only for a limit that is never reached
+		allowed := [...]int64{WithinQuota: x.limit, StoresReason: 2 * full, WorksOnJob: 3*full + x.claims, AnySize: math.MaxInt64}[a]
+		if x.limit > 0 && x.added > 0 && x.used+x.added > max(x.limit, allowed) {
 			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more",
 				kv.ErrQuotaExceeded, q.prefix, x.used, x.limit, x.unit, x.added)
 		}

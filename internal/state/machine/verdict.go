@@ -70,7 +70,7 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 		return v
 	}
 	v.Override, v.Allowance, v.Schemas = d.byte() == 1, Allowance(d.byte()), d.uint()
-	if v.Allowance > WaitsForJob {
+	if v.Allowance > AnySize {
 		d.fail(errUnknown)
 	}
 	for n := d.count(1); n > 0; n-- {

@@ -92,7 +92,7 @@ var Ql=Object.defineProperty;var y=(e,t,o)=>()=>{if(o)throw o[0];try{return e&&(
         </div>
       </figcaption>
       <div class="plot" ref=${r} aria-hidden="true"></div>
-    </figure>`}function _a(){let e=async s=>({...await D("cluster/samples",{},s),now:Date.now()}),{data:t,error:o}=L(e,[],{every:5e3}),[n,r]=k({});return yt(()=>{va().then(()=>ga).then(r)},[]),i`
+    </figure>`}function _a(){let e=async s=>({...await D("cluster/samples",{},s),now:Date.now()}),{data:t,error:o}=L(e,[],{every:5e3}),[n,r]=k({});return yt(()=>{va().then(()=>ga).then(r,()=>{})},[]),i`
     <section>
       <h2 class="section-title">Load <span class="muted">
         Member ${Ht()?.name}, ${o?"outdated":"up to one hour"}

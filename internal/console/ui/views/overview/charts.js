@@ -113,7 +113,8 @@ export function Charts() {
   const load = async (signal) => ({ ...await get('cluster/samples', {}, signal), now: Date.now() });
   const { data, error } = useQuery(load, [], { every: 5000 });
   const [library, setLibrary] = useState(/** @type {{uPlot?: PlotClass}} */ ({}));
-  useEffect(() => void import('../../lib/uplot.js').then(setLibrary), []); // the status does not wait for the drawing
+  // The status does not wait for the drawing. If the member stops before it has sent the library, the charts show only numbers.
+  useEffect(() => void import('../../lib/uplot.js').then(setLibrary, () => undefined), []);
   return html`
     <section>
       <h2 class="section-title">Load <span class="muted">
