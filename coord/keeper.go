@@ -81,7 +81,7 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 }
 
 // CloseIdleLeases revokes the leases that this process keeps in s for its next locks and jobs. Call it before a program
-// exits if its token has a limit of leases; they would otherwise count until they expire. It takes at most one second,
+// exits if its token has a limit of leases; they would otherwise count until they expire. It takes at most two seconds,
 // and also works if ctx has ended.
 func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 	if !reflect.ValueOf(s).Comparable() {
@@ -99,7 +99,7 @@ func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 	defer k.mu.Unlock()
 	for l := range k.leases { // the order has no effect
 		if k.dropIfIdle(l) {
-			revocations.Go(func() { k.revokeIdle(ctx, l) })
+			revocations.Go(func() { revokeIdle(ctx, l) })
 		}
 	}
 }
@@ -113,10 +113,10 @@ func (k *keeper) dropIfIdle(l *Lease) (dropped bool) {
 	return dropped
 }
 
-func (k *keeper) revokeIdle(ctx context.Context, l *Lease) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+func revokeIdle(ctx context.Context, l *Lease) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	_, _ = k.store.Revoke(ctx, l.id) // if this fails, the lease expires
+	_ = l.revoke(ctx) // if this fails, the lease expires
 }
 
 // remove ends the renewal of l. It has no effect if l was removed before.
@@ -186,7 +186,7 @@ func (k *keeper) renewDue() bool {
 		}
 		due := !now.Before(l.nextRenewal.Add(-l.ttl / 6))
 		if due && k.dropIfIdle(l) {
-			l.renewals.Go(func() { k.revokeIdle(l.ctx, l) })
+			l.renewals.Go(func() { revokeIdle(l.ctx, l) })
 			continue
 		}
 		if due {

@@ -50,6 +50,10 @@ func startTeams(t *testing.T) *teams {
 		return err == nil
 	})
 	f.root = connect(string(token))
+	poll.Until(t, "the member has enabled authentication", func() bool {
+		_, err := f.root.Put(ctx, "ready", "")
+		return err == nil
+	})
 	team := func(name string) *client.Client {
 		secret := kv.NewSecretToken()
 		id, _ := kv.ParseSecretToken(secret)

@@ -59,10 +59,14 @@ func (l *Limits) admitRequest(s sender) (wait time.Duration, err error) {
 	return wait, l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
 }
 
+// minTokenBurst lets one command, which can need several requests, succeed at the lowest rate.
+const minTokenBurst = 10
+
 // takeRate is [rateLimiter.take]. A token with its own rate can send the requests of one second at once.
 func (l *Limits) takeRate(s sender, own kv.TokenLimits) (wait time.Duration) {
 	if own.Rate > 0 {
-		return l.requestRate.takeAt(s.mark, time.Second/time.Duration(own.Rate), time.Second)
+		interval := time.Second / time.Duration(own.Rate)
+		return l.requestRate.takeAt(s.mark, interval, max(time.Second, minTokenBurst*interval))
 	}
 	return l.requestRate.take(s.key)
 }
