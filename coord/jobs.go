@@ -180,7 +180,7 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
 	// wakes only one worker. If the holder crashes, the others wait for the TTL of this lock.
 	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(min(q.opts.ttl, DefaultTTL)))
-	if errors.Is(err, kv.ErrQuotaExceeded) { // the rest of the quota is for jobs
+	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota limits the number of waiters
 		return q.waitJob(ctx)
 	} else if err != nil {
 		return nil, err

@@ -48,8 +48,6 @@ func TestIdleWorkersLeaveRoomForJobs(t *testing.T) {
 		onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			_, err := c.Node(0).Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: &limit})
-			wantError(t, "set the quota", err, nil)
 			const workers = 6
 			q, done := NewQueue(c.Node(0), "q"), make(chan error, workers)
 			for range workers {
@@ -61,6 +59,9 @@ func TestIdleWorkersLeaveRoomForJobs(t *testing.T) {
 					done <- err
 				}()
 			}
+			time.Sleep(time.Second)
+			_, err := c.Node(0).Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: &limit})
+			wantError(t, "set the quota", err, nil)
 			for range workers {
 				time.Sleep(time.Second)
 				_, err := q.Add(ctx, nil)
@@ -69,4 +70,26 @@ func TestIdleWorkersLeaveRoomForJobs(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestIdleWorkersHaveTheirOwnLimit(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, s := t.Context(), c.Node(0)
+		_, err := s.Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: new(int64(1))})
+		wantError(t, "set the quota", err, nil)
+		lease, err := s.Grant(ctx, kv.Grant{TTL: time.Hour})
+		wantError(t, "grant", err, nil)
+		key := lockKey("q"+waiterLock, lease.ID)
+		for extra, want := range []error{nil, kv.ErrQuotaExceeded} {
+			_, err = s.Put(ctx, key, strings.Repeat("x", 128<<10-len(key)+extra), kv.WithLease(lease.ID))
+			wantError(t, "put", err, want)
+		}
+		q := NewQueue(s, "q")
+		time.AfterFunc(time.Second, func() { _, _ = q.Add(ctx, nil) })
+		j, err := q.Next(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantError(t, "done", j.Done(ctx), nil)
+	})
 }

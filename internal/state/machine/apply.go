@@ -226,7 +226,7 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	}
 	record, prev := tx.Put(op.Key, value, id, expires)
 	m.notePut(op.Key)
-	m.recorder.notePut(&record.KeyValue, &prev.KeyValue, m.account(op.Key, sizeOf(&prev), sizeOf(&record)))
+	m.recorder.notePut(&record.KeyValue, &prev.KeyValue, m.account(op.Key, weightOf(&prev), weightOf(&record)))
 	m.updateLeaseTable(op.Key, &prev, id, expires)
 	m.applied.writtenBytes += int64(len(op.Key)+len(value)) + recordOverhead
 	m.applied.hash.put(op.Key, value, &record.KeyValue)
@@ -252,7 +252,7 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
 	if prev, existed = tx.Delete(key); existed {
-		m.recorder.noteDelete(&prev.KeyValue, m.account(key, sizeOf(&prev), 0))
+		m.recorder.noteDelete(&prev.KeyValue, m.account(key, weightOf(&prev), weight{}))
 		m.updateLeaseTable(key, &prev, 0, 0)
 		m.applied.writtenBytes += int64(len(key)) + recordOverhead
 		m.applied.hash.bytes(key)

@@ -23,7 +23,7 @@ type quota struct {
 	maxBytes, maxKeys int64
 	initial           growth // the use when the quota was set
 	// Written by the goroutine that applies entries, read by any goroutine.
-	bytes, keys atomic.Int64
+	bytes, keys, idleBytes atomic.Int64
 }
 
 func (q *quota) export() kv.Quota {
@@ -54,11 +54,12 @@ func (m *Machine) QuotaOf(t *kv.Txn) (prefix string) {
 func (q *quota) count(store *mvcc.Store) (total growth) {
 	tx := store.Begin()
 	tx.Ascend([]byte(q.prefix), kv.Prefix([]byte(q.prefix)), func(r mvcc.Record) bool {
-		total.add(0, sizeOf(&r))
+		total.add(r.Key, weight{}, weightOf(&r))
 		return true
 	})
 	tx.Discard()
 	q.bytes.Store(total.bytes)
+	q.idleBytes.Store(total.idleBytes)
 	q.keys.Store(total.keys)
 	return total
 }
@@ -141,7 +142,7 @@ func (c *stateSnapshot) writeQuotas(s *sectionWriter) {
 
 func (c *stateSnapshot) readQuotas(s *sectionReader) {
 	c.config.quotas = readPrefixTable(s, kv.MaxQuotas, func(prefix string) *quota {
-		return &quota{prefix: prefix, maxBytes: s.int(), maxKeys: s.int(), initial: growth{s.int(), s.int()}}
+		return &quota{prefix: prefix, maxBytes: s.int(), maxKeys: s.int(), initial: growth{bytes: s.int(), keys: s.int()}}
 	})
 	c.readQuotaHistory(s)
 }

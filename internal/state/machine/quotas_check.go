@@ -1,32 +1,57 @@
 package machine
 
 import (
+	"bytes"
 	"math"
+	"strconv"
 
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 )
 
-// sizeOf returns the bytes that a key counts. It is 0 only for a key that does not exist.
-func sizeOf(r *mvcc.Record) int64 { return int64(len(r.Key) + len(r.Value)) }
+// weight contains the properties of a key that count. size is 0 only for a key that does not exist.
+type weight struct {
+	size  int64
+	lease kv.LeaseID
+}
+
+func weightOf(r *mvcc.Record) weight { return weight{int64(len(r.Key) + len(r.Value)), r.Lease} }
+
+// maxIdleBytes limits the keys of idle queue workers in one prefix. They are counted apart from the use of the quota,
+// because they would otherwise take the room of the jobs for which they wait.
+const maxIdleBytes = 128 << 10
+
+// isIdleWorker reports whether key belongs to the lock for which the idle workers of a queue wait.
+func isIdleWorker(key []byte, lease kv.LeaseID) bool {
+	return lease != 0 && bytes.HasSuffix(key, strconv.AppendInt([]byte("/waiting/"), int64(lease), 16))
+}
 
 // growth is a change of the use of a quota.
-type growth struct{ bytes, keys int64 }
+type growth struct{ bytes, keys, idleBytes int64 }
 
-// add adds the change of one key between two sizes.
-func (g *growth) add(before, after int64) {
-	g.bytes += after - before
-	g.keys += min(after, 1) - min(before, 1)
+// add adds the change of one key.
+func (g *growth) add(key []byte, before, after weight) {
+	count := func(w weight, sign int64) {
+		if isIdleWorker(key, w.lease) {
+			g.idleBytes += sign * w.size
+			return
+		}
+		g.bytes += sign * w.size
+		g.keys += sign * min(w.size, 1)
+	}
+	count(before, -1)
+	count(after, 1)
 }
 
 // account adds an executed change to the use of its quota, and reports whether the key has one.
-func (m *Machine) account(key []byte, before, after int64) bool {
+func (m *Machine) account(key []byte, before, after weight) bool {
 	q := m.config.Load().quotas.of(key)
 	if q != nil {
 		var g growth
-		g.add(before, after)
+		g.add(key, before, after)
 		q.bytes.Add(g.bytes)
 		q.keys.Add(g.keys)
+		q.idleBytes.Add(g.idleBytes)
 	}
 	return q != nil
 }
@@ -51,6 +76,10 @@ const claimKeys, claimBytes = 1000, 1 << 20
 
 // admit returns an error if g increases a use beyond the allowance.
 func (q *quota) admit(g growth, a Allowance) error {
+	if g.idleBytes > 0 && q.idleBytes.Load()+g.idleBytes > maxIdleBytes {
+		return kv.Errorf(kv.ResourceExhausted, "%w: the locks named \"waiting\" in the prefix %q may use %d bytes",
+			kv.ErrQuotaExceeded, q.prefix, maxIdleBytes)
+	}
 	for _, x := range [...]struct {
 		unit                                string
 		used, added, limit, initial, claims int64
@@ -87,7 +116,7 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 	quotas := &m.config.Load().quotas
 	for _, op := range writes {
 		if op.Kind == kv.OpPut && quotas.of(op.Key) != nil {
-			f := forecast{tx: tx, quotas: quotas, sizes: map[string]int64{}, growth: map[*quota]growth{}}
+			f := forecast{tx: tx, quotas: quotas, keys: map[string]weight{}, growth: map[*quota]growth{}}
 			return f.check(writes, m.verdict.Allowance)
 		}
 	}
@@ -98,19 +127,17 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 type forecast struct {
 	tx     *mvcc.Tx
 	quotas *prefixTable[quota]
-	sizes  map[string]int64 // of the changed keys
+	keys   map[string]weight // those that have changed
 	growth map[*quota]growth
 }
 
 func (f *forecast) check(writes []*kv.Op, a Allowance) error {
 	for i, op := range writes {
 		switch {
-		case op.Kind == kv.OpPut && op.IgnoreValue:
-			f.set(op.Key, max(f.size(op.Key), int64(len(op.Key))))
 		case op.Kind == kv.OpPut:
-			f.set(op.Key, int64(len(op.Key)+len(op.Value)))
+			f.put(op)
 		case len(op.End) == 0:
-			f.set(op.Key, 0)
+			f.set(op.Key, weight{})
 		default:
 			f.deleteRange(op, writes[:i])
 		}
@@ -125,30 +152,41 @@ func (f *forecast) check(writes []*kv.Op, a Allowance) error {
 	return nil
 }
 
+func (f *forecast) put(op *kv.Op) {
+	w := weight{int64(len(op.Key) + len(op.Value)), op.Lease}
+	if op.IgnoreValue {
+		w.size = max(f.get(op.Key).size, int64(len(op.Key)))
+	}
+	if op.IgnoreLease {
+		w.lease = f.get(op.Key).lease
+	}
+	f.set(op.Key, w)
+}
+
 func (f *forecast) deleteRange(op *kv.Op, earlier []*kv.Op) {
 	f.tx.Ascend(op.Key, op.End, func(r mvcc.Record) bool {
-		f.set(r.Key, 0)
+		f.set(r.Key, weight{})
 		return true
 	})
 	for _, put := range earlier {
 		if put.Kind == kv.OpPut && kv.InRange(put.Key, op.Key, op.End) {
-			f.set(put.Key, 0)
+			f.set(put.Key, weight{})
 		}
 	}
 }
 
-func (f *forecast) size(key []byte) int64 {
-	if size, ok := f.sizes[string(key)]; ok {
-		return size
+func (f *forecast) get(key []byte) weight {
+	if w, ok := f.keys[string(key)]; ok {
+		return w
 	}
 	r, _ := f.tx.Get(key)
-	return sizeOf(&r)
+	return weightOf(&r)
 }
 
-func (f *forecast) set(key []byte, size int64) {
+func (f *forecast) set(key []byte, w weight) {
 	if q := f.quotas.of(key); q != nil {
 		g := f.growth[q]
-		g.add(f.size(key), size)
-		f.growth[q], f.sizes[string(key)] = g, size
+		g.add(key, f.get(key), w)
+		f.growth[q], f.keys[string(key)] = g, w
 	}
 }
