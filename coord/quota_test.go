@@ -93,3 +93,19 @@ func TestIdleWorkersHaveTheirOwnLimit(t *testing.T) {
 		wantError(t, "done", j.Done(ctx), nil)
 	})
 }
+
+func TestLongJobKeysInFullQuota(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, q := t.Context(), NewQueue(c.Node(0), "q/"+strings.Repeat("n", 900), RetryDelay(time.Second, time.Second), MaxAttempts(2))
+		_, err := c.Node(0).Capabilities().Quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: new(int64(1))})
+		wantError(t, "set the quota", err, nil)
+		_, err = q.Add(ctx, nil)
+		for attempt := 0; attempt < 2 && err == nil; attempt++ {
+			var j *Job
+			if j, err = q.Next(ctx); err == nil {
+				err = j.Fail(ctx, "reason")
+			}
+		}
+		wantError(t, "work", err, nil)
+	})
+}

@@ -6,8 +6,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// jobOverhead is the size that a claim or a move of a job may have in addition to the job: its keys and the reason of a failure.
-const jobOverhead = 4 << 10
+// In addition to the job, its claim or move may contain jobOverhead bytes for the worker and the reason of a failure, and
+// jobKeyCopies keys of the length of its claim.
+const jobOverhead, jobKeyCopies = 4 << 10, 16
 
 // jobMemory reports whether t claims, delays or moves an existing job of a coord.Queue, and returns the memory that t needs until
 // the next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
@@ -15,8 +16,9 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte("/claims/")) || hasPut(&kv.Txn{Success: t.Failure}) {
 		return 0, false
 	}
+	overhead := jobOverhead + jobKeyCopies*int64(len(t.Compare[0].Key))
 	if replacesClaim(t) {
-		return jobOverhead, size <= jobOverhead
+		return overhead, size <= overhead
 	}
 	for i := range t.Success {
 		op := &t.Success[i]
@@ -31,7 +33,7 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 			return 0, false
 		}
 		job := int64(len(res.KVs[0].Value))
-		return job + jobOverhead, size <= jobOverhead || moves && size <= job+jobOverhead
+		return job + overhead, size <= overhead || moves && size <= job+overhead
 	}
 	return 0, false
 }
