@@ -78,6 +78,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 		switch {
 		case c.ctx.Err() != nil || ctx.Err() != nil || lost && !c.mayRepeat(ctx, again):
 			return none, c.finalError(ctx, err, unknown)
+		case errors.Is(err, kv.ErrRateLimited) && retry.IsPaced(ctx) && pause.Wait(ctx):
+			continue
 		case !lost && !retriable(err):
 			return none, keepUnknownOutcome(err, unknown, again)
 		}

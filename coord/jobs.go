@@ -174,7 +174,7 @@ func (q *Queue) Next(ctx context.Context) (*Job, error) {
 }
 
 func (q *Queue) next(ctx context.Context) (*Job, error) {
-	if j, _, err := q.claim(ctx, q.tryClaim); j != nil || err != nil {
+	if j, _, err := q.claim(retry.Paced(ctx), q.tryClaim); j != nil || err != nil {
 		return j, err
 	}
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
@@ -197,7 +197,7 @@ func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 		for {
 			var at kv.Revision
 			var err error
-			if j, at, err = q.claim(ctx, q.tryClaim); j != nil || err != nil {
+			if j, at, err = q.claim(retry.Paced(ctx), q.tryClaim); j != nil || err != nil {
 				return err
 			}
 			if err := q.waitChange(ctx, at); err != nil {

@@ -73,7 +73,7 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 		if o.slots == shared {
 			l.place.limit = math.MaxInt
 		}
-		err = l.queue(ctx, value(&l.lease.keeper.process), o.try)
+		err = l.queue(retry.Paced(ctx), value(&l.lease.keeper.process), o.try)
 		if err == nil {
 			return l, nil
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/envvar"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -145,6 +146,9 @@ func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.
 		return err
 	}
 	defer c.Close()
+	if IsLongRunning(env.command) {
+		ctx = retry.Paced(ctx)
+	}
 	return f(ctx, c)
 }
 

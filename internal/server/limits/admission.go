@@ -65,8 +65,11 @@ const minTokenBurst = 10
 // takeRate is [rateLimiter.take]. A token with its own rate can send the requests of one second at once.
 func (l *Limits) takeRate(s sender, own kv.TokenLimits) (wait time.Duration) {
 	if own.Rate > 0 {
-		interval := time.Second / time.Duration(own.Rate)
-		return l.requestRate.takeAt(s.mark, interval, max(time.Second, minTokenBurst*interval))
+		key, interval := s.mark, time.Second/time.Duration(own.Rate)
+		if s.revokes { // counted apart, so that waiting clients cannot keep a holder from ending its lock
+			key = ^key
+		}
+		return l.requestRate.takeAt(key, interval, max(time.Second, minTokenBurst*interval))
 	}
 	return l.requestRate.take(s.key)
 }

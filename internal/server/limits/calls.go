@@ -47,9 +47,10 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	if unlimitedServices[service] {
 		return
 	}
-	handle := m.Handler
+	handle, revokes := m.Handler, m.MethodName == "LeaseRevoke"
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		s := l.identify(ctx, etcdapi.ClientOf(ctx))
+		s.revokes = revokes
 		if _, err := l.admitRequest(s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}

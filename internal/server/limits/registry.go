@@ -46,6 +46,8 @@ func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 
 type sender struct {
 	*caller
 	mark uint64
+	// revokes is true if the request revokes a lease.
+	revokes bool
 }
 
 // verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.
@@ -106,7 +108,7 @@ func (r *callerRegistry) ofToken(hash uint64) sender {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	t := r.tokens[hash]
-	return sender{r.byKey[t.key], t.mark}
+	return sender{caller: r.byKey[t.key], mark: t.mark}
 }
 
 func (r *callerRegistry) addToken(hash uint64, s sender) {

@@ -98,7 +98,7 @@ func TestRateOfToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var own kv.TokenLimits
 		l := New(Options{TokenLimits: func(uint64) (kv.TokenLimits, bool) { return own, true }})
-		s := sender{l.named("token:a").caller, 7}
+		s := sender{caller: l.named("token:a").caller, mark: 7}
 		for rate, want := range map[int64]time.Duration{0: 0, 10: 2 * time.Second} {
 			own.Rate = rate
 			start := time.Now()
