@@ -102,6 +102,7 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 func (r *rateLimiter) takeAt(key uint64, interval, burst time.Duration) (wait time.Duration) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)
+	p.value = now + min(p.value-now, int64(burst)) // a higher rate applies at once
 	done := max(p.value, now) + int64(interval)
 	if wait = time.Duration(done-now) - burst; wait > 0 {
 		lock.Unlock()
