@@ -73,7 +73,8 @@ func TestLimitsOfOneToken(t *testing.T) {
 	team := f.clientWith(1, f.secret)
 	f.openWatch(f.members[1], f.secret)
 	f.openWatch(f.members[2], f.secret)
-	f.must(team.Grant(ctx, kv.Grant{TTL: time.Hour}))
+	lease, err := team.Grant(ctx, kv.Grant{TTL: time.Hour})
+	f.must(lease, err)
 	f.change(kv.TokenChange{Watches: new(int64(1)), Leases: new(int64(1))})
 	if _, err := team.Grant(ctx, kv.Grant{TTL: time.Hour}); !errors.Is(err, kv.ErrTooManyLeases) {
 		t.Errorf("second lease: %v", err)
@@ -112,6 +113,13 @@ func TestLimitsOfOneToken(t *testing.T) {
 		}
 		f.must(kv.Put(ctx, f.admin, "out/key", "x"))
 	}
+	for range 15 { // the token keeps its locks
+		f.must(team.KeepAlive(ctx, lease.ID))
+		if got := f.withCookie("PUT", "/v1/leases/"+lease.ID.String()).StatusCode; got != http.StatusOK {
+			t.Fatalf("renewal at the rate limit: status %d", got)
+		}
+	}
+	f.must(team.Revoke(ctx, lease.ID))
 	f.change(kv.TokenChange{Rate: new(int64(0))})
 	f.must(kv.Put(ctx, team, "in/key", "x"))
 }
@@ -157,6 +165,9 @@ func TestSuspendAndResume(t *testing.T) {
 		_, err := kv.Put(ctx, team, "in/other", "x")
 		return err == nil
 	})
+	for range 10 { // the rest of the burst
+		_, _ = kv.Put(ctx, team, "in/other", "x")
+	}
 	if b, err, _ := next(); len(b.Events) != 1 || string(b.Events[0].KV.Value) != "meanwhile" {
 		t.Errorf("the watch continues with %+v, %v; want the change during the suspension", b, err)
 	}

@@ -190,7 +190,7 @@ var (
 		coord.Queue.IsEmpty coord.LockInfo.Break coord.Lock.Release config.Update service.Lookup service.List service.Disable service.Enable service.Put
 		service.DryRun service.Deregister service.Registration. history.Blame history.Diff history.Pages history.PlanUndo history.Plan.
 		history.Reader. history.Follower.Next coord.Queue.JobsAfter coord.Queue.FailedJob coord.Queue.Discard coord.Queue.AddWithID
-		coord.Proxy. coord.ListQueues service.PutWithLease service.DeregisterWithLease`)
+		coord.Proxy. coord.ListQueues coord.CloseIdleLeases service.PutWithLease service.DeregisterWithLease`)
 )
 
 func (l *longClient) isStream() bool { return strings.HasPrefix(l.name, "GET ") }

@@ -114,7 +114,7 @@ func WithGrace(ctx context.Context, grace time.Duration) (context.Context, conte
 
 type pacedKey struct{}
 
-// Paced makes the client repeat a call that a rate limit rejects, until its timeout. Use it for steps that need several
+// Paced makes the client repeat a call that a rate limit rejects, until ctx ends. Use it for steps that need several
 // calls: if the whole step were repeated, its first call would use up the rate each time.
 func Paced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, true) }
 

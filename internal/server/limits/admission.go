@@ -35,9 +35,10 @@ func (l *Limits) Rejected(ctx context.Context, c gate.Client, err error) {
 }
 
 // AdmitHTTP counts an HTTP request. It returns an error if the caller is suspended or has reached its rate
-// limit. wait is the time until this limit admits the next request.
-func (l *Limits) AdmitHTTP(ctx context.Context, c gate.Client) (wait time.Duration, err error) {
+// limit. wait is the time until this limit admits the next request. upkeep is true for the renewal or revocation of a lease.
+func (l *Limits) AdmitHTTP(ctx context.Context, c gate.Client, upkeep bool) (wait time.Duration, err error) {
 	s := l.identify(ctx, c)
+	s.upkeep = upkeep
 	l.open.assign(c.Conn, s.caller)
 	return l.admitRequest(s)
 }
@@ -62,12 +63,15 @@ func (l *Limits) admitRequest(s sender) (wait time.Duration, err error) {
 // minTokenBurst lets one command, which can need several requests, succeed at the lowest rate.
 const minTokenBurst = 10
 
+// minUpkeepRate is the lowest limit of a token for renewals and revocations per second.
+const minUpkeepRate = 100
+
 // takeRate is [rateLimiter.take]. A token with its own rate can send the requests of one second at once.
 func (l *Limits) takeRate(s sender, own kv.TokenLimits) (wait time.Duration) {
 	if own.Rate > 0 {
 		key, interval := s.mark, time.Second/time.Duration(own.Rate)
-		if s.revokes { // counted apart, so that waiting clients cannot keep a holder from ending its lock
-			key = ^key
+		if s.upkeep { // counted apart, so that other requests cannot end a lock or prevent its release
+			key, interval = ^key, min(interval, time.Second/minUpkeepRate)
 		}
 		return l.requestRate.takeAt(key, interval, max(time.Second, minTokenBurst*interval))
 	}

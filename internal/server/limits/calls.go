@@ -47,10 +47,10 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	if unlimitedServices[service] {
 		return
 	}
-	handle, revokes := m.Handler, m.MethodName == "LeaseRevoke"
+	handle, upkeep := m.Handler, m.MethodName == "LeaseRevoke"
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		s := l.identify(ctx, etcdapi.ClientOf(ctx))
-		s.revokes = revokes
+		s.upkeep = upkeep
 		if _, err := l.admitRequest(s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}
@@ -72,6 +72,7 @@ func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
+	s.upkeep = name == "/etcdserverpb.Lease/LeaseKeepAlive"
 	if _, err := l.admitRequest(s); err != nil {
 		return etcdapi.StatusOf(err)
 	}

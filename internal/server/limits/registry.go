@@ -46,8 +46,8 @@ func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 
 type sender struct {
 	*caller
 	mark uint64
-	// revokes is true if the request revokes a lease.
-	revokes bool
+	// upkeep is true if the request renews or revokes a lease.
+	upkeep bool
 }
 
 // verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.

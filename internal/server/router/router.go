@@ -105,7 +105,8 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if wait, err := p.limits.AdmitHTTP(r.Context(), p.client(r)); err != nil {
+		upkeep := strings.HasPrefix(r.URL.Path, "/v1/leases/") && (r.Method == http.MethodPut || r.Method == http.MethodDelete)
+		if wait, err := p.limits.AdmitHTTP(r.Context(), p.client(r), upkeep); err != nil {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
 			httpapi.WriteStreamError(w, r, err)
 			return
