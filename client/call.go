@@ -49,18 +49,6 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 		res, err := call(ctx, c, alwaysRetry, f)
 		return res, wire.ForRead(err)
 	}
-	var pause retry.Backoff
-	for {
-		res, err := callWithTimeout(ctx, c, again, f)
-		// The code differs if an earlier attempt has an unknown outcome.
-		rejected := errors.Is(err, kv.ErrRateLimited) && kv.CodeOf(err) == kv.ResourceExhausted
-		if !rejected || !retry.IsPaced(ctx) || !pause.Wait(ctx) {
-			return res, err
-		}
-	}
-}
-
-func callWithTimeout[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
 		timeout := &timeoutContext{parent: ctx, deadline: started.Add(c.cfg.Timeout)}
@@ -90,6 +78,8 @@ func callWithTimeout[R any](ctx context.Context, c *Client, again retryPolicy, f
 		switch {
 		case c.ctx.Err() != nil || ctx.Err() != nil || lost && !c.mayRepeat(ctx, again):
 			return none, c.finalError(ctx, err, unknown)
+		case retry.WaitsForRate(ctx, err) && pause.Wait(ctx):
+			continue
 		case !lost && !retriable(err):
 			return none, keepUnknownOutcome(err, unknown, again)
 		}

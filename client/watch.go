@@ -104,7 +104,7 @@ func (f *watch) run(ctx context.Context) error {
 			logins = 0 // a watch without events can outlive any number of tokens
 		}
 		// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate.
-		if throttled := f.opened && errors.Is(err, kv.ErrRateLimited); !throttled && !resumable(err) {
+		if throttled := retry.WaitsForRate(ctx, err) || f.opened && errors.Is(err, kv.ErrRateLimited); !throttled && !resumable(err) {
 			again, failed := c.session.retryAfterLogin(ctx, e, shown, err)
 			logins++
 			if again && logins <= maxLogins {

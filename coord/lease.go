@@ -142,6 +142,15 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
+// retireIfUsedOnce reports whether this shared lease has only one lock. It then accepts no further locks.
+func (l *Lease) retireIfUsedOnce() bool {
+	l.keeper.mu.Lock()
+	defer l.keeper.mu.Unlock()
+	once := l.shared && len(l.keys) == 1
+	l.retired = l.retired || once
+	return once
+}
+
 // isUsed reports whether a lock that was not released uses the lease. The caller holds the mutex of the
 // keeper.
 func (l *Lease) isUsed() bool {

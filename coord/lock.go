@@ -242,7 +242,10 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	ctx, cancel = context.WithDeadline(ctx, l.lease.Expires())
 	defer cancel()
 	return l.retry(ctx, func() error {
-		_, err := kv.Delete(ctx, l.place.store, l.place.key)
+		_, err := kv.Delete(retry.Unpaced(ctx), l.place.store, l.place.key)
+		if errors.Is(err, kv.ErrRateLimited) && l.lease.retireIfUsedOnce() { // revocations have their own limit
+			return l.lease.Close(ctx)
+		}
 		return err
 	})
 }

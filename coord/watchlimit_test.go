@@ -54,3 +54,26 @@ func TestLocksAtWatchLimit(t *testing.T) {
 		})
 	}
 }
+
+// throttledStore rejects transactions while limited is set.
+type throttledStore struct {
+	kv.Store
+	limited bool
+}
+
+func (s *throttledStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if s.limited {
+		return kv.TxnResult{}, kv.ErrRateLimited
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestReleaseAtRateLimit(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s := &throttledStore{Store: c.Node(0)}
+		l := mustAcquire(t, s, "a")
+		s.limited = true
+		wantError(t, "release", l.Release(t.Context()), nil)
+		wantError(t, "next holder", mustAcquire(t, c.Node(0), "a", Try()).Release(t.Context()), nil)
+	})
+}

@@ -111,12 +111,3 @@ func WithGrace(ctx context.Context, grace time.Duration) (context.Context, conte
 		cancel(nil)
 	}
 }
-
-type pacedKey struct{}
-
-// Paced makes the client repeat a call that a rate limit rejects, until ctx ends. Use it for steps that need several
-// calls: if the whole step were repeated, its first call would use up the rate each time.
-func Paced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, true) }
-
-// IsPaced reports whether ctx is from [Paced].
-func IsPaced(ctx context.Context) bool { return ctx.Value(pacedKey{}) != nil }

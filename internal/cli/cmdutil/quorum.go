@@ -23,10 +23,19 @@ const (
 	quorumInterval = 3 * time.Second
 )
 
+// CheckConnection returns an error if no member responds, or if the caller may not read key.
+func CheckConnection(ctx context.Context, s kv.KV, key []byte) error {
+	_, err := s.Range(retry.Unpaced(ctx), kv.Range{Key: key, CountOnly: true, Level: kv.Eventual})
+	if errors.Is(err, kv.ErrRateLimited) {
+		return nil
+	}
+	return err
+}
+
 // CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read, or the error of the read if a
 // member has another cluster ID than the profile or the token is suspended. The caller must be permitted to read key.
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	ctx, cancel := context.WithTimeout(retry.Unpaced(ctx), quorumTimeout)
 	defer cancel()
 	results := make(chan error, 2)
 	read := func() {

@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,7 +61,7 @@ var errNotMet = errors.New("the condition is not met")
 func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byte, limit time.Duration) error {
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 		// Return an error now if no member responds. The watch below would keep retrying instead.
-		if _, err := c.Range(ctx, kv.Range{Key: key, CountOnly: true, Level: kv.Eventual}); err != nil {
+		if err := cmdutil.CheckConnection(ctx, c, key); err != nil {
 			return err
 		}
 		defer cmdutil.ReportOutages(ctx, env.Err, c, key)()
@@ -72,7 +74,7 @@ func runWait(ctx context.Context, env *cmdutil.Env, opts *waitOptions, key []byt
 		k, err := awaitKey(waiting, c, opts, key)
 		switch {
 		case errors.Is(context.Cause(waiting), errNotMet):
-			if err := cmdutil.CheckQuorum(ctx, c, key); err != nil {
+			if err := cmp.Or(cmdutil.CheckQuorum(ctx, c, key), retry.Throttled(ctx)); err != nil {
 				return err // the state of the key is unknown
 			}
 			return &kv.Error{

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -168,8 +169,7 @@ type lockResult struct {
 // checkConnection returns an error if no member responds. Without this check, package coord would
 // retry for the whole TTL of the lease before the command fails.
 func checkConnection(ctx context.Context, s kv.Store, name string) error {
-	_, err := s.Range(ctx, kv.Range{Key: []byte(name + "/"), CountOnly: true, Level: kv.Eventual})
-	return err
+	return cmdutil.CheckConnection(ctx, s, []byte(name+"/"))
 }
 
 func acquireLock(
@@ -193,7 +193,7 @@ func acquireLock(
 	case ctx.Err() != nil:
 		return nil, clierr.Exit(exitInterrupted)
 	case limited.Err() != nil:
-		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), error(coord.ErrHeld))
+		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), retry.Throttled(ctx), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
 	case errors.Is(err, coord.ErrLost): // only with --try
 		err = kv.Errorf(kv.FailedPrecondition, "the lock was not acquired, because the lease of this client has ended")
