@@ -237,15 +237,17 @@ func testClosedOutput(t *testing.T, delay string) {
 	r.awaitExit(7)
 }
 
-// TestSecondHangup checks that the second SIGHUP of a closed terminal does not abort the end of a command.
-func TestSecondHangup(t *testing.T) {
-	r := newRunner(t, "true", "READ_AFTER=1").start()
-	readLine(t, r.out, "idle")
-	r.signal(syscall.SIGHUP)
-	readLine(t, r.out, "interrupted")
-	r.signal(syscall.SIGHUP)
-	r.in.Close()
-	r.awaitExit(0)
+// TestRepeatedSignal checks that the second signal of a closed terminal or of timeout(1) does not abort the end of a command.
+func TestRepeatedSignal(t *testing.T) {
+	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGTERM} {
+		r := newRunner(t, "true", "READ_AFTER=1").start()
+		readLine(t, r.out, "idle")
+		r.signal(s)
+		readLine(t, r.out, "interrupted")
+		r.signal(s)
+		r.in.Close()
+		r.awaitExit(0)
+	}
 }
 
 // TestSuspensionWithoutShell checks that SIGTSTP has no lasting effect if no shell could resume the job.

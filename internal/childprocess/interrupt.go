@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 )
 
 // Signals and child processes belong to the whole process, so this state is global.
@@ -56,6 +57,11 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 		cancel()
 		if s == syscall.SIGHUP { // for a closed terminal, both the shell and the system can send it
 			signal.Notify(make(chan os.Signal, 1), s)
+		}
+		if s == syscall.SIGTERM { // timeout(1) sends it to the process, and again to its group
+			repeated := make(chan os.Signal, 1)
+			signal.Notify(repeated, s)
+			time.AfterFunc(time.Second, func() { signal.Stop(repeated) })
 		}
 		signal.Stop(always)
 		signal.Stop(i.optional)

@@ -4,11 +4,20 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
 
 type pacedKey struct{}
+
+type rejection struct {
+	err error
+	at  time.Time
+}
+
+// recent is longer than the pause between two attempts.
+const recent = 5 * time.Second
 
 // Paced makes the client repeat a call that a rate limit rejects, until its timeout. Use it for steps that need several
 // calls: if the whole step were repeated, its first call would use up the rate each time.
@@ -16,7 +25,7 @@ func Paced(ctx context.Context) context.Context {
 	if ctx.Value(pacedKey{}) != nil {
 		return ctx
 	}
-	return context.WithValue(ctx, pacedKey{}, new(atomic.Bool))
+	return context.WithValue(ctx, pacedKey{}, new(atomic.Pointer[rejection]))
 }
 
 // Unpaced undoes [Paced].
@@ -24,19 +33,21 @@ func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // WaitsForRate reports whether a call is repeated after err because of [Paced], and records this for [Throttled].
 func WaitsForRate(ctx context.Context, err error) bool {
-	throttled, _ := ctx.Value(pacedKey{}).(*atomic.Bool)
-	if throttled == nil || !errors.Is(err, kv.ErrRateLimited) {
+	last, _ := ctx.Value(pacedKey{}).(*atomic.Pointer[rejection])
+	if last == nil || !errors.Is(err, kv.ErrRateLimited) {
 		return false
 	}
-	throttled.Store(true)
+	last.Store(&rejection{err, time.Now()})
 	return true
 }
 
-// Throttled returns [kv.ErrRateLimited] if a call with ctx has waited for the rate limit. An expired time limit then
+// Throttled returns the error of a call with ctx that has recently waited for the rate limit. An expired time limit then
 // proves nothing about the keys.
 func Throttled(ctx context.Context) error {
-	if throttled, _ := ctx.Value(pacedKey{}).(*atomic.Bool); throttled != nil && throttled.Load() {
-		return kv.ErrRateLimited
+	if last, _ := ctx.Value(pacedKey{}).(*atomic.Pointer[rejection]); last != nil {
+		if r := last.Load(); r != nil && time.Since(r.at) < recent {
+			return r.err
+		}
 	}
 	return nil
 }

@@ -87,10 +87,11 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	defer c.Close()
 	// Return an error if no member responds. The watch itself would retry without a
 	// time limit.
-	if _, err := c.Range(ctx, kv.Range{Key: w.Key, CountOnly: true, Level: kv.Eventual}); err != nil {
+	if err := cmdutil.CheckConnection(ctx, c, w.Key); err != nil {
 		return err
 	}
 	defer cmdutil.ReportOutages(ctx, env.Err, c, w.Key)()
+	ctx = retry.Paced(ctx)
 	remaining := opts.limit
 	changes := c.Watch(ctx, w)
 	if opts.where != "" || opts.changed || opts.initial {
@@ -127,7 +128,7 @@ func watchFiltered(ctx context.Context, c *client.Client, w client.FilteredWatch
 		var pause retry.Backoff
 		for started := false; ; {
 			for batch, err := range c.WatchFiltered(ctx, w) {
-				if !started && kv.CodeOf(err) == kv.Unavailable {
+				if !started && (kv.CodeOf(err) == kv.Unavailable || retry.WaitsForRate(ctx, err)) {
 					break
 				}
 				if started = true; !yield(batch, err) {
