@@ -91,7 +91,9 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 		return err
 	}
 	defer cmdutil.ReportOutages(ctx, env.Err, c, w.Key)()
-	ctx = retry.Paced(ctx)
+	if opts.initial || opts.revision != 0 { // another watch would miss the changes during its wait
+		ctx = retry.Paced(ctx)
+	}
 	remaining := opts.limit
 	changes := c.Watch(ctx, w)
 	if opts.where != "" || opts.changed || opts.initial {
