@@ -19,7 +19,7 @@ func (s *simulation) checkResult(c *command, notBefore stateVersion, res any, er
 	if i < 0 {
 		violate("wrong result for a client: %s for %s; the model has %s", describeResult(got), describeCommand(c), describeResults(c.modelResults))
 	}
-	if err != nil {
+	if err != nil || c.quota != nil { // neither result has a revision
 		return
 	}
 	h := headerOf(res)
