@@ -15,9 +15,10 @@ type quotaAdmin struct {
 	random random
 }
 
-// enableQuotas gives half of the ordinary runs feature level 3 and a quotaAdmin.
+// enableQuotas gives half of the runs without autopilot feature level 3 and a quotaAdmin. checkMembership expects the
+// autopilot of the lower levels, which removes a dead learner at once.
 func (s *simulation) enableQuotas(initial *machine.Machine) {
-	if r := newRandom(s.options.Seed, "quotas"); s.options.Bug == nil && s.settings.autopilot.shape == nil && r.chance(0.5) {
+	if r := newRandom(s.options.Seed, "quotas"); s.options.Bug == nil && !s.settings.autopilot.enabled && r.chance(0.5) {
 		initial.SetInitialLevel(machine.Level3)
 		s.loop.after(s.settings.election, (&quotaAdmin{client{sim: s, id: 400}, r}).change)
 	}
