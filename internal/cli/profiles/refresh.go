@@ -34,10 +34,10 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 		return err
 	}
 	// The old cluster is preferred, because a restored copy can have one of its addresses.
-	advertised, err := update(ctx, cfg, p)
+	members, err := update(ctx, cfg, p)
 	if err != nil && errors.Is(err, client.ErrOtherCluster) {
 		cfg.ClusterID = 0
-		if advertised, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
+		if members, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
 			err = clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
 				"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
 					output.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
@@ -61,8 +61,9 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	}
 	// An address that no member advertises, such as a public address, remains while it works.
 	cfg.ClusterID = p.ID()
+	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
-		return !slices.Contains(advertised, addr) && !responds(ctx, cfg, addr)
+		return !slices.Contains(advertised, addr) && !leadsToMember(ctx, cfg, addr, members)
 	})
 	for _, addr := range advertised {
 		if !slices.Contains(p.Endpoints, addr) {
@@ -79,8 +80,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	return err
 }
 
-// update sets the description of the cluster in p, and returns the client addresses of its members.
-func update(ctx context.Context, cfg client.Config, p *profile.Profile) (advertised []string, err error) {
+// update sets the description of the cluster in p, and returns its members.
+func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]client.MemberStatus, error) {
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, err
@@ -89,31 +90,40 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) (adverti
 	if err := describe(ctx, c, p); err != nil {
 		return nil, err
 	}
+	// The status is the view of one member. If there is a quorum, this read brings the member up to date.
+	limited, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, _ = c.Members(limited)
 	status, err := c.ClusterStatus(ctx)
 	if err == nil && status.Cluster != p.ClusterID {
 		err = kv.Errorf(kv.FailedPrecondition, "the endpoints belong to different clusters; specify one with --endpoints")
 	}
+	return status.Members, err
+}
+
+func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.MemberStatus) (advertised []string) {
 	scheme := ""
 	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") { // with the system's authorities
 		scheme = "https://"
 	}
-	for _, m := range status.Members {
+	for _, m := range members {
 		for _, addr := range m.ClientAddrs {
 			if !strings.Contains(addr, "://") {
 				advertised = append(advertised, scheme+addr)
 			}
 		}
 	}
-	return advertised, err
+	return advertised
 }
 
-func responds(ctx context.Context, cfg client.Config, addr string) bool {
+// leadsToMember reports whether one of the members responds at addr. A removed member responds too, until it stops.
+func leadsToMember(ctx context.Context, cfg client.Config, addr string, members []client.MemberStatus) bool {
 	cfg.Endpoints, cfg.Timeout = []string{addr}, probeTimeout
 	c, err := client.New(cfg)
 	if err != nil {
 		return false
 	}
 	defer c.Close()
-	_, err = c.ClusterStatus(ctx)
-	return err == nil
+	status, err := c.ClusterStatus(ctx)
+	return err == nil && slices.ContainsFunc(members, func(m client.MemberStatus) bool { return m.ID == status.Asked })
 }
