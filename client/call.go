@@ -60,7 +60,7 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	var noLeader error // the response of a member without a leader, which explains more than the members that are down
 	pause, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, false
 	for tries := 1; ; tries++ {
-		e := c.current.Load()
+		e := c.choose(ctx)
 		res, sent, err := callEndpoint(ctx, e, f)
 		if err == nil {
 			return res, nil
@@ -258,7 +258,7 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
 			return kind, nil
 		}
-		e := c.current.Load()
+		e := c.choose(ctx)
 		if _, _, err = callEndpoint(ctx, e, c.fetchServerKind); err != nil {
 			c.moveOn(e)
 		}
@@ -269,11 +269,13 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 // requireConcord returns an error unless the server is Concord. Call it before requests with additional
 // fields, which etcd would silently ignore. The parameter what names the request in the error.
 func (c *Client) requireConcord(ctx context.Context, what string) error {
-	if serverKind(c.server.Load()) == concordServer || c.isConcord(ctx) {
+	switch kind, err := c.findServerKind(ctx); {
+	case kind == concordServer:
 		return nil
-	}
-	if serverKind(c.server.Load()) == etcdServer {
+	case kind == etcdServer:
 		return kv.Errorf(kv.Unsupported, "%s requires a Concord server, but the server is etcd: %w", what, kv.ErrUnsupported)
+	case errors.Is(err, kv.ErrRateLimited), errors.Is(err, kv.ErrTokenSuspended):
+		return err
 	}
 	return kv.Errorf(kv.Unavailable, "%s requires a Concord server, but no endpoint responds; nothing was done", what)
 }

@@ -39,7 +39,8 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect; default 2 s.
+	// DialTimeout is the time limit of one attempt to connect; default 2 s. If an attempt takes a third of the
+	// remaining time of a call, the client also connects to the other endpoints, and uses the first that responds.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.

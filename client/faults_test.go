@@ -477,3 +477,22 @@ func TestCluster(t *testing.T) {
 		t.Errorf("transfer to an unknown member: %v, want ErrMemberNotFound", err)
 	}
 }
+
+// Silent servers must not use up the time limit of a call, even if it is shorter than the other time limits.
+func TestShortCallWithSilentServers(t *testing.T) {
+	t.Parallel()
+	addr, _ := serve(t, kvtest.NewModel(kv.Limits{}), server.Config{LogLevel: new(slog.LevelVar)})
+	silent := newProxy(t, addr)
+	silent.frozen.Store(true)
+	for _, call := range []func(*client.Client) error{
+		func(c *client.Client) error { _, err := c.Put(t.Context(), "a", "1"); return err },
+		func(c *client.Client) error {
+			return c.CallHTTP(t.Context(), http.MethodGet, "/v1/log-level", nil, nil)
+		},
+	} {
+		withMoreTime(t, func(timeout time.Duration) error {
+			endpoints := []string{silent.addr(), silent.addr(), addr}
+			return call(open(t, client.Config{Endpoints: endpoints, Timeout: timeout, DialTimeout: time.Hour, Stall: time.Hour}))
+		})
+	}
+}
