@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
 )
 
 // throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is full from the start is an error.
@@ -13,7 +14,9 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {
 		return result, err
 	}
-	if !errors.Is(err, ErrLost) {
+	if kv.CodeOf(err) == kv.ResourceExhausted || errors.Is(err, kv.ErrTokenSuspended) {
+		o.log.WarnContext(ctx, "the cluster rejects the requests; this client keeps waiting", "name", name, "err", err)
+	} else if !errors.Is(err, ErrLost) {
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
 	for pause := backoff(); errors.Is(err, ErrLost) || retry.TemporaryOrFull(err); result, err = wait() {

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,8 +75,7 @@ func TestLimitsOfOneToken(t *testing.T) {
 	team := f.clientWith(1, f.secret)
 	f.openWatch(f.members[1], f.secret)
 	f.openWatch(f.members[2], f.secret)
-	lease, err := team.Grant(ctx, kv.Grant{TTL: time.Hour})
-	f.must(lease, err)
+	f.must(team.Grant(ctx, kv.Grant{TTL: time.Hour}))
 	f.change(kv.TokenChange{Watches: new(int64(1)), Leases: new(int64(1))})
 	if _, err := team.Grant(ctx, kv.Grant{TTL: time.Hour}); !errors.Is(err, kv.ErrTooManyLeases) {
 		t.Errorf("second lease: %v", err)
@@ -93,35 +94,74 @@ func TestLimitsOfOneToken(t *testing.T) {
 	if u := f.usage(); u.Watches != 2 || u.Leases != 1 || u.Rejected != 5 || u.Requests < 8 || u.Limits.Leases != 1 {
 		t.Errorf("usage %+v, want 2 watches, 1 lease and 5 rejections", u)
 	}
+}
 
+// flood sends concurrent requests until limited reports a rejection.
+func (f *teamCluster) flood(name string, limited func() bool) {
+	poll.Until(f.t, "the rate of the token rejects a request of "+name, func() bool {
+		var rejected atomic.Bool
+		var all sync.WaitGroup
+		for range 16 {
+			all.Go(func() { rejected.CompareAndSwap(false, limited()) })
+		}
+		all.Wait()
+		return rejected.Load()
+	})
+}
+
+func TestRateOfOneToken(t *testing.T) {
+	t.Parallel()
+	f, ctx := newTeamCluster(t), t.Context()
+	team, key := f.clientWith(1, f.secret), []byte("in/key")
+	lease, err := team.Grant(ctx, kv.Grant{TTL: time.Hour})
+	f.must(lease, err)
+	wantOK := func(method, path string) {
+		if got := f.withCookie(method, path).StatusCode; got != http.StatusOK {
+			t.Errorf("%s %s: status %d", method, path, got)
+		}
+	}
+	lock := "/v1/locks/in/l?lease=" + lease.ID.String()
+	wantOK("POST", lock)
 	f.change(kv.TokenChange{Rate: new(int64(1))})
-	for name, limited := range map[string]func() bool{
-		"gRPC": func() bool {
-			_, err := kv.Put(ctx, team, "in/key", "x")
-			return errors.Is(err, kv.ErrRateLimited)
-		},
-		"gateway": func() bool {
-			_, code := f.request(f.members[1], httpRequest{"POST", "/v3/kv/range", `{"key":"aW4v"}`, f.secret})
-			return code == http.StatusTooManyRequests
-		},
-		"console": func() bool { return f.withCookie("GET", "/v1/keys/in/key").StatusCode == http.StatusTooManyRequests },
-	} {
-		for i := 0; !limited(); i++ {
-			if i == 20 {
-				t.Fatalf("%s ignores the rate of the token", name)
+
+	start := time.Now()
+	for range 12 {
+		f.must(kv.Put(ctx, team, "in/key", "x"))
+	}
+	if took := time.Since(start); took < 2*time.Second {
+		t.Errorf("two requests after the burst took only %v", took)
+	}
+
+	var idle sync.WaitGroup
+	for range 15 { // more than the rate admits or delays
+		idle.Go(func() {
+			wantOK("PUT", "/v1/leases/"+lease.ID.String())
+			wantOK("PUT", lock)
+			wantOK("GET", "/v1/watch?prefix=in/")
+			_, renewal := team.KeepAlive(ctx, lease.ID)
+			_, probe := team.Range(ctx, kv.Range{Key: key, CountOnly: true})
+			next, stop := iter.Pull2(team.Watch(ctx, kv.WatchRequest{Key: key, Progress: time.Millisecond}))
+			defer stop()
+			_, watch, _ := next()
+			_, progress, _ := next()
+			if err := errors.Join(renewal, probe, watch, progress); err != nil {
+				t.Errorf("an idle client at the rate limit: %v", err)
 			}
-		}
-		f.must(kv.Put(ctx, f.admin, "out/key", "x"))
+		})
 	}
-	for range 15 { // the token keeps its locks
-		f.must(team.KeepAlive(ctx, lease.ID))
-		if got := f.withCookie("PUT", "/v1/leases/"+lease.ID.String()).StatusCode; got != http.StatusOK {
-			t.Fatalf("renewal at the rate limit: status %d", got)
-		}
-	}
+	idle.Wait()
+
+	f.flood("a writer", func() bool {
+		_, err := kv.Put(ctx, team, "in/key", "x")
+		return errors.Is(err, kv.ErrRateLimited)
+	})
+	f.flood("the gateway", func() bool {
+		_, code := f.request(f.members[1], httpRequest{"POST", "/v3/kv/range", `{"key":"aW4v"}`, f.secret})
+		return code == http.StatusTooManyRequests
+	})
+	f.flood("the console", func() bool { return f.withCookie("GET", "/v1/keys/in/key").StatusCode == http.StatusTooManyRequests })
+	f.must(kv.Put(ctx, f.clientWith(1, f.accessToken(kv.NewAccessToken{Name: "other", Roles: []string{"inside"}})), "in/key", "x"))
 	f.must(team.Revoke(ctx, lease.ID))
-	f.change(kv.TokenChange{Rate: new(int64(0))})
-	f.must(kv.Put(ctx, team, "in/key", "x"))
 }
 
 func TestSuspendAndResume(t *testing.T) {

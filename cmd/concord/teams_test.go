@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
@@ -118,7 +120,13 @@ func TestOneTeamCannotStopAnother(t *testing.T) {
 		},
 		func() {
 			f.must(f.root.ChangeTokenByName(ctx, "b", kv.TokenChange{Rate: new(int64(1))}))
-			f.exhaust(kv.ErrRateLimited, func(int) error { _, err := f.greedy.Put(ctx, "b/0", ""); return err })
+			f.exhaust(kv.ErrRateLimited, func(int) error {
+				var calls errgroup.Group // consecutive calls are only delayed
+				for range 16 {
+					calls.Go(func() error { _, err := f.greedy.Put(ctx, "b/0", ""); return err })
+				}
+				return calls.Wait()
+			})
 		},
 	} {
 		f.must(f.quiet.Put(ctx, "a/key", "wrong"))

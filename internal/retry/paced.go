@@ -11,6 +11,12 @@ import (
 
 type pacedKey struct{}
 
+// pacing records the rejections of the calls with one context.
+type pacing struct {
+	report func(error)
+	last   atomic.Pointer[rejection]
+}
+
 type rejection struct {
 	err error
 	at  time.Time
@@ -25,7 +31,12 @@ func Paced(ctx context.Context) context.Context {
 	if ctx.Value(pacedKey{}) != nil {
 		return ctx
 	}
-	return context.WithValue(ctx, pacedKey{}, new(atomic.Pointer[rejection]))
+	return PacedWithReport(ctx, func(error) {})
+}
+
+// PacedWithReport is like [Paced], and reports each rejection that follows a minute without one.
+func PacedWithReport(ctx context.Context, report func(error)) context.Context {
+	return context.WithValue(ctx, pacedKey{}, &pacing{report: report})
 }
 
 // Unpaced undoes [Paced].
@@ -33,19 +44,21 @@ func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // WaitsForRate reports whether a call is repeated after err because of [Paced], and records this for [Throttled].
 func WaitsForRate(ctx context.Context, err error) bool {
-	last, _ := ctx.Value(pacedKey{}).(*atomic.Pointer[rejection])
-	if last == nil || !errors.Is(err, kv.ErrRateLimited) {
+	p, _ := ctx.Value(pacedKey{}).(*pacing)
+	if p == nil || !errors.Is(err, kv.ErrRateLimited) {
 		return false
 	}
-	last.Store(&rejection{err, time.Now()})
+	if before := p.last.Swap(&rejection{err, time.Now()}); before == nil || time.Since(before.at) >= time.Minute {
+		p.report(err)
+	}
 	return true
 }
 
 // Throttled returns the error of a call with ctx that has recently waited for the rate limit. An expired time limit then
 // proves nothing about the keys.
 func Throttled(ctx context.Context) error {
-	if last, _ := ctx.Value(pacedKey{}).(*atomic.Pointer[rejection]); last != nil {
-		if r := last.Load(); r != nil && time.Since(r.at) < recent {
+	if p, _ := ctx.Value(pacedKey{}).(*pacing); p != nil {
+		if r := p.last.Load(); r != nil && time.Since(r.at) < recent {
 			return r.err
 		}
 	}

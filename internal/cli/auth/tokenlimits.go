@@ -18,7 +18,9 @@ that you omit keep their values.
 
 Each member counts requests and watches separately. For this token, --rate and --watches
 replace the members' settings --rate-limit and --max-watches. Existing watches and leases
-remain, even above a new limit. 'concord top --callers' shows the current use.`
+remain, even above a new limit. 'concord top --callers' shows the current use.
+
+A member delays the requests above the rate, and rejects those that would wait over 1.5s.`
 
 const tokenSuspendHelp = `Reject all requests of an access token and interrupt its watches, until you run
 'concord token resume'.

@@ -3,6 +3,7 @@ package cmdutil
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"os"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/retry"
@@ -147,7 +149,7 @@ func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.
 	}
 	defer c.Close()
 	if IsLongRunning(env.command) {
-		ctx = retry.Paced(ctx)
+		ctx = retry.PacedWithReport(ctx, func(err error) { fmt.Fprintf(env.Err, "waiting: %s\n", output.ReplaceUnprintable(err.Error())) })
 	}
 	return f(ctx, c)
 }

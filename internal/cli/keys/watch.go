@@ -80,19 +80,18 @@ func runWatch(ctx context.Context, env *cmdutil.Env, opts *watchOptions, args []
 	if opts.exec != "" {
 		w.PrevKV = true
 	}
-	c, err := env.Connect()
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return followChanges(ctx, env, opts, c, w) })
+}
+
+func followChanges(ctx context.Context, env *cmdutil.Env, opts *watchOptions, c *client.Client, w kv.WatchRequest) error {
 	// Return an error if no member responds. The watch itself would retry without a
 	// time limit.
 	if err := cmdutil.CheckConnection(ctx, c, w.Key); err != nil {
 		return err
 	}
 	defer cmdutil.ReportOutages(ctx, env.Err, c, w.Key)()
-	if opts.initial || opts.revision != 0 { // another watch would miss the changes during its wait
-		ctx = retry.Paced(ctx)
+	if !opts.initial && opts.revision == 0 { // this watch would miss the changes while it waits for its start
+		ctx = retry.Unpaced(ctx)
 	}
 	remaining := opts.limit
 	changes := c.Watch(ctx, w)

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,10 +22,16 @@ func (t *logTime) due() bool {
 	return (now-last >= 60 || now < last) && t.CompareAndSwap(last, now)
 }
 
+// mayLog limits the log lines about all callers together to one per second on average.
+func (l *Limits) mayLog() bool {
+	const logKey, logBurst = 1, 20
+	_, ok := l.requestRate.reserve(logKey, time.Second, logBurst*time.Second, 0)
+	return ok
+}
+
 // reject counts and logs a request that has failed because of a limit or a suspension. It returns err.
 func (l *Limits) reject(s sender, err error) error {
-	const logKey, logBurst = 1, 20 // all callers together cause one line per second on average
-	if n := s.rejected.Add(1); s.lastRejection.due() && l.requestRate.takeAt(logKey, time.Second, logBurst*time.Second) == 0 {
+	if n := s.rejected.Add(1); s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n)
 	}
 	return err
@@ -34,48 +42,38 @@ func (l *Limits) Rejected(ctx context.Context, c gate.Client, err error) {
 	_ = l.reject(l.identify(ctx, c), err)
 }
 
-// AdmitHTTP counts an HTTP request. It returns an error if the caller is suspended or has reached its rate
-// limit. wait is the time until this limit admits the next request. upkeep is true for the renewal or revocation of a lease.
-func (l *Limits) AdmitHTTP(ctx context.Context, c gate.Client, upkeep bool) (wait time.Duration, err error) {
-	s := l.identify(ctx, c)
-	s.upkeep = upkeep
+// AdmitHTTP counts an HTTP request, and waits for its turn. It returns an error if the caller is suspended or has
+// reached its rate limit. wait is then the time until this limit admits a request without a delay.
+func (l *Limits) AdmitHTTP(r *http.Request, c gate.Client) (wait time.Duration, err error) {
+	s := l.identify(r.Context(), c)
+	s.class = classOfHTTP(r)
 	l.open.assign(c.Conn, s.caller)
-	return l.admitRequest(s)
+	return l.admitRequest(r.Context(), s)
 }
 
-func (l *Limits) admitRequest(s sender) (wait time.Duration, err error) {
+func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration, err error) {
 	s.requests.Add(1)
 	own, _ := l.limitsOf(s)
 	if own.Suspended {
 		return 0, l.reject(s, kv.ErrTokenSuspended)
 	}
-	if wait = l.takeRate(s, own); wait == 0 {
+	wait, ok := l.reserveRate(ctx, s, own.Rate)
+	if wait == 0 {
 		return 0, nil
+	}
+	l.limitReached("rate", cmp.Or(own.Rate, int64(l.cfg.Burst)))
+	if ok {
+		if s.lastDelay.due() && l.mayLog() {
+			l.log.Warn("delayed a request: the token has reached its rate", "caller", s.name, "rate", s.class.rate(own.Rate))
+		}
+		retry.Sleep(ctx, wait)
+		return 0, ctx.Err()
 	}
 	err, setting := error(kv.ErrRateLimited), "--rate-limit"
 	if own.Rate > 0 {
-		err, setting = fmt.Errorf("the limit of %s is %d per second: %w", s.name, own.Rate, err), "the limit of the token"
+		err, setting = fmt.Errorf("the limit of %s is %d per second: %w", s.name, s.class.rate(own.Rate), err), "the limit of the token"
 	}
-	l.limitReached("rate", cmp.Or(own.Rate, int64(l.cfg.Burst)))
 	return wait, l.reject(s, kv.WithNextStep(err, fmt.Sprintf("wait %v, or raise %s", wait.Round(time.Millisecond), setting)))
-}
-
-// minTokenBurst lets one command, which can need several requests, succeed at the lowest rate.
-const minTokenBurst = 10
-
-// minUpkeepRate is the lowest limit of a token for renewals and revocations per second.
-const minUpkeepRate = 100
-
-// takeRate is [rateLimiter.take]. A token with its own rate can send the requests of one second at once.
-func (l *Limits) takeRate(s sender, own kv.TokenLimits) (wait time.Duration) {
-	if own.Rate > 0 {
-		key, interval := s.mark, time.Second/time.Duration(own.Rate)
-		if s.upkeep { // counted apart, so that other requests cannot end a lock or prevent its release
-			key, interval = ^key, min(interval, time.Second/minUpkeepRate)
-		}
-		return l.requestRate.takeAt(key, interval, max(time.Second, minTokenBurst*interval))
-	}
-	return l.requestRate.take(s.key)
 }
 
 // acquire increments count, unless it would exceed limit. A limit of 0 means no limit.

@@ -72,7 +72,7 @@ func (t *callerTable) addressKey(a address) uint64 {
 
 // rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
 // annex A, virtual scheduling). callerEntry.value stores what this algorithm calls the
-// "theoretical arrival time" of the next request.
+// "theoretical arrival time" of the next request, and callerEntry.extra the interval.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time
@@ -95,22 +95,25 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	if r.interval == 0 {
 		return 0
 	}
-	return r.takeAt(key, r.interval, r.burst)
+	wait, _ = r.reserve(key, r.interval, r.burst, 0)
+	return wait
 }
 
-// takeAt is like take for a caller with its own rate.
-func (r *rateLimiter) takeAt(key uint64, interval, burst time.Duration) (wait time.Duration) {
+// reserve returns the time until the turn of a request, behind all earlier ones. If this exceeds longest, ok is false,
+// and the request has no turn.
+func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)
-	p.value = now + min(p.value-now, int64(burst)) // a higher rate applies at once
+	defer lock.Unlock()
+	if p.extra != int64(interval) { // a new rate applies at once
+		p.value, p.extra = now, int64(interval)
+	}
 	done := max(p.value, now) + int64(interval)
-	if wait = time.Duration(done-now) - burst; wait > 0 {
-		lock.Unlock()
-		return wait
+	if wait = max(0, time.Duration(done-now)-burst); wait > longest {
+		return wait, false
 	}
 	p.value = done
-	lock.Unlock()
-	return 0
+	return wait, true
 }
 
 // keyedCounter limits the number of open connections of each address to max. If

@@ -229,7 +229,7 @@ func BenchmarkRate(b *testing.B) {
 	b.Run("address", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			_, _ = l.admitRequest(l.identify(ctx, client))
+			_, _ = l.admitRequest(ctx, l.identify(ctx, client))
 		}
 	})
 	b.Run("token", func(b *testing.B) {
@@ -237,7 +237,7 @@ func BenchmarkRate(b *testing.B) {
 		with := gate.Client{Credentials: gate.TokenCredentials(kv.NewSecretToken())}
 		l.User = func(context.Context, gate.Credentials) kv.Caller { return kv.Caller{User: "token:a", Token: 7} }
 		for b.Loop() {
-			_, _ = l.admitRequest(l.identify(ctx, with))
+			_, _ = l.admitRequest(ctx, l.identify(ctx, with))
 		}
 	})
 	b.Run("send", func(b *testing.B) {

@@ -3,7 +3,7 @@ package limits
 import (
 	"cmp"
 	"context"
-	"time"
+	"errors"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,14 +24,12 @@ func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 		if own.Suspended {
 			return etcdapi.StatusOf(l.reject(s, kv.ErrTokenSuspended))
 		}
-		wait := l.takeRate(s, own)
-		if wait == 0 {
-			return nil
-		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		wait, ok := l.reserveRate(ctx, s, own.Rate)
+		if wait > 0 && !retry.Sleep(ctx, wait) {
 			return etcdapi.StatusOf(context.Cause(ctx))
+		}
+		if ok {
+			return nil
 		}
 	}
 }
@@ -47,18 +46,40 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	if unlimitedServices[service] {
 		return
 	}
-	handle, upkeep := m.Handler, m.MethodName == "LeaseRevoke"
+	name := "/" + service + "/" + m.MethodName
+	handle, class, isRange := m.Handler, methodClasses[name], name == "/etcdserverpb.KV/Range"
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		s := l.identify(ctx, etcdapi.ClientOf(ctx))
-		s.upkeep = upkeep
-		if _, err := l.admitRequest(s); err != nil {
+		s.class = class
+		// A write waits before it is received, because a large one would hold memory that all callers share.
+		if isRange && l.hasOwnRate(s) {
+			decode = l.admitDecoded(ctx, s, decode)
+		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}
 		response, err := handle(srv, ctx, decode, by)
 		if status.Code(err) == codes.ResourceExhausted {
-			_ = l.reject(s, cmp.Or(wire.FromStatus(status.Convert(err)), err))
+			if cause := cmp.Or(wire.FromStatus(status.Convert(err)), err); !errors.Is(cause, kv.ErrRateLimited) { // already counted
+				_ = l.reject(s, cause)
+			}
 		}
 		return response, err
+	}
+}
+
+func (l *Limits) hasOwnRate(s sender) bool {
+	own, _ := l.limitsOf(s)
+	return own.Rate > 0
+}
+
+// admitDecoded adds the admission to decode, for a request whose class depends on its content.
+func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) error) func(any) error {
+	return func(request any) error {
+		invalid := decode(request)
+		if _, err := l.admitRequest(ctx, s.of(request)); err != nil {
+			return etcdapi.StatusOf(err)
+		}
+		return invalid
 	}
 }
 
@@ -72,8 +93,8 @@ func (l *Limits) limitStream(service string, m *grpc.StreamDesc) {
 func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, stream grpc.ServerStream) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)
-	s.upkeep = name == "/etcdserverpb.Lease/LeaseKeepAlive"
-	if _, err := l.admitRequest(s); err != nil {
+	s.class = methodClasses[name]
+	if _, err := l.admitRequest(stream.Context(), s); err != nil {
 		return etcdapi.StatusOf(err)
 	}
 	err := l.checkMemory(l.open.assign(client.Conn, s.caller), kv.ErrTooManyStreams)
@@ -178,5 +199,5 @@ func (s *limitedStream) RecvMsg(m any) error {
 		s.receivedFirst = true
 		return nil
 	}
-	return s.limits.admitMessage(s.ctx, s.from)
+	return s.limits.admitMessage(s.ctx, s.from.of(m))
 }

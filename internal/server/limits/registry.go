@@ -33,7 +33,7 @@ type caller struct {
 	name string
 
 	requests, rejected, streams, watches atomic.Int64
-	lastRejection, lastShed              logTime
+	lastRejection, lastDelay, lastShed   logTime
 
 	// Guarded by callerRegistry.mu.
 	measured kv.CallerUsage // the totals and rates at the last measurement
@@ -45,9 +45,8 @@ func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 
 // sender is the caller of a request. mark is the [kv.TokenID.Mark] of its access token, or 0.
 type sender struct {
 	*caller
-	mark uint64
-	// upkeep is true if the request renews or revokes a lease.
-	upkeep bool
+	mark  uint64
+	class class
 }
 
 // verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.

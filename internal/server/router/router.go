@@ -105,8 +105,7 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		upkeep := strings.HasPrefix(r.URL.Path, "/v1/leases/") && (r.Method == http.MethodPut || r.Method == http.MethodDelete)
-		if wait, err := p.limits.AdmitHTTP(r.Context(), p.client(r), upkeep); err != nil {
+		if wait, err := p.limits.AdmitHTTP(r, p.client(r)); err != nil {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
 			httpapi.WriteStreamError(w, r, err)
 			return
