@@ -33,7 +33,17 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	for _, l := range expired {
 		leases = append(leases, ExpiredLease{ID: l.ID, Generation: l.Generation})
 	}
-	return leases, m.addModRevisions(keys, now), more
+	keys = m.addModRevisions(keys, now)
+	first := m.likeFirst(keys)
+	return leases, first, more || len(first) < len(keys)
+}
+
+// likeFirst keeps either the keys with a quota or the others. A revision with both would let the values of a quota
+// displace the history of other keys.
+func (m *Machine) likeFirst(keys []ExpiredKey) []ExpiredKey {
+	quotas := &m.config.Load().quotas
+	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
+	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
 }
 
 // addModRevisions sets ModRevision in each element of keys. It removes the keys that

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,6 +52,25 @@ func TestQuotaJudgesNetChange(t *testing.T) {
 			wantEqual(t, fmt.Sprint("use ", i), m.Quotas(), []kv.Quota{{Prefix: "a/", MaxBytes: 100, MaxKeys: 2, Bytes: c.bytes, Keys: c.keys}})
 			m.restart()
 		}
+	}
+}
+
+// A revision with both kinds of keys would put the values of a quota into the history of the other keys.
+func TestKeysWithQuotaExpireApart(t *testing.T) {
+	m := newTestMachine(t).atLevel3()
+	m.mustApply(quotaOf("a/", 100, 0))
+	for i, key := range []string{"a/1", "b/1", "a/2", "b/2"} {
+		m.mustApply(encodeOps(kv.Op{Kind: kv.OpPut, Key: []byte(key), TTL: time.Duration(i+1) * time.Second}))
+	}
+	m.time += 10_000
+	for _, want := range []string{"a/1 a/2 true", "b/1 b/2 false"} {
+		_, keys, more := m.Expired(kv.Time(m.time), 10)
+		got := ""
+		for _, k := range keys {
+			got += string(k.Key) + " "
+		}
+		wantEqual(t, "expired keys and more", fmt.Sprint(got, more), want)
+		m.mustApply(EncodeExpire(nil, 1, nil, keys))
 	}
 }
 
