@@ -2133,6 +2133,7 @@ components:
         rule: {type: string, description: A keyword of JSON Schema.}
         expected: {type: string}
         warn: {type: boolean, description: Whether the write would succeed nevertheless.}
+        optional_map: {type: string, description: 'For a required key: the prefix of an optional map with which it can be deleted.'}
     NewMember:
       type: object
       required: [peer_addrs]

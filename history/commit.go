@@ -36,6 +36,9 @@ func (p *Plan) batch(changes []Change) int {
 	limits, size := &p.Request.Limits, int64(0)
 	for i := range changes {
 		size += int64(2*len(changes[i].Key) + len(valueOf(changes[i].New))) // the comparison also contains the key
+		if p.exempt[string(changes[i].Key)] {
+			size += int64(len(changes[i].Key)) + 1
+		}
 		if i > 0 && (i == limits.Ops || size > limits.RequestBytes) {
 			return i
 		}
@@ -70,6 +73,9 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 		if rev, err = p.write(marked, batch); errors.Is(err, kv.ErrQuotaExceeded) && len(batch) < len(rest) && !reordered {
 			reordered = true
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
+			continue
+		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
+			_, _ = p.Violations(ctx) // the next attempt reports those that remain
 			continue
 		} else if err != nil {
 			break
@@ -126,16 +132,23 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	return kv.WithAuthor(ctx, author)
 }
 
+// op returns the write of c, without its TTL.
+func (c *Change) op() kv.Op {
+	if c.New == nil {
+		return kv.Op{Kind: kv.OpDelete, Key: c.Key}
+	}
+	return kv.Op{Kind: kv.OpPut, Key: c.Key, Value: c.New.Value, Lease: c.New.Lease}
+}
+
 func (p *Plan) write(ctx context.Context, batch []Change) (kv.Revision, error) {
 	t := kv.Txn{Compare: make([]kv.Compare, len(batch)), Success: make([]kv.Op, len(batch))}
 	for i, c := range batch {
 		t.Compare[i] = unchanged(c.Key, modRevision(c.Old))
-		if c.New == nil {
-			t.Success[i] = kv.Op{Kind: kv.OpDelete, Key: c.Key}
-			continue
+		t.Success[i] = c.op()
+		if p.exempt[string(c.Key)] {
+			t.Success[i].End = append(bytes.Clone(c.Key), 0) // schemas do not apply to a range
 		}
-		t.Success[i] = kv.Op{Kind: kv.OpPut, Key: c.Key, Value: c.New.Value, Lease: c.New.Lease}
-		if c.New.Expires != 0 {
+		if c.New != nil && c.New.Expires != 0 {
 			t.Success[i].TTL = max(c.New.Expires.Sub(p.now)-time.Since(p.clockRead), time.Millisecond)
 		}
 	}

@@ -26,11 +26,11 @@ type Store interface {
 }
 
 // Join combines a store and its journal.
-func Join(s kv.Store, h kv.History) Store {
-	return struct {
-		kv.Store
-		kv.History
-	}{s, h}
+func Join(s kv.Store, h kv.History) Store { return joined{s, h} }
+
+type joined struct {
+	kv.Store
+	kv.History
 }
 
 // Pages yields the pages of a query until the last one, or until an error. A page can be empty.

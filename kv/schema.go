@@ -36,11 +36,18 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
+	// OptionalMap is set for the deletion of a required key, if the schema allows a map around it to be absent. It is the
+	// prefix of the keys of the innermost such map.
+	OptionalMap string
 }
 
 // String returns one line with the key, the expected value and the rule.
 func (v Violation) String() string {
-	return fmt.Sprintf("key %.300q: expected %s (rule %s)", v.Key, v.Expected, v.Rule)
+	text := fmt.Sprintf("key %.300q: expected %s (rule %s)", v.Key, v.Expected, v.Rule)
+	if v.OptionalMap != "" {
+		text += fmt.Sprintf(", unless the whole prefix %.300q is deleted", v.OptionalMap)
+	}
+	return text
 }
 
 // SchemaCompiler returns the function that checks a put, or the deletion of one key, against a schema. That function

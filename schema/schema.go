@@ -17,14 +17,17 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 	}
 	return func(op *kv.Op) *kv.Violation {
 		var v *keyschema.Violation
+		optional := ""
 		if name := string(op.Key[len(s.Prefix):]); op.Kind == kv.OpPut {
 			v = compiled.CheckPut(name, op.Value)
-		} else {
-			v = compiled.CheckDelete(name)
+		} else if v = compiled.CheckDelete(name); v != nil {
+			if m := compiled.OptionalMap(name); m != "" {
+				optional = s.Prefix + m + "/"
+			}
 		}
 		if v == nil {
 			return nil
 		}
-		return &kv.Violation{Key: string(op.Key), Rule: v.Rule, Expected: v.Expected, Warn: s.Warn}
+		return &kv.Violation{Key: string(op.Key), Rule: v.Rule, Expected: v.Expected, Warn: s.Warn, OptionalMap: optional}
 	}, nil
 }

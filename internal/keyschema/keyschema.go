@@ -72,6 +72,18 @@ func (s *Schema) CheckDelete(name string) *Violation {
 	return &Violation{name, "required", expectedRequired}
 }
 
+// OptionalMap returns the innermost map around a key that may be absent, as in "db/tls", or "" if there is none.
+func (s *Schema) OptionalMap(name string) string {
+	c := s.newChecker(maxSteps)
+	path, _ := c.locate(name)
+	for n := len(path) - 1; n > 0; n-- {
+		if c.probe(path[:n], &value{kind: absent}) == nil && !c.exhausted() {
+			return strings.Join(path[:n], "/")
+		}
+	}
+	return ""
+}
+
 // Relations returns the sorted keywords of this schema that relate several keys. Only CheckAll checks them completely.
 func (s *Schema) Relations() []string {
 	found, seen := map[string]bool{}, map[*node]bool{}

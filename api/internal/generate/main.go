@@ -57,7 +57,7 @@ func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
 		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
-		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, kv.Limits{}),
+		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
 		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
 	)

@@ -133,10 +133,11 @@ func ToWrites(p *PlannedWrites) []kv.Op {
 
 // Violation is [kv.Violation] in JSON.
 type Violation struct {
-	Key      string `json:"key"`
-	Rule     string `json:"rule" doc:"A keyword of JSON Schema."`
-	Expected string `json:"expected"`
-	Warn     bool   `json:"warn" doc:"Whether the write would succeed nevertheless."`
+	Key         string `json:"key"`
+	Rule        string `json:"rule" doc:"A keyword of JSON Schema."`
+	Expected    string `json:"expected"`
+	Warn        bool   `json:"warn" doc:"Whether the write would succeed nevertheless."`
+	OptionalMap string `json:"optional_map,omitempty" doc:"For a required key: the prefix of an optional map with which it can be deleted."`
 }
 
 // Violations is a list of violations.

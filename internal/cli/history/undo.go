@@ -149,23 +149,16 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	case !o.dryRun:
 		res, err = commit(ctx, env, o, p)
 	case !kv.AuthorOf(ctx).OverrideSchema:
-		cmdutil.PrintViolations(env.Err, cmdutil.Violations(ctx, c, writesOf(p)))
+		all, _ := p.Violations(ctx) // an older member has no schemas, and a reader may not check them
+		cmdutil.PrintViolations(env.Err, all)
+		if slices.ContainsFunc(all, func(v kv.Violation) bool { return !v.Warn }) {
+			err = fmt.Errorf("%w; nothing was written", kv.ErrSchemaViolation)
+		}
 	}
 	if env.Format == "json" {
 		err = cmp.Or(err, output.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
 	}
 	return err
-}
-
-func writesOf(p *history.Plan) (writes []kv.Op) {
-	for _, c := range p.Changes {
-		op := kv.Op{Kind: kv.OpDelete, Key: c.Key}
-		if c.New != nil {
-			op.Kind, op.Value = kv.OpPut, c.New.Value
-		}
-		writes = append(writes, op)
-	}
-	return writes
 }
 
 // planHint adds the next step to an error of [history.PlanUndo].

@@ -30,7 +30,7 @@ func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 		keysapi.Routes(keysapi.Config{
 			Store: store, Capabilities: cfg.Capabilities, Limits: cfg.Limits,
 		}),
-		historyapi.Routes(cfg.Capabilities.History, cfg.Limits),
+		historyapi.Routes(cfg.Capabilities.History, cfg.Capabilities.Schemas, cfg.Limits),
 		locksapi.Routes(p.gate.Renewing(store)), queuesapi.Routes(cfg.Limits),
 		servicesapi.Routes(servicesapi.Config{
 			Store: p.gate.Renewing(store), Members: cfg.Cluster.Members,

@@ -1855,6 +1855,8 @@ export interface components {
             expected: string;
             /** @description Whether the write would succeed nevertheless. */
             warn: boolean;
+            /** @description For a required key: the prefix of an optional map with which it can be deleted. */
+            optional_map?: string;
         };
         NewMember: {
             name?: string;

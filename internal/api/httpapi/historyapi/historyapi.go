@@ -16,13 +16,14 @@ import (
 )
 
 type api struct {
-	journal kv.History // nil if the member has none
+	journal kv.History     // nil if the member has none
+	schemas kv.SchemaAdmin // nil if it has none
 	limits  kv.Limits
 }
 
 // Routes returns the routes. If journal is nil, they return an error with the code [kv.Unsupported].
-func Routes(journal kv.History, limits kv.Limits) []httpapi.Route {
-	a := &api{journal, limits.WithDefaults()}
+func Routes(journal kv.History, schemas kv.SchemaAdmin, limits kv.Limits) []httpapi.Route {
+	a := &api{journal, schemas, limits.WithDefaults()}
 	return []httpapi.Route{
 		bind(a, &wire.GetHistory, func(r *httpapi.Request, _ *wire.None) (wire.HistoryPage, error) { return a.records(r, false) }),
 		bind(a, &wire.GetAudit, func(r *httpapi.Request, _ *wire.None) (wire.HistoryPage, error) { return a.records(r, true) }),

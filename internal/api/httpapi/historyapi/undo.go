@@ -27,7 +27,7 @@ func (a *api) undo(r *httpapi.Request, body *wire.UndoRequest) (out wire.UndoRes
 		return out, err
 	}
 	request.Reserve = r.Store.Reserve
-	plan, err := history.PlanUndo(ctx, history.Join(&serialStore{Store: r.Store}, a.journal), request)
+	plan, err := history.PlanUndo(ctx, history.Join(&serialStore{Store: r.Store, SchemaAdmin: a.schemas}, a.journal), request)
 	if errors.As(err, new(*history.LastChangeError)) {
 		return out, kv.WithNextStep(err, "select the change with the field revisions; GET /v1/history lists the changes")
 	} else if err != nil {
@@ -94,7 +94,8 @@ func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) 
 // does not support.
 type serialStore struct {
 	kv.Store
-	mu sync.Mutex
+	kv.SchemaAdmin // used only after a schema has rejected a write
+	mu             sync.Mutex
 }
 
 func (s *serialStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
