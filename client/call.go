@@ -60,8 +60,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	var noLeader error // the response of a member without a leader, which explains more than the members that are down
 	pause, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, false
 	for tries := 1; ; tries++ {
-		e := c.choose(ctx)
-		res, sent, err := callEndpoint(ctx, e, f)
+		e := c.current.Load()
+		res, sent, err := attempt(ctx, c, e, again, f)
 		if err == nil {
 			return res, nil
 		}
@@ -258,8 +258,8 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
 			return kind, nil
 		}
-		e := c.choose(ctx)
-		if _, _, err = callEndpoint(ctx, e, c.fetchServerKind); err != nil {
+		e := c.current.Load()
+		if _, _, err = attempt(ctx, c, e, alwaysRetry, c.fetchServerKind); err != nil {
 			c.moveOn(e)
 		}
 	}

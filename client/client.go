@@ -39,15 +39,15 @@ type Config struct {
 	// Timeout is the time limit of a call with all its retries, if the context of the
 	// call has no deadline; default 10 s. It does not apply to watches.
 	Timeout time.Duration
-	// DialTimeout is the time limit of one attempt to connect; default 2 s. If an attempt takes a third of the
-	// remaining time of a call, the client also connects to the other endpoints, and uses the first that responds.
+	// DialTimeout is the time limit of one attempt to connect; default 2 s.
 	DialTimeout time.Duration
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
 	ConnectTimeout time.Duration
 	// Stall is the time without any response from an endpoint after which the client
 	// checks the health of the endpoint; default 1 s. If the endpoint does not respond
-	// within twice this time, the client closes the connection.
+	// within twice this time, the client closes the connection. A call with a near deadline checks
+	// earlier, and continues at another endpoint if only that one has a connection or a quorum.
 	Stall time.Duration
 	// Backoff is the pause after all endpoints have failed. It doubles after each further failure
 	// of all endpoints, up to MaxBackoff. Half of each pause is random. The defaults are 20 ms and

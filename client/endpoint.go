@@ -19,13 +19,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -246,49 +244,6 @@ func (e *endpoint) reconnect(conn *connection) error {
 	}
 	e.conn.Store(fresh)
 	return conn.Close()
-}
-
-// patience returns how long a call waits for one silent endpoint: limit, or less if the deadline is near.
-func patience(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(limit, time.Until(deadline)/3)
-	}
-	return limit
-}
-
-// choose returns the endpoint for the next attempt of a call. That is the current one, unless its attempt to connect
-// could use up the time of the call, and another endpoint connects first.
-func (c *Client) choose(ctx context.Context) *endpoint {
-	e := c.current.Load()
-	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // the stream shows a connection without a lock
-		return e
-	}
-	headStart := patience(ctx, c.cfg.DialTimeout)
-	if headStart == c.cfg.DialTimeout {
-		return e
-	}
-	for start := time.Now(); e.state() == connectivity.Connecting && retry.Sleep(ctx, time.Millisecond); {
-		if time.Since(start) < headStart {
-			continue
-		}
-		for _, other := range c.endpoints() {
-			if other.state() == connectivity.Ready {
-				c.current.CompareAndSwap(e, other)
-				return other
-			}
-		}
-	}
-	return e
-}
-
-// state returns the state of the connection. An idle one starts to connect.
-func (e *endpoint) state() connectivity.State {
-	conn := e.conn.Load()
-	if state := conn.GetState(); state != connectivity.Idle {
-		return state
-	}
-	conn.Connect()
-	return connectivity.Connecting
 }
 
 // watchStalls checks the health of each endpoint that has calls in progress but sends no responses.

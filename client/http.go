@@ -116,7 +116,7 @@ func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 		var silent []*endpoint
 		for k := range all {
 			e := all[(start+k)%len(all)]
-			if k+1 < len(all) && !responds(ctx, e.conn.Load(), patience(ctx, c.cfg.Stall)) {
+			if k+1 < len(all) && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
 				silent = append(silent, e)
 				c.moveOn(e)
 			} else if !yield(e) {

@@ -139,7 +139,7 @@ func (q *Queue) Work(ctx context.Context, do func(context.Context, *Job) error) 
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			q.opts.log.WarnContext(ctx, "cannot receive or finish a job; the job stays in the queue", "queue", q.name, "err", err)
+			q.opts.log.WarnContext(ctx, "cannot receive or finish a job; unfinished jobs stay in the queue", "queue", q.name, "err", err)
 			pause.Wait(ctx)
 		}
 	}

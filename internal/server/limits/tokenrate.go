@@ -38,6 +38,7 @@ var methodClasses = map[string]class{
 	"/v3lockpb.Lock/Unlock":              leaseClass,
 	"/v3electionpb.Election/Resign":      leaseClass,
 	"/etcdserverpb.Watch/Watch":          watchClass,
+	"/etcdserverpb.Auth/AuthStatus":      probeClass,
 	"/etcdserverpb.Cluster/MemberList":   probeClass,
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }

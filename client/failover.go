@@ -1,0 +1,90 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/connectivity"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// patience returns how long a call waits for a silent endpoint: [Config.Stall], or less if the deadline is near.
+func (c *Client) patience(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(c.cfg.Stall, time.Until(deadline)/4)
+	}
+	return c.cfg.Stall
+}
+
+var errAbandoned = errors.New("another endpoint works")
+
+// attempt is like callEndpoint, but ends early if e does not work while another endpoint does. That one is then
+// the current endpoint. A member that hangs or is cut off would otherwise use up the time of the call.
+func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
+	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // a timer is too expensive for each combined call
+		return callEndpoint(ctx, e, f)
+	}
+	limited, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	defer time.AfterFunc(c.patience(ctx), func() {
+		if other := c.betterThan(limited, e); other != nil {
+			c.current.CompareAndSwap(e, other)
+			if e.isConnecting() || c.mayRepeat(limited, again) {
+				abandon(errAbandoned)
+			}
+		}
+	}).Stop()
+	res, sent, err = callEndpoint(limited, e, f)
+	if context.Cause(limited) == errAbandoned && (kv.CodeOf(err) == kv.Canceled || kv.CodeOf(err) == kv.Unavailable) {
+		if err = kv.ErrTimeout; !sent {
+			err = e.notSent(err)
+		}
+	}
+	return res, sent, err
+}
+
+func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
+
+// betterThan returns the first other endpoint that has what e lacks: a connection, or else a quorum. The result is nil if
+// there is none, or if e is only slow.
+func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	works := hasQuorum
+	if e.isConnecting() {
+		works = func(ctx context.Context, e *endpoint) bool {
+			conn := e.conn.Load()
+			return responds(ctx, conn, c.cfg.DialTimeout) && conn.GetState() == connectivity.Ready
+		}
+	}
+	limited, stop := context.WithTimeout(ctx, c.patience(ctx))
+	defer stop()
+	if works(limited, e) {
+		return nil
+	}
+	all := c.endpoints()
+	found := make(chan *endpoint, len(all))
+	for _, other := range all {
+		go func() {
+			if other == e || !works(ctx, other) {
+				other = nil
+			}
+			found <- other
+		}()
+	}
+	for range all {
+		if other := <-found; other != nil {
+			return other
+		}
+	}
+	return nil
+}
+
+// hasQuorum sends a linearizable read that needs no login. A rejection of the credentials counts as a response.
+func hasQuorum(ctx context.Context, e *endpoint) bool {
+	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
+	return err == nil || ctx.Err() == nil && !resumable(fromStatus(err))
+}

@@ -1,0 +1,49 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/server"
+)
+
+// cutOff is a member that responds to its clients, but waits for a quorum.
+type cutOff struct{ *concord.Node }
+
+func never[R any](ctx context.Context) (none R, _ error) {
+	<-ctx.Done()
+	return none, ctx.Err()
+}
+
+func (cutOff) AuthStatus(ctx context.Context) (kv.AuthStatus, error) {
+	return never[kv.AuthStatus](ctx)
+}
+func (cutOff) Txn(ctx context.Context, _ kv.Txn) (kv.TxnResult, error) {
+	return never[kv.TxnResult](ctx)
+}
+func (cutOff) Range(ctx context.Context, _ kv.Range) (kv.RangeResult, error) {
+	return never[kv.RangeResult](ctx)
+}
+
+func TestCallLeavesMemberWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	ctx, node := t.Context(), concordtest.Start(t, 1).Node(0)
+	first, _ := serveCluster(t, cutOff{node}, node, server.Config{})
+	second, _ := serveCluster(t, node, node, server.Config{})
+	withMoreTime(t, func(timeout time.Duration) error {
+		cfg := client.Config{Endpoints: []string{first, second}, Stall: time.Hour, Timeout: timeout}
+		_, write := open(t, cfg).Put(ctx, "a", "1")
+		_, read := kv.Get(ctx, open(t, cfg), "a", kv.Strong)
+		cfg.NoRequestIDs = true
+		if _, err := open(t, cfg).Put(ctx, "a", "2"); !errors.Is(err, kv.ErrTimeout) {
+			return errors.Join(errors.New("a write without a request ID has not waited for its outcome"), err)
+		}
+		return errors.Join(write, read)
+	})
+}
