@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -226,6 +227,8 @@ func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 		return c.noEndpointError(ctx.Err())
 	case ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
 		return ctx.Err() // the deadline or cancellation of the caller
+	case unknown != nil && strings.HasPrefix(unknown.Error(), connectionLost):
+		return unavailable(unknown.Error()+"; "+kv.ErrUnavailable.Message, unknown)
 	case unknown != nil && errors.Is(unknown, kv.ErrUnavailable):
 		return unknown
 	case unknown != nil:

@@ -32,7 +32,7 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 	defer time.AfterFunc(c.patience(ctx), func() {
 		if other := c.betterThan(limited, e); other != nil {
 			c.current.CompareAndSwap(e, other)
-			if e.isConnecting() || c.mayRepeat(limited, again) {
+			if e.isConnecting() || c.session.isLoggingIn() || c.mayRepeat(limited, again) {
 				abandon(errAbandoned)
 			}
 		}

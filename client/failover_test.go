@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,13 +32,36 @@ func (cutOff) Range(ctx context.Context, _ kv.Range) (kv.RangeResult, error) {
 	return never[kv.RangeResult](ctx)
 }
 
-func TestCallLeavesMemberWithoutQuorum(t *testing.T) {
+func (cutOff) CheckPassword(ctx context.Context, _, _ string) (uint64, error) {
+	return never[uint64](ctx)
+}
+
+func TestLoginLeavesMemberWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	ctx, node := t.Context(), concordtest.Start(t, 1).Node(0)
+	endpoints := cutOffAndHealthy(t)
+	withMoreTime(t, func(timeout time.Duration) error {
+		cfg := client.Config{Endpoints: endpoints[:1], Stall: time.Hour, Timeout: timeout, User: "u", Password: "p"}
+		if _, err := open(t, cfg).Put(t.Context(), "a", "1"); err == nil || !strings.Contains(err.Error(), "cannot log in") {
+			return errors.Join(errors.New("the error does not name the login"), err)
+		}
+		cfg.Endpoints = endpoints
+		_, err := open(t, cfg).Put(t.Context(), "a", "1")
+		return err
+	})
+}
+
+func cutOffAndHealthy(t *testing.T) []string {
+	node := concordtest.Start(t, 1).Node(0)
 	first, _ := serveCluster(t, cutOff{node}, node, server.Config{})
 	second, _ := serveCluster(t, node, node, server.Config{})
+	return []string{first, second}
+}
+
+func TestCallLeavesMemberWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	ctx, endpoints := t.Context(), cutOffAndHealthy(t)
 	withMoreTime(t, func(timeout time.Duration) error {
-		cfg := client.Config{Endpoints: []string{first, second}, Stall: time.Hour, Timeout: timeout}
+		cfg := client.Config{Endpoints: endpoints, Stall: time.Hour, Timeout: timeout}
 		_, write := open(t, cfg).Put(ctx, "a", "1")
 		_, read := kv.Get(ctx, open(t, cfg), "a", kv.Strong)
 		cfg.NoRequestIDs = true

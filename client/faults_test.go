@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -294,7 +295,7 @@ func TestRetryOnce(t *testing.T) {
 			}
 			plain := open(t, client.Config{Endpoints: []string{p.addr()}, NoRequestIDs: true})
 			l.lose.Store(1)
-			if _, err := kv.Put(ctx, plain, "b", "1"); !errors.Is(err, kv.ErrUnavailable) {
+			if _, err := kv.Put(ctx, plain, "b", "1"); !errors.Is(err, kv.ErrUnavailable) || !strings.Contains(err.Error(), "may not have") {
 				t.Errorf("write without a request ID: %v, want an unknown outcome", err)
 			}
 			got, err = kv.Get(ctx, plain, "b", kv.Strong)

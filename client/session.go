@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -90,6 +91,8 @@ func (s *session) current() *map[string]string {
 	return s.metadata.Load()
 }
 
+func (s *session) isLoggingIn() bool { return s != nil && len(s.loginLock) > 0 }
+
 func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	if s == nil || s.metadata.Load() != nil {
 		return nil
@@ -120,7 +123,9 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 		return nil
 	case err != nil && sent && kv.CodeOf(err) == kv.Unavailable:
 		// The call that needs the login has not been sent.
-		return unavailable(nothingDone+"cannot log in at "+e.address+": "+err.Error(), errNotSent, classify(err))
+		failure := unavailable(nothingDone+"cannot log in at "+e.address+": "+wire.ForRead(err).Error(), errNotSent, classify(err))
+		e.notSentReason.Store(failure)
+		return failure
 	case err != nil:
 		return err
 	}
