@@ -50,6 +50,11 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 		res, err := call(ctx, c, alwaysRetry, f)
 		return res, wire.ForRead(err)
 	}
+	return retry.InTurn(ctx, func(ctx context.Context) (R, error) { return callNow(ctx, c, again, f) })
+}
+
+// callNow is like call, but never waits behind other calls at a rate limit.
+func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
 		timeout := &timeoutContext{parent: ctx, deadline: started.Add(c.cfg.Timeout)}

@@ -94,7 +94,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 		resp := new(pb.LeaseKeepAliveResponse)
 		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
 	}
-	resp, err := call(ctx, c, alwaysRetry, renew)
+	resp, err := callNow(ctx, c, alwaysRetry, renew)
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}
@@ -109,7 +109,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 func (c *Client) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	req := &pb.LeaseRevokeRequest{ID: int64(id)}
 	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := call(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, req))
+	resp, err := callNow(ctx, c, neverRetry, unary(pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, req))
 	if err != nil {
 		return kv.Header{}, err
 	}

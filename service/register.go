@@ -222,7 +222,7 @@ func (r *Registration) keepAlive(ctx context.Context) {
 			switch {
 			case ctx.Err() != nil:
 			case err != nil && !failing:
-				r.log.Warn("cannot renew the lease of the service instances; retrying", "error", err)
+				r.log.Warn("cannot renew the lease of the service instances, or check their keys; retrying", "error", err)
 			case err == nil && failing:
 				r.log.Info("renewed the lease of the service instances after earlier failures")
 			}

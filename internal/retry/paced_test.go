@@ -1,7 +1,10 @@
 package retry
 
 import (
+	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +24,36 @@ func TestThrottledForgetsOldRejections(t *testing.T) {
 		time.Sleep(recent)
 		if err := Throttled(ctx); err != nil {
 			t.Errorf("an old rejection counts: %v", err)
+		}
+	})
+}
+
+func TestRejectedCallsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, start := Paced(t.Context()), time.Now()
+		var busy atomic.Bool
+		oneAtATime := func(ctx context.Context) (int, error) {
+			for attempt := 1; !busy.CompareAndSwap(false, true); attempt++ {
+				if attempt == 3 || !WaitsForRate(ctx, kv.ErrRateLimited) {
+					return 0, kv.ErrRateLimited
+				}
+				time.Sleep(1100 * time.Millisecond)
+			}
+			time.Sleep(time.Second)
+			busy.Store(false)
+			return 1, nil
+		}
+		var calls sync.WaitGroup
+		for range 50 {
+			calls.Go(func() {
+				if n, err := InTurn(ctx, oneAtATime); n != 1 {
+					t.Errorf("a call has failed: %v", err)
+				}
+			})
+		}
+		calls.Wait()
+		if took := time.Since(start); took > time.Minute {
+			t.Errorf("50 calls of one second took %v", took)
 		}
 	})
 }

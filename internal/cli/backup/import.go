@@ -160,6 +160,7 @@ func (o *importOptions) tls() (func() *tls.Config, error) {
 }
 
 func runImport(ctx context.Context, env *cmdutil.Env, o *importOptions) error {
+	ctx = env.Paced(ctx)
 	source, remote, closer, err := o.source(ctx, env)
 	if err != nil {
 		return err

@@ -148,10 +148,12 @@ func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.
 		return err
 	}
 	defer c.Close()
-	if IsLongRunning(env.command) {
-		ctx = retry.PacedWithReport(ctx, func(err error) { fmt.Fprintf(env.Err, "waiting: %s\n", output.ReplaceUnprintable(err.Error())) })
-	}
-	return f(ctx, c)
+	return f(env.Paced(ctx), c)
+}
+
+// Paced makes the calls with the returned context wait for a rate limit, and prints this cause.
+func (env *Env) Paced(ctx context.Context) context.Context {
+	return retry.PacedWithReport(ctx, func(err error) { fmt.Fprintf(env.Err, "waiting: %s\n", output.ReplaceUnprintable(err.Error())) })
 }
 
 // WithStore is like [Env.WithClient] for a function that needs only a [kv.Store].

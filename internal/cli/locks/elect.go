@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
 )
 
 const electHelp = `Run a program on one machine at a time. Start the command on several machines. One machine
@@ -132,6 +133,8 @@ func watchElection(ctx context.Context, printer *cmdutil.Printer, e *coord.Elect
 		switch {
 		case ctx.Err() != nil:
 			return nil // an interrupt is the normal end
+		case errors.Is(err, kv.ErrRateLimited): // already reported
+			continue
 		case retry.Temporary(err):
 			fmt.Fprintf(printer.Err, "no response from the cluster, trying again: %v\n", err)
 			continue

@@ -25,7 +25,7 @@ type class uint8
 
 const (
 	workClass     class = iota
-	leaseClass          // renews or ends a lease or lock
+	leaseClass          // renews or ends a lease, lock, job or registration
 	watchClass          // starts or ends a watch
 	progressClass       // requests the progress of watches
 	probeClass          // checks the connection, the members or the quorum
@@ -60,7 +60,7 @@ func (s sender) of(request any) sender {
 
 func classOfHTTP(r *http.Request) class {
 	switch collection, name, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/"), "/"); collection {
-	case "leases", "locks", "queue-claims":
+	case "leases", "locks", "queue-claims", "services":
 		if r.Method == http.MethodPut || r.Method == http.MethodDelete || r.Method == http.MethodPatch {
 			return leaseClass
 		}

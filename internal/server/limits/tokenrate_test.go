@@ -78,6 +78,7 @@ func TestClassOfRequest(t *testing.T) {
 	for request, want := range map[string]class{
 		"PUT /v1/keys/leases/a": workClass, "POST /v1/leases": workClass, "POST /v1/locks/a": workClass, "GET /v1/locks/a": workClass,
 		"PUT /v1/leases/1": leaseClass, "PUT /v1/locks/a": leaseClass, "DELETE /v1/locks/a": leaseClass, "PATCH /v1/queue-claims/a": leaseClass,
+		"PUT /v1/services/a": leaseClass, "GET /v1/services/a": workClass,
 		"GET /v1/watch": watchClass, "GET /v1/watch?initial=false": watchClass, "GET /v1/watch?initial": workClass,
 		"GET /v1/cluster/identity": probeClass, "GET /v1/cluster/status": workClass,
 	} {
