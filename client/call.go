@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -232,7 +231,7 @@ func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 		return c.noEndpointError(ctx.Err())
 	case ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout):
 		return ctx.Err() // the deadline or cancellation of the caller
-	case unknown != nil && strings.HasPrefix(unknown.Error(), connectionLost):
+	case errors.Is(unknown, errConnectionLost):
 		return unavailable(unknown.Error()+"; "+kv.ErrUnavailable.Message, unknown)
 	case unknown != nil && errors.Is(unknown, kv.ErrUnavailable):
 		return unknown

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -19,6 +20,8 @@ const grpcTooLarge = "grpc: received message larger than max"
 const grpcEncoding = "grpc: error while marshaling"
 
 const connectionLost = "connection lost: "
+
+var errConnectionLost = errors.New("connection lost")
 
 func tooLarge(message string) string {
 	var size, limit int64
@@ -52,7 +55,7 @@ func fromStatus(err error) error {
 	message := strings.TrimPrefix(st.Message(), "etcdserver: ")
 	switch code := wire.CodeOfStatus(st.Code()); code {
 	case kv.Internal, kv.Unavailable, kv.Canceled: // from gRPC, not from a member
-		return unavailable(connectionLost+message, kv.ErrUnavailable, classify(err))
+		return unavailable(connectionLost+message, kv.ErrUnavailable, errConnectionLost, classify(err))
 	default:
 		return &kv.Error{Code: code, Message: message}
 	}
