@@ -145,13 +145,11 @@ func (p *Plan) write(ctx context.Context, batch []Change) (kv.Revision, error) {
 	for i, c := range batch {
 		t.Compare[i] = unchanged(c.Key, modRevision(c.Old))
 		t.Success[i] = c.op()
-		if p.exempt[string(c.Key)] {
-			t.Success[i].End = append(bytes.Clone(c.Key), 0) // schemas do not apply to a range
-		}
 		if c.New != nil && c.New.Expires != 0 {
 			t.Success[i].TTL = max(c.New.Expires.Sub(p.now)-time.Since(p.clockRead), time.Millisecond)
 		}
 	}
+	p.exempt.Apply(t.Success)
 	res, err := p.store.Txn(ctx, t)
 	switch {
 	case errors.Is(err, kv.ErrLeaseNotFound):

@@ -25,7 +25,7 @@ func TestLargeUndoInFullQuota(t *testing.T) {
 	f.expect("q/a=1 q/b=2")
 }
 
-// An undo can delete a required key only together with all keys of an optional map.
+// An undo can delete a required key only together with all keys of an optional map, or if a map and a value replace each other.
 func TestUndoOfOptionalMap(t *testing.T) {
 	f := start(t, concord.Schemas(schema.Compile))
 	f.check(f.SetSchema(f.ctx, kv.Schema{Prefix: "a/", Document: `{"required": ["db", "x.org/team"], "properties": {
@@ -51,6 +51,7 @@ func TestUndoOfOptionalMap(t *testing.T) {
 			{"a/z=1", "a/tls/a=1 a/tls/b=1 a/tls/cert/file=1 a/z=2", nil},
 			{"a/tls/z=1", "a/tls/cert/file=1", kv.ErrSchemaViolation},
 			{"a/tls/z=1", "a/tls/cert/file=1 -a/tls/z", kv.ErrSchemaViolation},
+			{"a/db/port=1", "a/db=x -a/db/", nil},
 			{"a/z=1", "a/db/port=1", kv.ErrSchemaViolation},
 			{"a/z=1", "a/x.org/team=1", kv.ErrSchemaViolation},
 		} {
@@ -62,5 +63,11 @@ func TestUndoOfOptionalMap(t *testing.T) {
 				f.expect(c.before)
 			}
 		}
+		f.write("a/db=x")
+		res, err := f.Txn(f.ctx, kv.Txn{Success: []kv.Op{
+			{Kind: kv.OpDelete, Key: []byte("a/db"), End: []byte("a/db/")}, {Kind: kv.OpPut, Key: []byte("a/db/port")},
+		}})
+		f.check(err)
+		f.check(undo(res.Revision))
 	}
 }

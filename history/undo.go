@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/schemaplan"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -118,8 +119,8 @@ type Plan struct {
 	oldRecords map[string]*kv.KeyValue
 	// partOf is the first revision of a change with several transactions, if the request contains only some of them.
 	partOf kv.Revision
-	// exempt contains the required keys that may be deleted. It is nil until Violations is called.
-	exempt map[string]bool
+	// exempt is nil until Violations is called.
+	exempt schemaplan.Exempt
 }
 
 // ErrConflict is wrapped by the error of an undo that would overwrite a later change.

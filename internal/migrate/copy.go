@@ -50,6 +50,7 @@ type Summary struct {
 // one goroutine.
 type Copier struct {
 	plan       Plan
+	state      Source // the source at the revision that is being copied
 	key, end   []byte
 	leases     *leases
 	writer     *pager.Writer
@@ -67,7 +68,7 @@ func New(p Plan) *Copier {
 	if len(p.Prefix) == 0 {
 		c.key, c.end = []byte{0}, []byte{0}
 	}
-	c.sum.Revision = p.From.Revision()
+	c.state, c.sum.Revision = p.From, p.From.Revision()
 	return c
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/concord-kv/concord/internal/schemaplan"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -59,6 +60,7 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 		}
 		ops = append(ops, op)
 	}
+	c.state = &storeSource{c.plan.From.(*storeSource).Store, batch.Revision}
 	if err := c.apply(ctx, ops); err != nil {
 		return err
 	}
@@ -74,6 +76,15 @@ func (c *Copier) apply(ctx context.Context, ops []kv.Op) error {
 		return nil
 	}
 	err := c.commit(ctx, ops)
+	if errors.Is(err, kv.ErrSchemaViolation) {
+		exempt := schemaplan.Exempt{}
+		_, _ = exempt.Check(ctx, c.plan.To, ops, func(key, end []byte) (bool, error) {
+			n, err := c.state.Count(ctx, key, end)
+			return n > 0, err
+		})
+		exempt.Apply(ops)
+		err = c.commit(ctx, ops) // reports a violation that remains
+	}
 	switch {
 	case !errors.Is(err, kv.ErrTooManyOps) && !errors.Is(err, kv.ErrRequestTooLarge) && !errors.Is(err, kv.ErrKeyTooLarge):
 		return err

@@ -69,23 +69,24 @@ var mayImport = map[string]string{
 	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
-	"internal/lockkey":   "kv",
-	"internal/retry":     "kv",
-	"internal/pager":     "kv internal/retry",
-	"internal/keymirror": "kv internal/pager internal/retry",
-	"internal/lastgood":  "kv internal/atomicfile internal/keymirror internal/retry internal/storage/vfs",
-	"internal/bench":     "kv internal/retry",
-	"internal/filter":    "kv internal/pager internal/spelling",
-	"internal/migrate":   "kv internal/migrate/etcdfile internal/pager internal/retry",
-	"schema":             "kv internal/keyschema",
-	"config":             "internal/duration kv internal/keymirror internal/retry internal/textfile internal/lastgood",
-	"coord":              "kv internal/keyclass internal/lockkey internal/pager internal/retry",
+	"internal/lockkey":    "kv",
+	"internal/retry":      "kv",
+	"internal/pager":      "kv internal/retry",
+	"internal/keymirror":  "kv internal/pager internal/retry",
+	"internal/lastgood":   "kv internal/atomicfile internal/keymirror internal/retry internal/storage/vfs",
+	"internal/bench":      "kv internal/retry",
+	"internal/filter":     "kv internal/pager internal/spelling",
+	"internal/migrate":    "kv internal/migrate/etcdfile internal/pager internal/retry internal/schemaplan",
+	"internal/schemaplan": "kv",
+	"schema":              "kv internal/keyschema",
+	"config":              "internal/duration kv internal/keymirror internal/retry internal/textfile internal/lastgood",
+	"coord":               "kv internal/keyclass internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
 	"internal/member/journaling": "kv internal/wakeup internal/journal internal/member/stats internal/replica " +
 		"internal/state/machine internal/storage/vfs",
 	"internal/applyrecord": "kv",
-	"history":              "kv internal/applyrecord internal/keyclass internal/pager internal/retry",
+	"history":              "kv internal/applyrecord internal/keyclass internal/pager internal/retry internal/schemaplan",
 	"internal/keyclass":    "kv internal/lockkey internal/registry/layout",
 
 	// Service discovery. These packages access a member only through package kv and one interface.

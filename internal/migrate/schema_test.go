@@ -1,0 +1,45 @@
+package migrate_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/migrate"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/schema"
+)
+
+func TestCopyDeletesOnlyWholeOptionalMaps(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	from, to := kvtest.NewModel(kv.Limits{}), concordtest.Start(t, 1, concord.Schemas(schema.Compile)).Node(0)
+	must(nil, to.Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "w/", Document: `{"additionalProperties": {"required": ["c"]}}`}))
+	must(kv.Put(ctx, to, "w/extra/c", "1"))
+	for _, key := range []string{"w/whole/c", "w/part/c", "w/part/other"} {
+		must(kv.Put(ctx, from, key, "1"))
+	}
+	source, err := migrate.FromStore(ctx, from)
+	must(source, err)
+	c := migrate.New(migrate.Plan{From: source, To: to, Prefix: []byte("w/"), Delete: true})
+	must(nil, c.Run(ctx))
+	must(kv.Delete(ctx, from, "w/whole/c"))
+	must(kv.Delete(ctx, from, "w/part/c"))
+	err = c.Follow(ctx, func() {
+		if c.Summary().Changes == 2 {
+			cancel()
+		}
+	})
+	if sum := c.Summary(); !errors.Is(err, kv.ErrSchemaViolation) || sum.Deleted != 1 || sum.Changes != 1 {
+		t.Errorf("got %+v, %v; want a violation only for the last deletion", sum, err)
+	}
+}

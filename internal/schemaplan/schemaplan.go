@@ -1,0 +1,85 @@
+// Package schemaplan is for writers that reproduce a whole state, such as undo and import. A member checks each write by
+// itself, and so rejects the deletion of a required key even if the planned state does not need this key.
+package schemaplan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Exempt contains the required keys that may be deleted.
+type Exempt map[string]bool
+
+// State reports whether the planned state has a key in the range from key to end, without end.
+type State func(key, end []byte) (bool, error)
+
+// Check returns the violations of writes, except for the deletions that it adds to e.
+func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
+	schemas := schemasOf(s)
+	if schemas == nil {
+		return nil, nil
+	}
+	found, err := schemas.CheckWrites(ctx, writes)
+	if err != nil {
+		return nil, err
+	}
+	deleted := map[string]bool{}
+	for i := range writes {
+		deleted[string(writes[i].Key)] = writes[i].Kind == kv.OpDelete
+	}
+	var remaining []kv.Violation
+	for _, v := range found {
+		if deleted[v.Key] {
+			if e[v.Key], err = planned.doesWithout(v); err != nil {
+				return nil, err
+			}
+		}
+		if !e[v.Key] {
+			remaining = append(remaining, v)
+		}
+	}
+	return remaining, nil
+}
+
+// doesWithout reports whether a map replaces the required key, or a map around it is optional and gone, or has become a value.
+func (s State) doesWithout(v kv.Violation) (ok bool, failure error) {
+	has := func(key string, end []byte) bool {
+		found, err := s([]byte(key), end)
+		failure = cmp.Or(failure, err)
+		return found
+	}
+	hasPrefix := func(prefix string) bool { return has(prefix, kv.Prefix([]byte(prefix))) }
+	ok = hasPrefix(v.Key + "/")
+	for name := v.Key; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
+		if name = name[:strings.LastIndexByte(name, '/')]; hasPrefix(name + "/") {
+			break
+		}
+		ok = name+"/" == v.OptionalMap || has(name, []byte(name+"\x00"))
+	}
+	if failure != nil && kv.CodeOf(failure) == kv.PermissionDenied {
+		return false, nil
+	}
+	return ok && failure == nil, failure
+}
+
+// Apply turns the deletion of each exempt key into that of a range with one key, which schemas do not check.
+func (e Exempt) Apply(writes []kv.Op) {
+	for i := range writes {
+		if op := &writes[i]; e[string(op.Key)] {
+			op.End = append(bytes.Clone(op.Key), 0)
+		}
+	}
+}
+
+// schemasOf returns nil if s is neither a client nor a member with schemas.
+func schemasOf(s kv.Store) kv.SchemaAdmin {
+	if schemas, ok := s.(kv.SchemaAdmin); ok {
+		return schemas
+	}
+	member, _ := s.(kv.Cluster)
+	return kv.CapabilitiesOf(s, member).Schemas
+}
