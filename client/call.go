@@ -100,6 +100,20 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 	}
 }
 
+// paced waits for a rate limit as call does, for a function that selects its endpoint itself.
+func (c *Client) paced(ctx context.Context, f func(context.Context) error) error {
+	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
+		ctx, cancel := c.withTimeout(ctx)
+		defer cancel()
+		for pause := (retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}); ; {
+			if err = f(ctx); !retry.WaitsForRate(ctx, err) || !pause.Wait(ctx) {
+				return none, err
+			}
+		}
+	})
+	return err
+}
+
 // callEndpoint sends a request to one endpoint, with a new login if the login token has expired.
 // sent reports whether the server may have received the request.
 func callEndpoint[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sent bool, err error) {
@@ -276,7 +290,15 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 // requireConcord returns an error unless the server is Concord. Call it before requests with additional
 // fields, which etcd would silently ignore. The parameter what names the request in the error.
 func (c *Client) requireConcord(ctx context.Context, what string) error {
-	switch kind, err := c.findServerKind(ctx); {
+	var err error
+	kind := serverKind(c.server.Load())
+	if kind == unknownServer {
+		err = c.paced(ctx, func(ctx context.Context) (err error) {
+			kind, err = c.findServerKind(ctx)
+			return err
+		})
+	}
+	switch {
 	case kind == concordServer:
 		return nil
 	case kind == etcdServer:

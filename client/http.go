@@ -50,7 +50,11 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 			return kv.Errorf(kv.InvalidArgument, "cannot encode the request as JSON: %w", err)
 		}
 	}
-	ctx, cancel := c.withTimeout(ctx)
+	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, method, path, body, answer) })
+}
+
+func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte, answer any) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := context.AfterFunc(c.ctx, cancel) // Close cancels the call
 	defer stop()
