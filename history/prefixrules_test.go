@@ -25,7 +25,8 @@ func TestLargeUndoInFullQuota(t *testing.T) {
 	f.expect("q/a=1 q/b=2")
 }
 
-// An undo can delete a required key only together with all keys of an optional map, or if a map and a value replace each other.
+// An undo can delete a required key only together with all keys of an optional map or the schema,
+// or if a map and a value replace each other.
 func TestUndoOfOptionalMap(t *testing.T) {
 	f := start(t, concord.Schemas(schema.Compile))
 	f.check(f.SetSchema(f.ctx, kv.Schema{Prefix: "a/", Document: `{"required": ["db", "x.org/team"], "properties": {
@@ -52,6 +53,7 @@ func TestUndoOfOptionalMap(t *testing.T) {
 			{"a/tls/z=1", "a/tls/cert/file=1", kv.ErrSchemaViolation},
 			{"a/tls/z=1", "a/tls/cert/file=1 -a/tls/z", kv.ErrSchemaViolation},
 			{"a/db/port=1", "a/db=x -a/db/", nil},
+			{"", "a/db/port=1 a/z=1", nil},
 			{"a/z=1", "a/db/port=1", kv.ErrSchemaViolation},
 			{"a/z=1", "a/x.org/team=1", kv.ErrSchemaViolation},
 		} {

@@ -10,7 +10,7 @@ import (
 )
 
 // Violations returns the changes that violate a schema. A required key may be deleted together with all keys of an
-// optional map, or if a map and a value replace each other.
+// optional map or of the schema, or if a map and a value replace each other.
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {

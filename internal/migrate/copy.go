@@ -91,15 +91,17 @@ func (c *Copier) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		deleteFirst := c.plan.Delete && c.hasQuota(ctx) // the old and the new keys may not fit together
-		err := c.merge(ctx, true, !deleteFirst)
-		if err == nil && deleteFirst {
-			err = c.merge(ctx, false, true)
+		if !c.hasQuota(ctx) {
+			return c.merge(ctx, true, true)
 		}
-		if err != nil {
+		if err := c.merge(ctx, true, false); err != nil { // the old and the new data may not fit together
 			return err
 		}
-		return c.flush(ctx)
+		shrunk := c.sum.Written
+		c.sum.Keys, c.sum.Orphans = 0, 0 // the second pass counts the shrunk keys again
+		err := c.merge(ctx, false, true)
+		c.sum.Unchanged = max(0, c.sum.Unchanged-shrunk)
+		return err
 	})
 }
 
@@ -113,6 +115,7 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 }
 
 // merge handles the keys that exist only in the target if extra is true, and those of the source if source is true.
+// It always copies the values that shrink.
 func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -131,7 +134,7 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 		order := 0
 		switch {
 		case s == nil && t == nil:
-			return nil
+			return c.flush(ctx)
 		case s == nil:
 			order = 1
 		case t == nil:
@@ -142,7 +145,10 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 		if order > 0 && extra {
 			err = c.handleExtra(ctx, t)
 		} else if order <= 0 && source {
+			_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
 			err = c.copyKey(ctx, s, t, order == 0)
+		} else if order == 0 && len(s.Value) < len(t.Value) {
+			err = c.copyKey(ctx, s, t, true)
 		}
 		if err != nil {
 			return err
@@ -160,7 +166,6 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 // exists is true, t is the current version in the target store.
 func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) error {
 	c.sum.Keys++
-	_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
 	lease, err := c.leases.ensure(ctx, s.Lease)
 	switch {
 	case errors.Is(err, errLeaseEnded): // the key was deleted with its lease

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -24,6 +25,10 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		return nil, nil
 	}
 	found, err := schemas.CheckWrites(ctx, writes)
+	if err != nil || len(found) == 0 {
+		return nil, err
+	}
+	all, err := schemas.Schemas(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +39,11 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	var remaining []kv.Violation
 	for _, v := range found {
 		if deleted[v.Key] {
-			if e[v.Key], err = planned.doesWithout(v); err != nil {
+			optional := v.OptionalMap
+			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
+				optional = cmp.Or(optional, all[i].Prefix) // like the deletion of this range
+			}
+			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
 				return nil, err
 			}
 		}
@@ -45,20 +54,21 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether a map replaces the required key, or a map around it is optional and gone, or has become a value.
-func (s State) doesWithout(v kv.Violation) (ok bool, failure error) {
+// doesWithout reports whether a map replaces the required key, the optional prefix is empty, or a value
+// replaces a map around the key.
+func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
 		failure = cmp.Or(failure, err)
 		return found
 	}
 	hasPrefix := func(prefix string) bool { return has(prefix, kv.Prefix([]byte(prefix))) }
-	ok = hasPrefix(v.Key + "/")
-	for name := v.Key; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
+	ok = hasPrefix(required + "/")
+	for name := required; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
 		if name = name[:strings.LastIndexByte(name, '/')]; hasPrefix(name + "/") {
 			break
 		}
-		ok = name+"/" == v.OptionalMap || has(name, []byte(name+"\x00"))
+		ok = name+"/" == optional || has(name, []byte(name+"\x00"))
 	}
 	if failure != nil && kv.CodeOf(failure) == kv.PermissionDenied {
 		return false, nil

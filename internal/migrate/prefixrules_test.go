@@ -3,6 +3,7 @@ package migrate_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/concord-kv/concord"
@@ -13,15 +14,41 @@ import (
 	"github.com/concord-kv/concord/schema"
 )
 
-func TestCopyDeletesOnlyWholeOptionalMaps(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	must := func(_ any, err error) {
+func mustSucceed(t *testing.T) func(any, error) {
+	return func(_ any, err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestCopyShrinksValuesFirstInFullQuota(t *testing.T) {
+	ctx, must := t.Context(), mustSucceed(t)
+	from, node := kvtest.NewModel(kv.Limits{}), concordtest.Start(t, 1).Node(0)
+	to := struct {
+		kv.Store
+		kv.QuotaAdmin
+	}{node, node.Capabilities().Quotas}
+	for i := range 200 { // two transactions
+		key, values := fmt.Sprintf("q/%03d", i), []string{"x", ""}
+		must(kv.Put(ctx, from, key, values[i/100]))
+		must(kv.Put(ctx, to, key, values[1-i/100]))
+	}
+	must(to.SetQuota(ctx, kv.QuotaChange{Prefix: "q/", MaxBytes: new(int64(1100))}))
+	source, err := migrate.FromStore(ctx, from)
+	must(source, err)
+	c := migrate.New(migrate.Plan{From: source, To: to, Prefix: []byte("q/")})
+	must(nil, c.Run(ctx))
+	if sum := c.Summary(); sum.Keys != 200 || sum.Written != 200 || sum.Unchanged != 0 {
+		t.Errorf("got %+v, want 200 written keys", sum)
+	}
+}
+
+func TestCopyDeletesOnlyWholeOptionalMaps(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	must := mustSucceed(t)
 	from, to := kvtest.NewModel(kv.Limits{}), concordtest.Start(t, 1, concord.Schemas(schema.Compile)).Node(0)
 	must(nil, to.Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "w/", Document: `{"additionalProperties": {"required": ["c"]}}`}))
 	must(kv.Put(ctx, to, "w/extra/c", "1"))
