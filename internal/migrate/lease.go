@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -28,10 +29,28 @@ type leases struct {
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
 	inUse   map[kv.LeaseID]bool           // leases that exist in the target
 	granted int64
+	// renewing contains the copied leases that the source still had at the last renewal, or that were copied since.
+	renewing map[kv.LeaseID]renewal
+}
+
+// renewal is the state of a copied lease. If it ends before its deadline, its owner has revoked it in the target.
+type renewal struct {
+	deadline time.Time
+	expired  bool // with its keys, even if it was granted again
+}
+
+// noteRenewal records a request that has started at the time sent. The caller holds l.mu.
+func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (expired bool) {
+	before, ok := l.renewing[id]
+	expired = before.expired || ok && wasMissing && !time.Now().Before(before.deadline)
+	l.renewing[id] = renewal{sent.Add(l.known[id].TTL), expired}
+	return expired
 }
 
 func newLeases(from Source, to kv.Store) *leases {
-	return &leases{from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]bool{}}
+	return &leases{
+		from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]bool{}, renewing: map[kv.LeaseID]renewal{},
+	}
 }
 
 func (l *leases) counts() (inUse, granted int64) {
@@ -98,6 +117,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 			return 0, err
 		}
 	}
+	sent := time.Now()
 	_, err := l.to.Grant(ctx, kv.Grant{ID: id, TTL: x.TTL})
 	fresh := err == nil
 	if errors.Is(err, kv.ErrLeaseExists) {
@@ -109,6 +129,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.known[id], l.inUse[id] = x, true
+	l.noteRenewal(id, sent, fresh)
 	if fresh {
 		l.granted++
 	}
@@ -134,10 +155,17 @@ func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
 		defer cancel()
-		return work(ctx)
+		if err := work(ctx); err != nil {
+			return err
+		}
+		return l.renew(ctx, source) // detects lost keys
 	})
 	group.Go(func() error {
-		for retry.Sleep(ctx, l.pause()) {
+		for last := time.Now(); retry.Sleep(ctx, minPause); {
+			if time.Since(last) < l.pause() { // each new lease can shorten the pause
+				continue
+			}
+			last = time.Now()
 			if err := l.renew(ctx, source); err != nil && ctx.Err() == nil {
 				return err
 			}
@@ -147,8 +175,9 @@ func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context)
 	return group.Wait()
 }
 
-// pause returns the time between lease renewals. It is a third of the shortest TTL, but at least
-// 0.5 seconds and at most 1 minute.
+const minPause = 500 * time.Millisecond
+
+// pause returns the time between lease renewals. It is a third of the shortest TTL, but at most 1 minute.
 func (l *leases) pause() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,10 +185,16 @@ func (l *leases) pause() time.Duration {
 	for id := range l.inUse {
 		shortest = min(shortest, l.known[id].TTL)
 	}
-	return max(shortest/3, 500*time.Millisecond)
+	return shortest / 3
 }
 
 func (l *leases) renew(ctx context.Context, source *storeSource) error {
+	l.mu.Lock()
+	ended, none := maps.Clone(l.renewing), len(l.inUse) == 0
+	l.mu.Unlock()
+	if none {
+		return nil
+	}
 	list, err := source.Store.Leases(ctx)
 	if err != nil {
 		return err
@@ -167,20 +202,40 @@ func (l *leases) renew(ctx context.Context, source *storeSource) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelCalls)
 	for _, id := range list.IDs {
-		l.mu.Lock()
-		used := l.inUse[id]
-		l.mu.Unlock()
-		if !used {
-			continue
-		}
-		group.Go(func() error {
-			_, err := l.to.KeepAlive(ctx, id)
-			if errors.Is(err, kv.ErrLeaseNotFound) {
-				l.forget(id) // the next ensure grants it again
-				return nil
-			}
-			return err
-		})
+		delete(ended, id)
+		group.Go(func() error { return l.renewOne(ctx, id) })
 	}
+	l.mu.Lock()
+	for id := range ended { // the source can use the ID again
+		delete(l.renewing, id)
+	}
+	l.mu.Unlock()
 	return group.Wait()
+}
+
+// renewOne renews the copy of a lease that exists in the source, if there is a copy.
+func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
+	l.mu.Lock()
+	used := l.inUse[id]
+	l.mu.Unlock()
+	if !used {
+		return nil
+	}
+	sent := time.Now()
+	_, err := l.to.KeepAlive(ctx, id)
+	missing := errors.Is(err, kv.ErrLeaseNotFound)
+	if err != nil && !missing {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.noteRenewal(id, sent, missing) {
+		return kv.Errorf(kv.Unavailable, "the lease %v has expired in the target but not in the source, so its keys are missing; "+
+			"an outage or a rate limit can delay its renewal", id)
+	}
+	if missing { // the next ensure grants it again
+		delete(l.inUse, id)
+		delete(l.renewing, id)
+	}
+	return nil
 }

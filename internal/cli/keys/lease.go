@@ -99,7 +99,7 @@ func newLeaseKeepAliveCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func renewLease(ctx context.Context, printer *cmdutil.Printer, c *client.Client, id kv.LeaseID) (time.Duration, error) {
+func renewLease(ctx context.Context, printer *cmdutil.Printer, c kv.Leaser, id kv.LeaseID) (time.Duration, error) {
 	res, err := c.KeepAlive(ctx, id)
 	if err != nil {
 		return 0, err
@@ -109,7 +109,7 @@ func renewLease(ctx context.Context, printer *cmdutil.Printer, c *client.Client,
 
 // keepAlive renews a lease three times per TTL until ctx ends or the lease no longer exists. It
 // retries while the cluster is unavailable.
-func keepAlive(ctx context.Context, printer *cmdutil.Printer, c *client.Client, id kv.LeaseID) error {
+func keepAlive(ctx context.Context, printer *cmdutil.Printer, c kv.Leaser, id kv.LeaseID) error {
 	pause := time.Second
 	for {
 		ttl, err := renewLease(ctx, printer, c, id)
@@ -119,6 +119,7 @@ func keepAlive(ctx context.Context, printer *cmdutil.Printer, c *client.Client, 
 		case err == nil:
 			pause = max(ttl/3, 10*time.Millisecond)
 		case retry.Temporary(err):
+			pause = min(pause, time.Second) // the lease has less time left after each failure
 			fmt.Fprintf(printer.Err, "concord: %v\n", err)
 		default:
 			return err
