@@ -165,7 +165,7 @@ func TestFromEtcd(t *testing.T) {
 	t.Run("watch", func(t *testing.T) { i.in(t).watch(t) })
 	t.Run("errors", func(t *testing.T) {
 		i := i.in(t)
-		i.fails(2, "empty value for --from")
+		i.fails(2, "empty value for --file")
 		i.fails(2, "same cluster", "--endpoint", i.to.Endpoints()[0])
 		i.fails(5, "", "--endpoint", loopback.For(t))
 	})
