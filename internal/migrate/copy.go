@@ -50,7 +50,7 @@ type Summary struct {
 // one goroutine.
 type Copier struct {
 	plan       Plan
-	state      Source // the source at the revision that is being copied
+	step       step
 	key, end   []byte
 	leases     *leases
 	writer     *pager.Writer
@@ -68,7 +68,7 @@ func New(p Plan) *Copier {
 	if len(p.Prefix) == 0 {
 		c.key, c.end = []byte{0}, []byte{0}
 	}
-	c.state, c.sum.Revision = p.From, p.From.Revision()
+	c.step, c.sum.Revision = step{p.From, p.deletes}, p.From.Revision()
 	return c
 }
 
@@ -194,7 +194,7 @@ func (c *Copier) handleExtra(ctx context.Context, t *kv.KeyValue) error {
 	if bytes.HasPrefix(t.Key, reserved) && !bytes.HasPrefix(c.plan.Prefix, reserved) {
 		return nil
 	}
-	keep := !c.plan.Delete || c.plan.KeepLeased && t.Lease != 0
+	keep := !c.plan.deletes(t)
 	if c.plan.OnExtra != nil {
 		c.plan.OnExtra(t.Key, !keep)
 	}

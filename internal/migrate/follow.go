@@ -60,7 +60,11 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 		}
 		ops = append(ops, op)
 	}
-	c.state = &storeSource{c.plan.From.(*storeSource).Store, batch.Revision}
+	c.step.source = &storeSource{c.plan.From.(*storeSource).Store, batch.Revision}
+	c.step.deletes = func(k *kv.KeyValue) bool {
+		_, changed := last[string(k.Key)]
+		return changed
+	}
 	if err := c.apply(ctx, ops); err != nil {
 		return err
 	}
@@ -78,10 +82,7 @@ func (c *Copier) apply(ctx context.Context, ops []kv.Op) error {
 	err := c.commit(ctx, ops)
 	if errors.Is(err, kv.ErrSchemaViolation) {
 		exempt := schemaplan.Exempt{}
-		_, _ = exempt.Check(ctx, c.plan.To, ops, func(key, end []byte) (bool, error) {
-			n, err := c.state.Count(ctx, key, end)
-			return n > 0, err
-		})
+		_, _ = exempt.Check(ctx, c.plan.To, ops, func(key, end []byte) (bool, error) { return c.leavesKeys(ctx, key, end) })
 		exempt.Apply(ops)
 		err = c.commit(ctx, ops) // reports a violation that remains
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
@@ -68,5 +69,34 @@ func TestCopyDeletesOnlyWholeOptionalMaps(t *testing.T) {
 	})
 	if sum := c.Summary(); !errors.Is(err, kv.ErrSchemaViolation) || sum.Deleted != 1 || sum.Changes != 1 {
 		t.Errorf("got %+v, %v; want a violation only for the last deletion", sum, err)
+	}
+}
+
+func TestCopyKeepsRequiredKeyBesideKeysOfTarget(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	must := mustSucceed(t)
+	from, to := kvtest.NewModel(kv.Limits{}), concordtest.Start(t, 1, concord.Schemas(schema.Compile)).Node(0)
+	must(nil, to.Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "w/", Document: `{"required": ["port"]}`}))
+	must(to.Grant(ctx, kv.Grant{ID: 7, TTL: time.Hour}))
+	must(kv.Put(ctx, to, "w/log", "1", kv.WithLease(7)))
+	must(kv.Put(ctx, to, "w/port", "1"))
+	source, err := migrate.FromStore(ctx, from)
+	must(source, err)
+	must(kv.Put(ctx, from, "w/port", "1"))
+	must(kv.Delete(ctx, from, "w/port"))
+	follower := migrate.New(migrate.Plan{From: source, To: to, Prefix: []byte("w/"), Delete: true})
+	for i, err := range []error{
+		migrate.New(migrate.Plan{From: source, To: to, Prefix: []byte("w/port"), Delete: true}).Run(ctx),
+		migrate.New(migrate.Plan{From: source, To: to, Prefix: []byte("w/"), Delete: true, KeepLeased: true}).Run(ctx),
+		follower.Follow(ctx, func() {
+			if follower.Summary().Changes == 2 {
+				cancel()
+			}
+		}),
+	} {
+		if !errors.Is(err, kv.ErrSchemaViolation) {
+			t.Errorf("copy %d: got %v, want a violation", i, err)
+		}
 	}
 }

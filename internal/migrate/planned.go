@@ -1,0 +1,46 @@
+package migrate
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// step is the work in progress: the first copy, or one later revision.
+type step struct {
+	// source contains the keys that the step writes, and possibly others that the target already has.
+	source Source
+	// deletes reports whether the step deletes a key of the target that is not in source.
+	deletes func(*kv.KeyValue) bool
+}
+
+// deletes reports whether the first copy deletes a key that exists only in the target.
+func (p *Plan) deletes(k *kv.KeyValue) bool {
+	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !(p.KeepLeased && k.Lease != 0)
+}
+
+// leavesKeys reports whether the target has a key in a range after the current step. The range is one key or a prefix.
+func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
+	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
+		first, last := key, end
+		if !bytes.HasPrefix(key, c.plan.Prefix) {
+			first, last = c.key, c.end
+		}
+		if n, err := c.step.source.Count(ctx, first, last); err != nil || n > 0 {
+			return n > 0, err
+		}
+	}
+	for page, err := range pager.Pages(ctx, c.plan.To, kv.Range{Key: key, End: end}) {
+		if err != nil {
+			return false, err
+		}
+		for i := range page.KVs {
+			if !c.step.deletes(&page.KVs[i]) {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
