@@ -79,13 +79,12 @@ func (c *Copier) Summary() Summary {
 }
 
 // Run copies all differences. To continue the copy after an error, create a new Copier for the same
-// plan. If the source is a running server, Run renews the copied leases in the target until it
-// returns.
+// plan. Run renews the copied leases in the target until it returns.
 func (c *Copier) Run(ctx context.Context) error {
 	if err := c.leases.load(ctx); err != nil {
 		return err
 	}
-	return c.leases.keepAliveDuring(ctx, func(ctx context.Context) error {
+	return c.leases.keepAliveDuring(ctx, nil, func(ctx context.Context) error {
 		if len(c.plan.Prefix) == 0 {
 			if err := c.leases.grantAll(ctx); err != nil {
 				return err
@@ -98,7 +97,7 @@ func (c *Copier) Run(ctx context.Context) error {
 			return err
 		}
 		shrunk := c.sum.Written
-		c.sum.Keys, c.sum.Orphans = 0, 0 // the second pass counts the shrunk keys again
+		c.sum.Keys = 0 // the second pass counts the shrunk keys again
 		err := c.merge(ctx, false, true)
 		c.sum.Unchanged = max(0, c.sum.Unchanged-shrunk)
 		return err
@@ -115,7 +114,7 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 }
 
 // merge handles the keys that exist only in the target if extra is true, and those of the source if source is true.
-// It always copies the values that shrink.
+// It always copies the values without a lease that shrink.
 func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
@@ -147,7 +146,7 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 		} else if order <= 0 && source {
 			_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
 			err = c.copyKey(ctx, s, t, order == 0)
-		} else if order == 0 && len(s.Value) < len(t.Value) {
+		} else if order == 0 && s.Lease == 0 && len(s.Value) < len(t.Value) {
 			err = c.copyKey(ctx, s, t, true)
 		}
 		if err != nil {
@@ -179,7 +178,7 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	case lease != s.Lease:
 		c.sum.Orphans++
 	}
-	if exists && t.Lease == lease && t.Expires == 0 && bytes.Equal(s.Value, t.Value) {
+	if exists && t.Lease == lease && t.Expires == 0 && bytes.Equal(s.Value, t.Value) && c.leases.survives(lease) {
 		c.sum.Unchanged++
 		return nil
 	}

@@ -17,7 +17,7 @@ func (c *Copier) Follow(ctx context.Context, onRevision func()) error {
 	if !running {
 		return kv.Errorf(kv.InvalidArgument, "cannot follow changes, because the source is a file: only a running server sends changes")
 	}
-	err := c.leases.keepAliveDuring(ctx, func(ctx context.Context) error {
+	err := c.leases.keepAliveDuring(ctx, source.Store, func(ctx context.Context) error {
 		watch := kv.WatchRequest{Key: c.key, End: c.end, Start: c.sum.Revision + 1}
 		for batch, err := range source.Watch(ctx, watch) {
 			if err != nil {

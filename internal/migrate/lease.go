@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,11 +28,14 @@ type leases struct {
 	// mu is not held during calls to the stores.
 	mu      sync.Mutex
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
-	inUse   map[kv.LeaseID]bool           // leases that exist in the target
+	inUse   map[kv.LeaseID]copied         // leases that exist in the target
 	granted int64
 	// renewing contains the copied leases that the source still had at the last renewal, or that were copied since.
 	renewing map[kv.LeaseID]renewal
 }
+
+// copied describes a lease of the target. granted is true if the Copier has created it.
+type copied struct{ granted bool }
 
 // renewal is the state of a copied lease. If it ends before its deadline, its owner has revoked it in the target.
 type renewal struct {
@@ -49,7 +53,7 @@ func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (ex
 
 func newLeases(from Source, to kv.Store) *leases {
 	return &leases{
-		from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]bool{}, renewing: map[kv.LeaseID]renewal{},
+		from: from, to: to, known: map[kv.LeaseID]kv.LeaseResult{}, inUse: map[kv.LeaseID]copied{}, renewing: map[kv.LeaseID]renewal{},
 	}
 }
 
@@ -100,7 +104,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	l.mu.Lock()
 	x, known := l.known[id]
-	used := l.inUse[id]
+	_, used := l.inUse[id]
 	l.mu.Unlock()
 	if used {
 		return id, nil
@@ -128,7 +132,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.known[id], l.inUse[id] = x, true
+	l.known[id], l.inUse[id] = x, copied{fresh}
 	l.noteRenewal(id, sent, fresh)
 	if fresh {
 		l.granted++
@@ -143,13 +147,16 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// keepAliveDuring renews the copied leases in the target store while the function work runs. It
-// renews only leases that still exist on the source server.
-func (l *leases) keepAliveDuring(ctx context.Context, work func(context.Context) error) error {
-	source, running := l.from.(*storeSource)
-	if !running {
-		return work(ctx)
-	}
+// survives reports whether the lease is 0 or was in the target before, so that it still has the keys of an earlier read.
+func (l *leases) survives(id kv.LeaseID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.inUse[id].granted
+}
+
+// keepAliveDuring renews the copied leases in the target store while the function work runs. If source is not nil, it
+// renews only the leases that still exist there.
+func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
@@ -188,20 +195,20 @@ func (l *leases) pause() time.Duration {
 	return shortest / 3
 }
 
-func (l *leases) renew(ctx context.Context, source *storeSource) error {
+func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	l.mu.Lock()
-	ended, none := maps.Clone(l.renewing), len(l.inUse) == 0
+	ended, ids := maps.Clone(l.renewing), slices.Sorted(maps.Keys(l.renewing))
 	l.mu.Unlock()
-	if none {
-		return nil
-	}
-	list, err := source.Store.Leases(ctx)
-	if err != nil {
-		return err
+	if source != nil {
+		list, err := source.Leases(ctx)
+		if err != nil {
+			return err
+		}
+		ids = list.IDs
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelCalls)
-	for _, id := range list.IDs {
+	for _, id := range ids {
 		delete(ended, id)
 		group.Go(func() error { return l.renewOne(ctx, id) })
 	}
@@ -213,10 +220,10 @@ func (l *leases) renew(ctx context.Context, source *storeSource) error {
 	return group.Wait()
 }
 
-// renewOne renews the copy of a lease that exists in the source, if there is a copy.
+// renewOne renews the copy of a lease, if there is one.
 func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
 	l.mu.Lock()
-	used := l.inUse[id]
+	_, used := l.inUse[id]
 	l.mu.Unlock()
 	if !used {
 		return nil
@@ -230,7 +237,7 @@ func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.noteRenewal(id, sent, missing) {
-		return kv.Errorf(kv.Unavailable, "the lease %v has expired in the target but not in the source, so its keys are missing; "+
+		return kv.Errorf(kv.Unavailable, "the lease %v has expired in the target, so its keys are missing; "+
 			"an outage or a rate limit can delay its renewal", id)
 	}
 	if missing { // the next ensure grants it again

@@ -30,8 +30,8 @@ func (o *observedTarget) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error
 	return o.Store.Txn(ctx, t)
 }
 
-// copyLeasedKey copies a key with the lease 7, which has a TTL of 9 s.
-func copyLeasedKey(t *testing.T, to kv.Store) error {
+// copyLeasedKey copies a key with the lease 7, which has a TTL of 9 s. before runs when the key has been read.
+func copyLeasedKey(t *testing.T, to kv.Store, isFile bool, before func(from kv.Store)) error {
 	from := model()
 	_, granted := from.Grant(t.Context(), kv.Grant{ID: 7, TTL: 9 * time.Second})
 	put(t, from, "a=1", kv.WithLease(7))
@@ -39,22 +39,42 @@ func copyLeasedKey(t *testing.T, to kv.Store) error {
 	if err := errors.Join(granted, err); err != nil {
 		t.Fatal(err)
 	}
-	return New(Plan{From: source, To: to, Prefix: []byte("a"), Progress: slowProgress{}}).Run(t.Context())
+	if isFile {
+		source = struct{ Source }{source}
+	}
+	return New(Plan{From: source, To: to, Prefix: []byte("a"), Progress: slowProgress(func() { before(from) })}).Run(t.Context())
 }
 
 // slowProgress lets the renewals start before the first lease is copied.
-type slowProgress struct{}
+type slowProgress func()
 
-func (slowProgress) Write(p []byte) (int, error) {
+func (f slowProgress) Write(p []byte) (int, error) {
 	time.Sleep(time.Second)
+	f()
 	return len(p), nil
 }
 
+// The first copy renews each lease, even if it ends in the source, because its keys may not be written yet.
 func TestSlowCopyRenewsNewLeases(t *testing.T) {
+	for _, isFile := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			to := &observedTarget{Store: model(), written: func() { time.Sleep(7 * time.Second) }}
+			err := copyLeasedKey(t, to, isFile, func(from kv.Store) { _, _ = from.Revoke(t.Context(), 7) })
+			if err != nil || to.renewals.Load() != 3 {
+				t.Errorf("%d renewals, %v; want two during the copy and one at its end", to.renewals.Load(), err)
+			}
+		})
+	}
+}
+
+func TestKeyOfEarlierCopyExpiresAfterItWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		to := &observedTarget{Store: model(), written: func() { time.Sleep(7 * time.Second) }}
-		if err := copyLeasedKey(t, to); err != nil || to.renewals.Load() != 3 {
-			t.Errorf("%d renewals, %v; want two during the copy and one at its end", to.renewals.Load(), err)
+		to := model()
+		grant(t, to, 7)
+		put(t, to, "a=1", kv.WithLease(7))
+		err := copyLeasedKey(t, to, false, func(kv.Store) { _, _ = to.Revoke(t.Context(), 7) })
+		if got := readKeys(t, to, ""); err != nil || len(got) != 1 {
+			t.Errorf("the target has %v, %v; want the key", got, err)
 		}
 	})
 }
@@ -65,7 +85,7 @@ func TestCopyReportsExpiredLease(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			to := &observedTarget{Store: model(), delay: delay}
 			to.written = func() { _, _ = to.Revoke(t.Context(), 7) }
-			if err := copyLeasedKey(t, to); (err != nil) != fails {
+			if err := copyLeasedKey(t, to, false, func(kv.Store) {}); (err != nil) != fails {
 				t.Errorf("with a lease that is missing after %v, the copy returns %v", delay, err)
 			}
 		})

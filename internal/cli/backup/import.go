@@ -33,8 +33,8 @@ The command writes only keys that are different. Run it again after an interrupt
 to update the copy before the switch to the new cluster. With --watch, it then copies
 all further changes until it is interrupted (Ctrl-C).
 
-Leases keep their IDs and start with their full TTL. While a running etcd is the source,
-the command renews each lease until it ends there. These are not copied: revisions and
+Leases keep their IDs, and have their full TTL when the copy is complete. --watch then
+renews each lease until it ends in the source. These are not copied: revisions and
 versions of keys, old values, and passwords. --auth copies users, roles and permissions.
 New users get a random password: set another one with 'concord user passwd'.`
 
