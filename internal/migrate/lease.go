@@ -95,6 +95,9 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
+// expiryPause lets the target delete an expired lease.
+const expiryPause = 50 * time.Millisecond
+
 // ensure creates the lease in the target store if it does not exist there, and returns its ID. If
 // the source does not have the lease, the result depends on the kind of source: ensure returns the
 // ID 0 for a file, and errLeaseEnded for a running server.
@@ -126,6 +129,9 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	fresh := err == nil
 	if errors.Is(err, kv.ErrLeaseExists) {
 		_, err = l.to.KeepAlive(ctx, id)
+	}
+	if errors.Is(err, kv.ErrLeaseNotFound) && retry.Sleep(ctx, expiryPause) { // the lease of an earlier copy has just expired
+		return l.ensure(ctx, id)
 	}
 	if err != nil {
 		return 0, err

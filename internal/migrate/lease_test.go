@@ -91,3 +91,26 @@ func TestCopyReportsExpiredLease(t *testing.T) {
 		})
 	}
 }
+
+// expiringTarget ends a lease just after it has reported that the lease exists.
+type expiringTarget struct{ kv.Store }
+
+func (e expiringTarget) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	res, err := e.Store.Grant(ctx, g)
+	if errors.Is(err, kv.ErrLeaseExists) {
+		_, _ = e.Revoke(ctx, g.ID)
+	}
+	return res, err
+}
+
+func TestLeaseOfEarlierCopyExpiresBeforeItsRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to := model()
+		grant(t, to, 7)
+		put(t, to, "a=1", kv.WithLease(7))
+		err := copyLeasedKey(t, expiringTarget{to}, false, func(kv.Store) {})
+		if got := readKeys(t, to, ""); err != nil || len(got) != 1 {
+			t.Errorf("the target has %v, %v; want the key", got, err)
+		}
+	})
+}
