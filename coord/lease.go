@@ -142,7 +142,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
-// retireIfUsedOnce reports whether this shared lease has only one lock. It then accepts no further locks.
+// retireIfUsedOnce reports whether revoking this shared lease would end only one lock. If so, it keeps new locks
+// from using the lease, so that the caller can revoke it.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()

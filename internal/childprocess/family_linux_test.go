@@ -237,7 +237,7 @@ func testClosedOutput(t *testing.T, delay string) {
 	r.awaitExit(7)
 }
 
-// TestRepeatedSignal checks that the second signal of a closed terminal or of timeout(1) does not abort the end of a command.
+// A closed terminal and timeout(1) can send their signal twice. The second signal must not interrupt the cleanup.
 func TestRepeatedSignal(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGTERM} {
 		r := newRunner(t, "true", "READ_AFTER=1").start()

@@ -178,7 +178,7 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	case lease != s.Lease:
 		c.sum.Orphans++
 	}
-	if exists && t.Lease == lease && t.Expires == 0 && bytes.Equal(s.Value, t.Value) && c.leases.survives(lease) {
+	if exists && t.Lease == lease && t.Expires == 0 && bytes.Equal(s.Value, t.Value) && !c.leases.wasGranted(lease) {
 		c.sum.Unchanged++
 		return nil
 	}

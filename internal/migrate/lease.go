@@ -30,20 +30,21 @@ type leases struct {
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
 	inUse   map[kv.LeaseID]copied         // leases that exist in the target
 	granted int64
-	// renewing contains the copied leases that the source still had at the last renewal, or that were copied since.
+	// renewing contains the leases that must not expire in the target. Follow removes those that end in the source.
 	renewing map[kv.LeaseID]renewal
 }
 
 // copied describes a lease of the target. granted is true if the Copier has created it.
 type copied struct{ granted bool }
 
-// renewal is the state of a copied lease. If it ends before its deadline, its owner has revoked it in the target.
+// renewal shows why a lease is missing in the target: before the deadline, a client has revoked it; afterwards, it has expired.
 type renewal struct {
 	deadline time.Time
-	expired  bool // with its keys, even if it was granted again
+	expired  bool // stays true after a new grant, which does not restore the keys
 }
 
-// noteRenewal records a request that has started at the time sent. The caller holds l.mu.
+// noteRenewal records a grant or renewal in the target, and reports whether the lease has ever expired there.
+// The caller holds l.mu.
 func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (expired bool) {
 	before, ok := l.renewing[id]
 	expired = before.expired || ok && wasMissing && !time.Now().Before(before.deadline)
@@ -153,11 +154,12 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// survives reports whether the lease is 0 or was in the target before, so that it still has the keys of an earlier read.
-func (l *leases) survives(id kv.LeaseID) bool {
+// wasGranted reports whether this Copier has created the lease in the target. A key that had the same lease ID there
+// has then expired, even if an earlier read returned it.
+func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !l.inUse[id].granted
+	return l.inUse[id].granted
 }
 
 // keepAliveDuring renews the copied leases in the target store while the function work runs. If source is not nil, it

@@ -8,15 +8,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// step is the work in progress: the first copy, or one later revision.
+// step describes what the Copier is writing: all keys during Run, or the changes of one source revision during Follow.
 type step struct {
-	// source contains the keys that the step writes, and possibly others that the target already has.
+	// source reads the source at the revision that is being copied.
 	source Source
 	// deletes reports whether the step deletes a key of the target that is not in source.
 	deletes func(*kv.KeyValue) bool
 }
 
-// deletes reports whether the first copy deletes a key that exists only in the target.
+// deletes reports whether Run deletes a key that exists only in the target.
 func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !(p.KeepLeased && k.Lease != 0)
 }

@@ -76,7 +76,8 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	return ok && failure == nil, failure
 }
 
-// Apply turns the deletion of each exempt key into that of a range with one key, which schemas do not check.
+// Apply gives the deletion of each exempt key the range end key+"\x00". It still deletes only this key, but members do
+// not check range deletions against schemas.
 func (e Exempt) Apply(writes []kv.Op) {
 	for i := range writes {
 		if op := &writes[i]; e[string(op.Key)] {

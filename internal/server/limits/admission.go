@@ -42,8 +42,8 @@ func (l *Limits) Rejected(ctx context.Context, c gate.Client, err error) {
 	_ = l.reject(l.identify(ctx, c), err)
 }
 
-// AdmitHTTP counts an HTTP request, and waits for its turn. It returns an error if the caller is suspended or has
-// reached its rate limit. wait is then the time until this limit admits a request without a delay.
+// AdmitHTTP counts an HTTP request, and delays it if its token exceeds its rate. It returns an error if the token is
+// suspended or a rate limit rejects the request. wait is the time for the header Retry-After.
 func (l *Limits) AdmitHTTP(r *http.Request, c gate.Client) (wait time.Duration, err error) {
 	s := l.identify(r.Context(), c)
 	s.class = classOfHTTP(r)

@@ -71,8 +71,8 @@ func (t *callerTable) addressKey(a address) uint64 {
 }
 
 // rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
-// annex A, virtual scheduling). callerEntry.value stores what this algorithm calls the
-// "theoretical arrival time" of the next request, and callerEntry.extra the interval.
+// annex A, virtual scheduling). callerEntry.value is the time at which the caller has its full burst again.
+// callerEntry.extra is the time between two requests at the caller's rate; it reveals a change of that rate.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time

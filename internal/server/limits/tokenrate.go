@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxRateDelay is the longest wait of a request for the rate of its token. It is longer than the interval of the lowest
-	// rate, and shorter than the 2 s after which the libraries for Python and TypeScript try another member.
+	// maxRateDelay is the longest time for which a token's rate limit delays a request. At the lowest rate, a request
+	// must be able to wait 1 s. After 2 s, the Python and TypeScript clients would give up and try another member.
 	maxRateDelay = 1500 * time.Millisecond
 	// minTokenBurst lets one command, which can need several requests, run without a delay at the lowest rate.
 	minTokenBurst = 10
