@@ -156,12 +156,13 @@ func (c *Core) checkCampaign() {
 }
 
 // planRetry schedules the next campaign, in case the current one does not succeed. The
-// delay is long enough for members with slow disks to write their votes.
+// delay is long enough for members with slow disks to write their votes. Voters that have split
+// a vote retry in ID order: random delays would often end in the same tick, and split it again.
 func (c *Core) planRetry() {
 	c.election.attempts++
 	wait := int64(c.options.HeartbeatInterval) << min(c.election.attempts, 16)
 	if wait < int64(c.options.ElectionTimeout) {
-		c.election.campaignAt = c.now + wait + c.randomUpTo(wait)
+		c.election.campaignAt = c.now + wait + c.campaignOrder(raft.None)*wait/4
 	}
 }
 
