@@ -140,7 +140,7 @@ func callsByName(conn *grpc.ClientConn) map[string]func(context.Context) error {
 		"watch": func(ctx context.Context) error {
 			stream, err := pb.NewWatchClient(conn).Watch(ctx)
 			if err == nil {
-				err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}})
+				err = send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}})
 			}
 			if err != nil {
 				return err

@@ -199,7 +199,7 @@ func TestInvalidCombinedMessages(t *testing.T) {
 		"too large":     extension.Batch(nil).Append(readItem(1, string(make([]byte, extension.MaxBatchBytes)))),
 	} {
 		stream, _, _ := openCallStream(t, extension.CombinedMethod)
-		err := stream.SendMsg(message.Message())
+		err := send(stream, message.Message())
 		for err == nil {
 			_, err = receiveBatch(stream)
 		}

@@ -40,7 +40,7 @@ func TestLimitEvents(t *testing.T) {
 	open := func() error {
 		stream, err := watches.Watch(ctx)
 		if err == nil {
-			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}})
+			err = send(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}})
 		}
 		if err == nil {
 			_, err = stream.Recv()

@@ -96,7 +96,7 @@ func TestStreamAndWatchLimits(t *testing.T) {
 		return s
 	}
 	watch := func(s pb.Watch_WatchClient) (*pb.WatchResponse, error) {
-		if err := s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}); err != nil {
+		if err := send(s, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}); err != nil {
 			return nil, err
 		}
 		return s.Recv()

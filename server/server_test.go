@@ -104,6 +104,14 @@ func dial(t *testing.T, target string, creds credentials.TransportCredentials, o
 	return conn
 }
 
+// send sends m on a stream that the server may have ended already. The next receive returns the reason.
+func send(stream grpc.ClientStream, m any) error {
+	if err := stream.SendMsg(m); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
+
 // checkGRPCAndHTTP puts a key over gRPC and requests /version over HTTP/1 from the same address.
 func checkGRPCAndHTTP(t *testing.T, conn *grpc.ClientConn, web *http.Client, base string) {
 	t.Helper()

@@ -3,6 +3,8 @@ package differential
 import (
 	"bytes"
 	"context"
+	"errors"
+	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -146,7 +148,8 @@ func (r *authRunner) watch() {
 		}
 		said := new(pb.AuthUserListResponse) // a message type with a list of strings, which contains the formatted responses
 		for _, create := range creates {
-			if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+			err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+			if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
 				return response{nil, err}
 			}
 			resp, err := stream.Recv()

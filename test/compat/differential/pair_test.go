@@ -103,7 +103,7 @@ func keepAlive(ctx context.Context, c *grpc.ClientConn, q *pb.LeaseKeepAliveRequ
 	if err == nil {
 		err = stream.Send(q)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
 		return response{nil, err}
 	}
 	resp, err := stream.Recv()
