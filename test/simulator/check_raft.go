@@ -74,14 +74,14 @@ func (p *process) checkVotes(seq uint64) {
 	}
 }
 
-// checkLeader reports a violation unless a new leader has written its vote, and has all committed entries
-// (leader completeness, Ongaro 3.6.3).
+// checkLeader reports a violation unless a new leader has written its vote, and has all entries that were committed
+// in earlier terms (leader completeness, Ongaro 3.6.3).
 func (m *member) checkLeader(term uint64) {
 	h := m.sim.raft
 	if h.votes[voteID{m.id, term}] != m.id {
 		violate("%s leads term %d before its own vote is durable", m, term)
 	}
-	last := h.lastCommitted()
+	last := h.committedBefore(term)
 	if last == 0 || last < m.expectedLog.issued.first {
 		return
 	}
@@ -101,6 +101,9 @@ func (m *member) checkCommit(from, to uint64) {
 		}
 		if !h.recordCommit(m.id, entryID{i, term}) || i == 1 {
 			continue
+		}
+		if i == to { // a leader advances the commit index only to an entry of its own term
+			h.commits[term] = i
 		}
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)

@@ -64,6 +64,27 @@ func TestRaftHistoryFindsViolations(t *testing.T) {
 	}
 }
 
+// A leader must have the entries that earlier terms have committed, but not those of later terms.
+func TestLeaderCompleteness(t *testing.T) {
+	for term, wantViolation := range map[uint64]bool{2: false, 4: true} {
+		sim := new(simulation)
+		sim.raft = newRaftHistory()
+		commit(sim.raft, 1)
+		sim.raft.recordEntry(2, entryID{2, 3}, entryContent{})
+		sim.raft.recordCommit(2, entryID{2, 3})
+		sim.raft.commits[3] = 2
+		sim.raft.recordVote(1, term, 1)
+		func() {
+			defer func() {
+				if r := recover(); (r != nil) != wantViolation {
+					t.Errorf("a leader of term %d without an entry of term 3: got %v", term, r)
+				}
+			}()
+			(&member{sim: sim, id: 1}).checkLeader(term)
+		}()
+	}
+}
+
 func commit(h *raftHistory, index uint64) {
 	h.recordEntry(1, entryID{index, 1}, entryContent{})
 	h.recordCommit(1, entryID{index, 1})

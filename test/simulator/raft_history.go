@@ -33,6 +33,8 @@ type raftHistory struct {
 	leaders map[uint64]uint64 // by term
 	votes   map[voteID]uint64
 	entries map[entryID]entryContent
+	// commits contains the last index that the leader of each term has committed.
+	commits map[uint64]uint64
 
 	// The following slices are indexed by log index; element 0 is unused. A zero hash or time means
 	// that no member has applied the entry.
@@ -44,7 +46,7 @@ type raftHistory struct {
 
 func newRaftHistory() *raftHistory {
 	return &raftHistory{
-		leaders: map[uint64]uint64{}, votes: map[voteID]uint64{}, entries: map[entryID]entryContent{},
+		leaders: map[uint64]uint64{}, votes: map[voteID]uint64{}, entries: map[entryID]entryContent{}, commits: map[uint64]uint64{},
 		committed: make([]committedEntry, 1), stateHashes: make([]uint64, 1), clusterTimes: make([]int64, 1), resultHashes: make([]uint64, 1),
 	}
 }
@@ -82,6 +84,17 @@ func (h *raftHistory) recordEntry(member uint64, s entryID, c entryContent) {
 }
 
 func (h *raftHistory) lastCommitted() uint64 { return uint64(len(h.committed) - 1) }
+
+// committedBefore returns the last index that was committed in an earlier term. Delayed votes can elect a leader after
+// the leader of a later term has committed further entries.
+func (h *raftHistory) committedBefore(term uint64) (last uint64) {
+	for t, index := range h.commits {
+		if t < term {
+			last = max(last, index)
+		}
+	}
+	return last
+}
 
 // recordCommit records that a member considers an entry committed. It returns true if no member has
 // committed this index before. Such a new index must directly follow the last committed index.
