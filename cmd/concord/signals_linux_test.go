@@ -138,9 +138,9 @@ type signalServer struct {
 	addr string
 }
 
-func startSignalServer(t *testing.T) *signalServer {
+func startSignalServer(t *testing.T, options ...concord.Option) *signalServer {
 	processtest.ResetSignals()
-	node, err := concord.Open(t.Context(), t.TempDir())
+	node, err := concord.Open(t.Context(), t.TempDir(), options...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
@@ -116,14 +117,13 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 			output.Printable([]byte(o.prefix+entries[0].Key)))
 	}
 	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) error {
-		p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
+		p, err := o.plan(ctx, s, file)
 		if err != nil {
 			return err
 		}
-		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 		explainPlan(env.Streams, p)
 		warnOfVariables(env.Err, append(entries, similarKeys(ctx, s, o.prefix, entries, p)...))
-		if err := checkSchemas(ctx, env, s, o, file, p); err != nil {
+		if err := checkSchemas(ctx, env.Err, s, o, file, p); err != nil {
 			return err
 		}
 		if o.check || o.dryRun || p.Empty() {
@@ -132,8 +132,16 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 			}
 			return clierr.Exit(clierr.ExitConflict)
 		}
-		return commitPlan(ctx, env, s, p)
+		return commitPlan(ctx, env, s, o, file, p)
 	})
+}
+
+func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {
+	p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: file.Entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
+	if err == nil {
+		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
+	}
+	return p, err
 }
 
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {
@@ -225,7 +233,7 @@ func planSummary(p *apply.Plan) string {
 }
 
 // commitPlan prints the planned changes, prompts for confirmation on a terminal, and writes them.
-func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan) error {
+func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	if env.Format != "json" {
 		if err := printChanges(&env.Printer, p, 0); err != nil {
 			return err
@@ -236,7 +244,7 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s kv.Store, p *apply.Plan
 			return err
 		}
 	}
-	revision, err := p.Commit(ctx, s)
+	revision, err := commitChecked(ctx, env.Err, s, o, file, p)
 	switch {
 	case errors.Is(err, apply.ErrConflict):
 		return clierr.WithHint(err, "Run the command again to see the new differences.")

@@ -1,12 +1,15 @@
 package config
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -14,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/internal/keyschema"
 	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -56,7 +60,7 @@ func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
 
 // planCheck checks the result of an apply against the schemas.
 type planCheck struct {
-	env    *cmdutil.Env
+	notes  io.Writer
 	client *client.Client
 	prefix string
 	plan   *apply.Plan
@@ -66,15 +70,16 @@ type planCheck struct {
 }
 
 // checkSchemas prints the violations that the keys would have after the plan. It returns an error if one prevents the plan.
-func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
+// The plan then depends on the keys that the check has read.
+func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	schemas, err := c.Schemas(ctx)
 	if errors.Is(err, client.ErrOnlyHTTP2) {
-		fmt.Fprintln(env.Err, "note: this address accepts only gRPC, so schemas are checked only for each key")
+		fmt.Fprintln(notes, "note: this address accepts only gRPC, so schemas are checked only for each key")
 		return nil
 	} else if err != nil && kv.CodeOf(err) != kv.Unsupported {
 		return fmt.Errorf("read the schemas: %w", err)
 	}
-	check := planCheck{env, c, o.prefix, p, o.prune, file, map[string]bool{}}
+	check := planCheck{notes, c, o.prefix, p, o.prune, file, map[string]bool{}}
 	keys := make([]string, 0, len(file.Entries)+len(p.Changes))
 	for _, e := range file.Entries {
 		keys = append(keys, o.prefix+e.Key)
@@ -96,11 +101,36 @@ func checkSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 			all = append(all, found...)
 		}
 	}
-	cmdutil.PrintViolations(env.Err, all)
+	cmdutil.PrintViolations(notes, all)
 	if slices.ContainsFunc(all, func(v kv.Violation) bool { return !v.Warn }) {
 		return fmt.Errorf("%w; nothing was written", kv.ErrSchemaViolation)
 	}
 	return nil
+}
+
+// commitChecked commits a plan that checkSchemas has accepted. If other keys of a schema have changed since then, it
+// plans and checks again, and commits only the same changes.
+func commitChecked(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File,
+	shown *apply.Plan,
+) (kv.Revision, error) {
+	const attempts = 30
+	pause := retry.Backoff{First: 10 * time.Millisecond, Max: 300 * time.Millisecond}
+	for p, attempt := shown, 1; ; attempt++ {
+		revision, err := p.Commit(ctx, c)
+		if !errors.Is(err, apply.ErrOutdated) || attempt == attempts || !pause.Wait(ctx) {
+			return revision, err
+		}
+		if p, err = o.plan(ctx, c, file); err != nil {
+			return 0, err
+		} else if !p.SameChanges(shown) {
+			return 0, apply.ErrConflict
+		}
+		var found bytes.Buffer // the first check has printed the warnings
+		if err := checkSchemas(ctx, &found, c, o, file, p); err != nil {
+			_, _ = found.WriteTo(notes) // err is the result
+			return 0, err
+		}
+	}
 }
 
 // violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.
@@ -116,7 +146,7 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	}
 	values, err := s.readKeys(ctx, c.client)
 	if kv.CodeOf(err) == kv.PermissionDenied {
-		fmt.Fprintf(c.env.Err, "note: without permission to read all of %q, rules that relate several keys are not checked\n", prefix)
+		fmt.Fprintf(c.notes, "note: without permission to read all of %q, rules that relate several keys are not checked\n", prefix)
 		return c.singleViolations(s), nil
 	} else if err != nil {
 		return nil, err
@@ -134,6 +164,9 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	maps.Copy(values, d.Keys)
 	showsMaps := !slices.ContainsFunc(c.file.Entries, func(e configfile.Entry) bool { return e.Path == nil })
 	d.Keys, d.Complete = values, showsMaps && replacesAll && len(values) == len(d.Keys)
+	if !s.Warn {
+		c.plan.DependOn(prefix, maps.Keys(values), len(s.rules.Relations()) > 0)
+	}
 	all := s.violations(d)
 	for i, v := range all {
 		all[i].Warn = v.Warn || tolerated[v]

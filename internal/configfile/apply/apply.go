@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -62,11 +64,14 @@ type Plan struct {
 	// other configurations contain them.
 	NoOtherRecords bool
 
-	adopt   bool
-	record  *record
-	others  otherRecords
-	compare []kv.Compare
-	ops     []kv.Op
+	adopt    bool
+	record   *record
+	others   otherRecords
+	revision kv.Revision // of the keys that New has read
+	compare  []kv.Compare
+	ops      []kv.Op
+	// The conditions of DependOn: no key is newer than the plan, and no key is deleted.
+	notNewer, notDeleted []kv.Compare
 }
 
 // New compares the store with a configuration.
@@ -90,6 +95,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.revision = current.Revision
 	wanted := make(map[string]bool, len(keys))
 	for i, key := range keys {
 		wanted[key] = true
@@ -208,6 +214,28 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
+// DependOn makes [Plan.Commit] return [ErrOutdated] if another client has created a key below prefix since [New], or has
+// deleted one of the keys with the given names below prefix. With values, a changed value has this effect too.
+func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
+	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
+	if all.Number = int64(p.revision) + 1; values {
+		all.Target = kv.CompareMod
+	}
+	p.notNewer = append(p.notNewer, all)
+	compared := map[string]bool{}
+	for _, c := range p.compare {
+		compared[string(c.Key)] = true
+	}
+	for name := range names {
+		if key := prefix + name; !compared[key] {
+			p.notDeleted = append(p.notDeleted, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
+		}
+	}
+}
+
+// SameChanges reports whether both plans have the same effect on the keys.
+func (p *Plan) SameChanges(other *Plan) bool { return reflect.DeepEqual(p.Changes, other.Changes) }
+
 // onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
@@ -219,13 +247,26 @@ var ErrConflict = &kv.Error{
 	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
 }
 
+// ErrOutdated means that a key of [Plan.DependOn] has changed. Nothing was written, and a new plan can succeed.
+var ErrOutdated = &kv.Error{
+	Code: kv.FailedPrecondition, Err: ErrConflict,
+	Message: "other clients keep changing keys that the same schema describes; nothing was written",
+}
+
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
-	res, err := s.Txn(ctx, kv.Txn{Compare: p.compare, Success: p.ops})
+	txn := kv.Txn{Compare: slices.Concat(p.compare, p.notNewer, p.notDeleted), Success: p.ops}
+	res, err := s.Txn(ctx, txn)
+	if len(p.notDeleted) > 0 && (errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)) {
+		// Only a comparison for each key detects deletions. A large prefix must still accept a small change.
+		txn.Compare = slices.Concat(p.compare, p.notNewer)
+		res, err = s.Txn(ctx, txn)
+	}
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
 		// A full cluster accepts deletions, but not the record. A later plan ignores listed keys that are gone.
-		res, err = s.Txn(ctx, kv.Txn{Compare: p.compare, Success: p.ops[:len(p.ops)-1]})
+		txn.Success = p.ops[:len(p.ops)-1]
+		res, err = s.Txn(ctx, txn)
 	}
 	if err != nil || res.Succeeded {
 		return res.Revision, err
@@ -242,6 +283,9 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 		if applyrecord.VersionOf(found).Changed != kv.Revision(p.compare[i].Number) {
 			return 0, fmt.Errorf("%s: %w", keys[i], ErrConflict)
 		}
+	}
+	if len(p.notNewer) > 0 {
+		return 0, ErrOutdated
 	}
 	return 0, ErrConflict
 }

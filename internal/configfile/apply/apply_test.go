@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -122,6 +123,25 @@ func TestCommitDetectsConflicts(t *testing.T) {
 		}
 		if code := kv.CodeOf(err); code != kv.FailedPrecondition {
 			t.Errorf("%s: got the code %v, want FailedPrecondition, which gives the exit code 4", name, code)
+		}
+	}
+}
+
+// A prefix with more keys than a transaction has comparisons accepts a plan, and still detects new keys.
+func TestDependenceOnALargePrefix(t *testing.T) {
+	store, names := kvtest.NewModel(kv.Limits{Ops: 4}), strings.Fields("a b c d e")
+	for _, name := range names {
+		put(t, store, "app/"+name, "1")
+	}
+	for _, want := range []error{ErrOutdated, nil} {
+		p, err := New(t.Context(), store, request("x=1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.DependOn("app/", slices.Values(names), false)
+		put(t, store, "app/new", "1") // the second time, only the value changes
+		if _, err := p.Commit(t.Context(), store); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
 		}
 	}
 }
