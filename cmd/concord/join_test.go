@@ -73,7 +73,7 @@ func TestJoinedCluster(t *testing.T) {
 	}
 	time.Sleep(2 * time.Second) // three members form a cluster within one second after they have found each other
 	for _, m := range []*siteMachine{n1, n2, n3} {
-		m.root(5, "never forms a cluster", "cluster", "status", "--endpoints", m.clients)
+		m.root(5, "never forms a cluster.*setting 'join'", "cluster", "status", "--endpoints", m.clients)
 	}
 	n1.root(5, "The member runs, but is not ready", "login", "--refresh")
 

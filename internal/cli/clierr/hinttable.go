@@ -149,7 +149,8 @@ var hints = []hint{
 		"This command also needs HTTP/1.1: configure the proxy, or use the address of a member."},
 	{is: client.ErrNoHandshake, text: "The server at this address accepts connections, but does not respond. " +
 		"It may be suspended or overloaded, or not be a member. " + statusHint},
-	{is: client.ErrOtherProtocol, text: "The server at this address is not a client port of Concord or etcd, or it requires TLS. " +
+	{is: client.ErrOtherProtocol, text: "The server at this address is not a client port of Concord or etcd, requires TLS, " +
+		"or has too many connections. " +
 		"Check --endpoints. For a cluster of 'concord init --start', run 'concord login', or use sudo on a member."},
 	{is: client.ErrStarting, text: startingHint, profile: startingHint},
 	{is: client.ErrNoResponse, text: noResponseHint, profile: noResponseHint},

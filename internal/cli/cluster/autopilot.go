@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -92,8 +93,8 @@ func printAutopilot(printer *cmdutil.Printer, a *kv.AutopilotStatus, changed boo
 	if printer.Format != "table" {
 		return printer.PrintValue(wire.FromAutopilot(a), state)
 	}
-	fmt.Fprintf(printer.Out, "The autopilot is %s. It maintains %d voters, and replaces members that do not respond for %s.\n",
-		state, a.Voters, kv.FormatDuration(a.DeadAfter))
+	fmt.Fprintf(printer.Out, "The autopilot is %s. It maintains %s, and replaces members that do not respond for %s.\n",
+		state, output.Count(a.Voters, "voter"), kv.FormatDuration(a.DeadAfter))
 	if a.RemoveAfter != 0 {
 		fmt.Fprintf(printer.Out, "It removes learners that do not respond for %s.\n", kv.FormatDuration(max(a.RemoveAfter, a.DeadAfter)))
 	}

@@ -142,6 +142,7 @@ func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	reason := "waiting for the other members"
 	if b.cfg.JoinOnly {
 		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
+			"if the members run, add the current address of one to the setting 'join', and restart this member; " +
 			"if all members have lost their data, restore a backup"
 	} else if found := max(1, b.machine.Status().Available); b.cfg.Peers == nil && found < b.cfg.Expect {
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
