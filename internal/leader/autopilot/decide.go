@@ -158,11 +158,13 @@ func newCluster(v *View) *cluster {
 		}
 	}
 	for _, m := range c.learners {
-		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return o.Name != "" && o.Name == m.Name && !v.inContact(o) })
+		sameName := func(o *Member) bool { return o.Name != "" && o.Name == m.Name }
+		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return sameName(o) && !v.inContact(o) })
 		switch {
 		case !v.inContact(m) || !m.CaughtUp || !mayVote(m) || c.oldIdentity(m) != nil:
 		case silent >= 0:
 			c.namesakes[c.voters[silent]] = m
+		case !m.Steady && slices.ContainsFunc(c.voters, sameName): // the leader may not have noticed the silence yet
 		default:
 			c.promotable = append(c.promotable, m)
 		}

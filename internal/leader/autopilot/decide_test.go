@@ -165,6 +165,17 @@ func TestLearnerReplacesItsNamesake(t *testing.T) {
 	}
 }
 
+// A new leader counts the old process of a machine as in contact at first.
+func TestNewLearnerWaitsForItsNamesake(t *testing.T) {
+	for cluster, want := range map[string]string{"v1 v2 v3 l4 l5=n3#": "none", "v1 v2 v3 l4 l5=n3": "+[4 5] -[]"} {
+		v := parseView(t, 5, cluster)
+		v.Members[4].PeerAddrs = []string{"moved:2380"}
+		if got := Decide(v).Action.String(); got != want {
+			t.Errorf("%s: got the action %s, want %s", cluster, got, want)
+		}
+	}
+}
+
 func TestDecideWithoutAction(t *testing.T) {
 	for _, test := range []struct {
 		name    string
