@@ -336,6 +336,24 @@ func TestShrinkRemovesRecordsUntilTheDiskHasSpace(t *testing.T) {
 	wantEqual(t, "gaps", c.check(m, r), nil)
 }
 
+func TestShrinkRemovesTheRecordsOfQuotasFirst(t *testing.T) {
+	c, r := newCluster(t, 1), rand.New(rand.NewPCG(1, 1))
+	m := c.members[0]
+	c.apply(machine.EncodeUpdateMember(nil, kv.Member{ID: 1, Name: "n", Level: machine.Level3}))
+	c.apply(machine.EncodeSettings(nil, machine.SettingsChange{Level: new(uint32(machine.Level3))}))
+	c.apply(machine.EncodeQuota(nil, &kv.QuotaChange{Prefix: "team/", MaxKeys: new(int64(9))}))
+	c.txn(heartbeat("outside", "1"))
+	c.txn(put("team/edit", noise(r, 1000)))
+	c.txn(heartbeat("team/lock", noise(r, 1000)))
+	m.Flush()
+	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain, machine.Busy} {
+		size, own := m.Stats().Bytes, m.series[series].bytes()
+		if !m.Shrink(size-1, kv.SeriesBusy) || own == 0 || m.series[series].bytes() > 0 {
+			t.Fatalf("Shrink has not removed the %d bytes of the series %v next", own, series)
+		}
+	}
+}
+
 func TestDisableDeletesTheFiles(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]

@@ -90,7 +90,7 @@ func (j *Journal) removeUnused() error {
 
 // Shrink removes the oldest segments of some series until the journal has at most size bytes, and reports whether
 // it has. The records count as missing, so that [Journal.Fill] copies them when the disk has space again.
-// The series of quotas are always selected, so that they cannot displace the series Main.
+// It begins with the series of quotas, which must not displace other records.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -101,8 +101,12 @@ func (j *Journal) Shrink(size int64, which kv.Series) bool {
 		for series := range machine.SeriesCount {
 			s := &j.series[series]
 			total += s.bytes()
-			selected := which&series.Public() != 0 || series.OfQuotas()
-			if selected && s.bytes() > 0 && (oldest == nil || s.oldestTime() < oldest.oldestTime()) {
+			if which&series.Public() != 0 && s.bytes() > 0 && (oldest == nil || s.oldestTime() < oldest.oldestTime()) {
+				oldest = s
+			}
+		}
+		for _, series := range []machine.Series{machine.QuotaMain, machine.QuotaBusy} { // the last one wins
+			if s := &j.series[series]; s.bytes() > 0 {
 				oldest = s
 			}
 		}
