@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -93,6 +94,36 @@ func TestLimitsOfOneToken(t *testing.T) {
 	poll.Until(t, "the stream of the rejected watch ends", func() bool { return f.usage().Streams == 2 })
 	if u := f.usage(); u.Watches != 2 || u.Leases != 1 || u.Rejected != 5 || u.Requests < 8 || u.Limits.Leases != 1 {
 		t.Errorf("usage %+v, want 2 watches, 1 lease and 5 rejections", u)
+	}
+}
+
+func TestRequestIDsOfGreedyTokens(t *testing.T) {
+	t.Parallel()
+	f := newTeamCluster(t)
+	// The member admits the key before it reads the body, so these requests need no write.
+	send := func(token string, key int) int {
+		req, _ := http.NewRequestWithContext(t.Context(), "POST", f.members[1].base+"/v1/txn", strings.NewReader("?"))
+		req.Header.Set("Authorization", "Bearer "+token)
+		req.Header.Set(wire.IdempotencyHeader, strconv.Itoa(key))
+		resp, err := f.members[1].web.Do(req)
+		f.must(resp, err)
+		defer resp.Body.Close()
+		_, _ = io.Copy(io.Discard, resp.Body)
+		return resp.StatusCode
+	}
+	newToken := func(name string) string { return f.accessToken(kv.NewAccessToken{Name: name, Roles: []string{"inside"}}) }
+	for _, token := range []string{f.secret, newToken("second")} {
+		for key := 0; send(token, key) != http.StatusTooManyRequests; key++ {
+			if key == 1000 {
+				t.Fatal("the member admits more than 1,000 keys of one token")
+			}
+		}
+	}
+	if got := send(newToken("modest"), 0); got != http.StatusBadRequest {
+		t.Errorf("first request of a third token: status %d, want 400", got)
+	}
+	if u := f.usage(); u.Rejected != 1 {
+		t.Errorf("usage %+v, want one rejection", u)
 	}
 }
 

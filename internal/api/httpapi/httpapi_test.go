@@ -21,7 +21,7 @@ func serve(t *testing.T, route *Route, method, target, body string) *httptest.Re
 	t.Helper()
 	w := httptest.NewRecorder()
 	r := httptest.NewRequestWithContext(t.Context(), method, target, strings.NewReader(body))
-	route.Handle(w, NewRequest(r.Context(), r, nil, new(Streams)))
+	route.Handle(w, NewRequest(r.Context(), r, nil, new(Streams)), nil)
 	return w
 }
 
@@ -120,7 +120,7 @@ func openStream(t *testing.T, streams *Streams, route *Route) *http.Response {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Access-Control-Allow-Origin", "*")
-		route.Handle(w, NewRequest(r.Context(), r, nil, streams))
+		route.Handle(w, NewRequest(r.Context(), r, nil, streams), nil)
 	}))
 	t.Cleanup(s.Close)
 	t.Cleanup(streams.Close)

@@ -30,7 +30,8 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records a request. It returns an error if the client is new, and its user or the member has reached the limit.
+// admit records a request. It returns an error if the client is new, and its user has as many clients as the member can
+// still admit. One user can therefore reach userLimit, and several users with many clients leave room for the others.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +45,7 @@ func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 		return nil
 	}
 	r.expire(now)
-	if r.perUser[user] >= userLimit || len(r.byID) >= 2*userLimit {
+	if r.perUser[user] >= 2*userLimit-len(r.byID) {
 		return kv.WithNextStep(kv.ErrTooManyClients,
 			"wait up to five minutes; send Concord-Request-ID: CLIENT:NUMBER, with the same CLIENT in all requests of a process")
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 const quotaHelp = `Limit the size and the number of the keys with a prefix. The cluster rejects a write that
-would exceed a limit. Deletions and writes that reduce the use always succeed.
+would exceed a limit. A quota never rejects deletions, or writes that reduce the use.
 
 The size is the total length of the current keys and values. Quotas do not nest.
 See /usr/share/doc/concord/docs/guides/quotas.md.`

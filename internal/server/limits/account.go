@@ -73,9 +73,14 @@ const (
 // acquireConnection increments l.connections. If c exceeds a limit, it returns the cause and the value of this limit.
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
+	if !l.addresses.acquire(address, 0) {
+		// The closed connections count until their goroutines have ended.
+		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
+		if !l.addresses.acquire(address, closed) {
+			return causeAddress, int64(l.cfg.Connections)
+		}
+	}
 	switch {
-	case !l.addresses.acquire(address):
-		return causeAddress, int64(l.cfg.Connections)
 	case most != 0 && n-l.open.closing.Load() > most && l.open.shedBusiest(causeConnections, int(most/2)) == 0:
 		cause, limit = causeConnections, most
 	case l.open.makeRoom(c):

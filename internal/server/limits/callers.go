@@ -124,13 +124,14 @@ type keyedCounter struct {
 	counts map[uint64]int
 }
 
-func (t *keyedCounter) acquire(key uint64) bool {
+// acquire counts a connection, unless the address has reached max+extra.
+func (t *keyedCounter) acquire(key uint64, extra int) bool {
 	if t.max == 0 {
 		return true
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counts[key] >= t.max {
+	if t.counts[key] >= t.max+extra {
 		return false
 	}
 	if t.counts == nil {

@@ -174,15 +174,15 @@ func TestSlowReaders(t *testing.T) {
 func TestKeyedCounter(t *testing.T) {
 	y := keyedCounter{max: 2}
 	for i, want := range []bool{true, true, false} {
-		if y.acquire(1) != want {
+		if y.acquire(1, 0) != want {
 			t.Errorf("acquire %d did not return %v", i+1, want)
 		}
 	}
-	if !y.acquire(2) {
+	if !y.acquire(2, 0) {
 		t.Error("another key cannot acquire a resource")
 	}
 	y.release(1)
-	if !y.acquire(1) {
+	if !y.acquire(1, 0) {
 		t.Error("acquire failed after release")
 	}
 	y.release(1)
@@ -191,7 +191,7 @@ func TestKeyedCounter(t *testing.T) {
 	if len(y.counts) != 0 {
 		t.Errorf("counts has keys without resources: %v", y.counts)
 	}
-	if y := (keyedCounter{}); !y.acquire(1) || y.counts != nil {
+	if y := (keyedCounter{}); !y.acquire(1, 0) || y.counts != nil {
 		t.Error("without a limit, acquire failed or counted")
 	}
 }

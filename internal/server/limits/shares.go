@@ -1,6 +1,11 @@
 package limits
 
-import "github.com/concord-kv/concord/internal/api/gate"
+import (
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+)
 
 // assign records the caller of a connection, and returns the connection. It returns nil if the connection is not open.
 func (t *connTable) assign(id gate.ConnID, owner *caller) *Account {
@@ -103,6 +108,27 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 		return 0
 	}
 	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
+}
+
+// searchPause follows a search of shedAtAddress without a result, so that a flood of connections stays cheap to reject.
+const searchPause = 100 * time.Millisecond
+
+// shedAtAddress closes some connections of a user or token that has more than tolerated from one address.
+func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
+	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
+		return 0
+	}
+	shares, _, _ := t.sum()
+	delete(shares, address) // the anonymous clients
+	for _, s := range shares {
+		if s.conns = slices.DeleteFunc(s.conns, func(c *Account) bool { return c.address != address }); len(s.conns) > tolerated {
+			closed += t.reportShed(s, causeAddress, t.closeBusy(s.conns, closeBatch*connMemory))
+		}
+	}
+	if closed == 0 {
+		t.lastSearch.Store(new(time.Now()))
+	}
+	return closed
 }
 
 // shed closes connections of a caller to free size bytes: the newest of many small ones, or else the largest.

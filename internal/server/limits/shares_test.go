@@ -64,6 +64,35 @@ func TestSharedLimitsHitTheHeaviestCaller(t *testing.T) {
 	}
 }
 
+func TestLimitOfAnAddressHitsItsHeaviestCaller(t *testing.T) {
+	const limit = 40
+	var log strings.Builder
+	l := New(Options{Clients: Config{Connections: limit}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	for range limit - 1 {
+		connect(l, "heavy")
+	}
+	first, _ := connect(l, "light")
+	if second, _ := connect(l, "light"); second == nil || first.aborted.Load() {
+		t.Error("the limit has hit the light caller")
+	}
+	if want := fmt.Sprintf("cause=%q caller=heavy", causeAddress); !strings.Contains(log.String(), want) {
+		t.Errorf("the log lacks %s:\n%s", want, &log)
+	}
+}
+
+// Without credentials, the address is the only caller, so closed connections would help nobody else.
+func TestLimitOfAnAddressKeepsAnonymousConnections(t *testing.T) {
+	const limit = 40
+	l := New(Options{Clients: Config{Connections: limit}})
+	for range limit {
+		c, _ := connect(l, "")
+		c.owner.Store(nil)
+	}
+	if c, _ := connect(l, ""); c != nil || l.open.closing.Load() > 0 {
+		t.Errorf("accepted: %v, closed: %d; want a rejection", c != nil, l.open.closing.Load())
+	}
+}
+
 func TestRejectedConnectionNamesItsCause(t *testing.T) {
 	for cause, o := range map[string]Options{causeMemory: {}, causeConnections: {Connections: 1}, causeAddress: {Clients: Config{Connections: 1}}} {
 		var log strings.Builder

@@ -30,6 +30,8 @@ type connTable struct {
 
 	// closing is the number of connections that were closed because of a limit, but still use memory.
 	closing atomic.Int64
+	// lastSearch is when shedAtAddress has last found nothing to close, or nil.
+	lastSearch atomic.Pointer[time.Time]
 
 	mu   sync.Mutex
 	open map[uint64]*Account // by ID

@@ -102,7 +102,7 @@ func (p *Router) handleREST(route *httpapi.Route) {
 	if route.Events {
 		p.eventPaths[route.Path] = true
 	}
-	route.Serve = p.countRejections(p.denyUnknownCallers(route.Serve))
+	route.Serve = p.denyUnknownCallers(route.Serve)
 	serve := p.countREST(route, pattern)
 	at := strings.LastIndexByte(route.Path, '{')
 	if !route.TakesRest() {
@@ -148,7 +148,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name, request.Member = name, p.member
-	return route.Handle(w, request)
+	return route.Handle(w, request, func(err error) { p.limits.Rejected(ctx, p.client(r), err) })
 }
 
 // checkCluster rejects a request that names another cluster. A cluster that is created again repeats
@@ -196,17 +196,6 @@ func (p *Router) denyUnknownCallers(serve httpapi.Handler) httpapi.Handler {
 		}
 		if _, denied := p.gate.Authorize(r.Context(), gate.Credentials{}, kv.ManageCluster); errors.Is(denied, kv.ErrUserNotFound) {
 			return errUnknownCaller
-		}
-		return err
-	}
-}
-
-// countRejections returns a handler that records the caller if serve fails because of a limit.
-func (p *Router) countRejections(serve httpapi.Handler) httpapi.Handler {
-	return func(w http.ResponseWriter, r *httpapi.Request) error {
-		err := serve(w, r)
-		if err != nil && kv.CodeOf(err) == kv.ResourceExhausted {
-			p.limits.Rejected(r.Context(), p.client(r.Request), err)
 		}
 		return err
 	}

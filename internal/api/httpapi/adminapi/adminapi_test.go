@@ -100,7 +100,7 @@ func handler(route *httpapi.Route) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		request := httpapi.NewRequest(r.Context(), r, nil, nil)
 		request.Name = r.PathValue("name")
-		route.Handle(w, request)
+		route.Handle(w, request, nil)
 	}
 }
 

@@ -54,6 +54,6 @@ func TestRevisionAt(t *testing.T) {
 			return nil
 		}}
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/?at="+url.QueryEscape(c.at), nil)
-		route.Handle(httptest.NewRecorder(), httpapi.NewRequest(r.Context(), r, nil, nil))
+		route.Handle(httptest.NewRecorder(), httpapi.NewRequest(r.Context(), r, nil, nil), nil)
 	}
 }

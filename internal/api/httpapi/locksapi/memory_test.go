@@ -18,7 +18,7 @@ func TestWaiterNeedsMemory(t *testing.T) {
 	streams := &httpapi.Streams{AddMemory: func(context.Context, int64) (func(), error) { return nil, kv.ErrTooManyWatches }}
 	r := httpapi.NewRequest(t.Context(), httptest.NewRequest(http.MethodPost, "/v1/locks/a?wait=1m", nil), nil, streams)
 	r.Name = "a"
-	if status := acquire.Handle(httptest.NewRecorder(), r); status != http.StatusTooManyRequests {
+	if status := acquire.Handle(httptest.NewRecorder(), r, nil); status != http.StatusTooManyRequests {
 		t.Errorf("status %d, want %d", status, http.StatusTooManyRequests)
 	}
 }
