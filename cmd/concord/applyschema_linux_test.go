@@ -1,10 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/concord-kv/concord"
@@ -37,16 +40,14 @@ func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
 		{"deleted key", tlsSchema, "a={cert: c}", "b={tls: true}", "a={x: 1}", 2, "rule required"},
 		{"new key", tlsSchema, "a={cert: c}", "a={x: 1}", "b={tls: true}", 2, "rule required"},
 		{"changed key", tlsSchema, "a={cert: c}; b={tls: false}", "a={x: 1}", "b={tls: true}", 2, "rule required"},
-		{"changed key of the file", tlsSchema, "a={cert: c, tls: false}", "a={tls: false}", "b={tls: true}", 4, "another client"},
+		{"changed key of the file", tlsSchema, "a={cert: c, tls: false}", "a={tls: false}", "b={tls: true}", 4, "/tls: another client"},
 		{"deleted map", dbSchema, "a={db: {host: h}}", "b={db: {user: u}}", "a={x: 1}", 2, "rule required"},
 		{"new key in a deleted map", dbSchema, "a={db: {host: h}}", "a={x: 1}", "b={db: {user: u}}", 2, "rule required"},
 		{"unrelated key", tlsSchema, "a={cert: c}", "b={tls: true}", "c={x: 1}", 0, "OK, revision"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			prefix := fmt.Sprintf("p%d/", i)
-			if err := server.node.Capabilities().Schemas.SetSchema(t.Context(), kv.Schema{Prefix: prefix, Document: c.schema}); err != nil {
-				t.Fatal(err)
-			}
+			server.setSchema(t, prefix, c.schema)
 			prepare := func(step string) *invocation {
 				name, text, _ := strings.Cut(step, "=")
 				return server.applyCommand(t, prefix, name, text)
@@ -59,34 +60,95 @@ func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
 				}
 			}
 			run(c.before)
-			first := prepare(c.first)
-			first.useTerminal()
-			first.start()
-			first.awaitOutput("[y/N] ")
-			run(c.second)
-			_, err := first.keyboard.WriteString("y\n")
-			first.check(err)
-			if code := first.awaitExit(); code != c.code {
-				t.Fatalf("exit code %d, want %d", code, c.code)
-			}
-			first.awaitOutput(c.output)
+			prepare(c.first).confirmAfter(func() { run(c.second) }, c.code, c.output)
 		})
 	}
+}
+
+// confirmAfter runs the command on a terminal, calls change at its prompt, confirms, and checks the result.
+func (c *invocation) confirmAfter(change func(), code int, output string) {
+	c.t.Helper()
+	c.useTerminal()
+	c.start()
+	c.awaitOutput("[y/N] ")
+	change()
+	_, err := c.keyboard.WriteString("y\n")
+	c.check(err)
+	if got := c.awaitExit(); got != code {
+		c.t.Fatalf("exit code %d, want %d", got, code)
+	}
+	c.awaitOutput(output)
+}
+
+func (s *signalServer) setSchema(t *testing.T, prefix, document string) {
+	t.Helper()
+	if err := s.node.Capabilities().Schemas.SetSchema(t.Context(), kv.Schema{Prefix: prefix, Document: document}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestApplyChecksASchemaThatIsSetAtItsPrompt(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t, concord.Schemas(schema.Compile))
+	server.applyCommand(t, "p/", "a", "tls: true").confirmAfter(func() { server.setSchema(t, "p/", tlsSchema) }, 2, "rule required")
+}
+
+// The transaction cannot compare all keys of the prefix.
+func TestApplyBelowALargeSchema(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t, concord.Schemas(schema.Compile), concord.Limits(kv.Limits{Ops: 4}))
+	server.setSchema(t, "p/", tlsSchema)
+	for _, name := range strings.Fields("a b c d cert") {
+		if _, err := kv.Put(t.Context(), server.node, "p/"+name, "1"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	server.applyCommand(t, "p/", "a", "x: 1").confirmAfter(func() {}, 0, "too many keys")
+	server.applyCommand(t, "p/", "b", "tls: true").confirmAfter(func() {
+		if _, err := kv.Delete(t.Context(), server.node, "p/cert"); err != nil {
+			t.Fatal(err)
+		}
+	}, 2, "rule required")
+}
+
+func TestApplyBesideABusyKey(t *testing.T) {
+	t.Parallel()
+	server := startSignalServer(t, concord.Schemas(schema.Compile))
+	server.setSchema(t, "p/", tlsSchema)
+	ctx, stop := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+	for range 2 {
+		writers.Go(func() {
+			for ctx.Err() == nil {
+				_, _ = kv.Put(ctx, server.node, "p/beat", "1") // fails at the end
+			}
+		})
+	}
+	c := server.applyCommand(t, "p/", "a", "x: 1")
+	c.start()
+	c.wantEnd(0)
 }
 
 func TestConcurrentAppliesBelowOneSchema(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t, concord.Schemas(schema.Compile))
-	if err := server.node.Capabilities().Schemas.SetSchema(t.Context(), kv.Schema{Prefix: "p/", Document: tlsSchema}); err != nil {
-		t.Fatal(err)
-	}
-	var all []*invocation
-	for i := range 8 {
-		c := server.applyCommand(t, "p/", fmt.Sprint(i), fmt.Sprintf("key%d: 1", i))
-		c.start()
-		all = append(all, c)
-	}
-	for _, c := range all {
-		c.wantEnd(0)
+	for round := range 10 {
+		prefix := fmt.Sprintf("p%d/", round)
+		server.setSchema(t, prefix, `{"maxProperties": 2}`)
+		var all []*invocation
+		for i := range 4 {
+			all = append(all, server.applyCommand(t, prefix, fmt.Sprint(i), fmt.Sprintf("key%d: 1", i)))
+			all[i].start()
+		}
+		var codes []int
+		for _, c := range all {
+			codes = append(codes, c.awaitExit())
+		}
+		slices.Sort(codes)
+		if !slices.Equal(codes, []int{0, 0, 2, 2}) {
+			t.Fatalf("exit codes %v, want two successes and two violations", codes)
+		}
 	}
 }

@@ -231,35 +231,3 @@ func planSummary(p *apply.Plan) string {
 	}
 	return fmt.Sprintf("%d new, %d changed, %d deleted, %d unchanged", created, len(p.Changes)-created-deleted, deleted, p.Unchanged)
 }
-
-// commitPlan prints the planned changes, prompts for confirmation on a terminal, and writes them.
-func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
-	if env.Format != "json" {
-		if err := printChanges(&env.Printer, p, 0); err != nil {
-			return err
-		}
-	}
-	if env.Interactive() && len(p.Changes) > 0 {
-		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
-			return err
-		}
-	}
-	revision, err := commitChecked(ctx, env.Err, s, o, file, p)
-	switch {
-	case errors.Is(err, apply.ErrConflict):
-		return clierr.WithHint(err, "Run the command again to see the new differences.")
-	case errors.Is(err, kv.ErrTooManyOps), errors.Is(err, kv.ErrRequestTooLarge):
-		return clierr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
-			"Nothing was written. Apply parts of the configuration with their own --prefix, or start the members with a higher limit.")
-	case err != nil:
-		return err
-	}
-	if env.Format == "json" {
-		return printChanges(&env.Printer, p, revision)
-	}
-	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
-	if len(p.Changes) > 0 {
-		env.HintUndo(ctx, s, revision)
-	}
-	return nil
-}

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
@@ -17,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/configfile/apply"
 	"github.com/concord-kv/concord/internal/keyschema"
 	"github.com/concord-kv/concord/internal/pager"
-	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -106,31 +103,6 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 		return fmt.Errorf("%w; nothing was written", kv.ErrSchemaViolation)
 	}
 	return nil
-}
-
-// commitChecked commits a plan that checkSchemas has accepted. If other keys of a schema have changed since then, it
-// plans and checks again, and commits only the same changes.
-func commitChecked(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File,
-	shown *apply.Plan,
-) (kv.Revision, error) {
-	const attempts = 30
-	pause := retry.Backoff{First: 10 * time.Millisecond, Max: 300 * time.Millisecond}
-	for p, attempt := shown, 1; ; attempt++ {
-		revision, err := p.Commit(ctx, c)
-		if !errors.Is(err, apply.ErrOutdated) || attempt == attempts || !pause.Wait(ctx) {
-			return revision, err
-		}
-		if p, err = o.plan(ctx, c, file); err != nil {
-			return 0, err
-		} else if !p.SameChanges(shown) {
-			return 0, apply.ErrConflict
-		}
-		var found bytes.Buffer // the first check has printed the warnings
-		if err := checkSchemas(ctx, &found, c, o, file, p); err != nil {
-			_, _ = found.WriteTo(notes) // err is the result
-			return 0, err
-		}
-	}
 }
 
 // violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.

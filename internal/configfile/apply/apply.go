@@ -70,8 +70,7 @@ type Plan struct {
 	revision kv.Revision // of the keys that New has read
 	compare  []kv.Compare
 	ops      []kv.Op
-	// The conditions of DependOn: no key is newer than the plan, and no key is deleted.
-	notNewer, notDeleted []kv.Compare
+	related  []kv.Compare // the conditions of DependOn
 }
 
 // New compares the store with a configuration.
@@ -221,20 +220,39 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	if all.Number = int64(p.revision) + 1; values {
 		all.Target = kv.CompareMod
 	}
-	p.notNewer = append(p.notNewer, all)
+	p.related = append(p.related, all)
 	compared := map[string]bool{}
 	for _, c := range p.compare {
 		compared[string(c.Key)] = true
 	}
 	for name := range names {
-		if key := prefix + name; !compared[key] {
-			p.notDeleted = append(p.notDeleted, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
+		if key := prefix + name; !compared[key] { // the comparison of a range cannot detect a deletion
+			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
 		}
 	}
 }
 
-// SameChanges reports whether both plans have the same effect on the keys.
-func (p *Plan) SameChanges(other *Plan) bool { return reflect.DeepEqual(p.Changes, other.Changes) }
+// DropDependence reverses all calls of [Plan.DependOn], and reports whether there were any.
+func (p *Plan) DropDependence() (had bool) {
+	had, p.related = len(p.related) > 0, nil
+	return had
+}
+
+// Conflict returns an error that wraps [ErrConflict] unless a later plan has the same changes. Both must be sorted by key.
+func (p *Plan) Conflict(later *Plan) error {
+	for i := range max(len(p.Changes), len(later.Changes)) {
+		var keys []string
+		for _, changes := range [...][]Change{p.Changes, later.Changes} {
+			if i < len(changes) {
+				keys = append(keys, changes[i].Key)
+			}
+		}
+		if len(keys) < 2 || !reflect.DeepEqual(p.Changes[i], later.Changes[i]) {
+			return fmt.Errorf("%s: %w", slices.Min(keys), ErrConflict)
+		}
+	}
+	return nil
+}
 
 // onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
 func (p *Plan) onlyDeletes() bool {
@@ -248,21 +266,13 @@ var ErrConflict = &kv.Error{
 }
 
 // ErrOutdated means that a key of [Plan.DependOn] has changed. Nothing was written, and a new plan can succeed.
-var ErrOutdated = &kv.Error{
-	Code: kv.FailedPrecondition, Err: ErrConflict,
-	Message: "other clients keep changing keys that the same schema describes; nothing was written",
-}
+var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
 
 // Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
 // since [New], it changes nothing and returns an error that wraps [ErrConflict].
 func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
-	txn := kv.Txn{Compare: slices.Concat(p.compare, p.notNewer, p.notDeleted), Success: p.ops}
+	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
-	if len(p.notDeleted) > 0 && (errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)) {
-		// Only a comparison for each key detects deletions. A large prefix must still accept a small change.
-		txn.Compare = slices.Concat(p.compare, p.notNewer)
-		res, err = s.Txn(ctx, txn)
-	}
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
 		// A full cluster accepts deletions, but not the record. A later plan ignores listed keys that are gone.
 		txn.Success = p.ops[:len(p.ops)-1]
@@ -284,7 +294,7 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 			return 0, fmt.Errorf("%s: %w", keys[i], ErrConflict)
 		}
 	}
-	if len(p.notNewer) > 0 {
+	if len(p.related) > 0 {
 		return 0, ErrOutdated
 	}
 	return 0, ErrConflict

@@ -127,21 +127,30 @@ func TestCommitDetectsConflicts(t *testing.T) {
 	}
 }
 
-// A prefix with more keys than a transaction has comparisons accepts a plan, and still detects new keys.
-func TestDependenceOnALargePrefix(t *testing.T) {
-	store, names := kvtest.NewModel(kv.Limits{Ops: 4}), strings.Fields("a b c d e")
-	for _, name := range names {
-		put(t, store, "app/"+name, "1")
-	}
-	for _, want := range []error{ErrOutdated, nil} {
+func TestDependence(t *testing.T) {
+	for _, c := range []struct {
+		change kv.Op
+		values bool
+		want   error
+	}{
+		{kv.Op{Kind: kv.OpPut, Key: []byte("app/new")}, false, ErrOutdated},
+		{kv.Op{Kind: kv.OpDelete, Key: []byte("app/a")}, false, ErrOutdated},
+		{kv.Op{Kind: kv.OpPut, Key: []byte("app/a")}, true, ErrOutdated},
+		{kv.Op{Kind: kv.OpPut, Key: []byte("app/a")}, false, nil},
+		{kv.Op{Kind: kv.OpPut, Key: []byte("other")}, true, nil},
+	} {
+		store := kvtest.NewModel(kv.Limits{})
+		put(t, store, "app/a", "1")
 		p, err := New(t.Context(), store, request("x=1"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.DependOn("app/", slices.Values(names), false)
-		put(t, store, "app/new", "1") // the second time, only the value changes
-		if _, err := p.Commit(t.Context(), store); !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
+		p.DependOn("app/", slices.Values([]string{"a", "x"}), c.values)
+		if _, err := store.Txn(t.Context(), kv.Txn{Success: []kv.Op{c.change}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.Commit(t.Context(), store); !errors.Is(err, c.want) {
+			t.Errorf("change of %s, with values: %v: got %v, want %v", c.change.Key, c.values, err, c.want)
 		}
 	}
 }

@@ -1,0 +1,104 @@
+package config
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// commitPlan prints the planned changes, prompts for confirmation on a terminal, and writes them.
+func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
+	if env.Format != "json" {
+		if err := printChanges(&env.Printer, p, 0); err != nil {
+			return err
+		}
+	}
+	if env.Interactive() && len(p.Changes) > 0 {
+		if err := env.Confirm(ctx, fmt.Sprintf("write %d changes", len(p.Changes))); err != nil {
+			return err
+		}
+	}
+	revision, err := commitChecked(ctx, env, s, o, file, p)
+	switch {
+	case errors.Is(err, apply.ErrConflict):
+		return clierr.WithHint(err, "Run the command again to see the new differences.")
+	case isTooLarge(err):
+		return clierr.WithHint(fmt.Errorf("apply %d changes: %w", len(p.Changes), err),
+			"Nothing was written. Apply parts of the configuration with their own --prefix, or start the members with a higher limit.")
+	case err != nil:
+		return err
+	}
+	if env.Format == "json" {
+		return printChanges(&env.Printer, p, revision)
+	}
+	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
+	if len(p.Changes) > 0 {
+		env.HintUndo(ctx, s, revision)
+	}
+	return nil
+}
+
+func isTooLarge(err error) bool {
+	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
+}
+
+// commitChecked commits the changes of a plan that checkSchemas has accepted. It repeats the check after a prompt, and
+// after a change of the keys that the check has read. If it cannot exclude such a change, it commits with a note.
+func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
+	shown *apply.Plan,
+) (revision kv.Revision, err error) {
+	const attempts = 20
+	pause := retry.Backoff{First: 10 * time.Millisecond, Max: 300 * time.Millisecond}
+	for p, attempt := shown, 1; ; attempt++ {
+		if attempt > 1 || env.Interactive() {
+			if p, err = checkAgain(ctx, env, c, o, file, shown); err != nil {
+				return 0, err
+			}
+		}
+		revision, err = p.Commit(ctx, c)
+		var reason string
+		switch outdated := errors.Is(err, apply.ErrOutdated); {
+		case outdated && attempt < attempts && pause.Wait(ctx):
+			continue
+		case outdated:
+			reason = "other clients keep changing its keys"
+		case isTooLarge(err):
+			reason = "it has too many keys"
+		}
+		if reason == "" || !p.DropDependence() {
+			return revision, err
+		}
+		if revision, err = p.Commit(ctx, c); err == nil {
+			fmt.Fprintf(env.Err, "note: the check of a schema could not include concurrent changes, because %s\n", reason)
+		}
+		return revision, err
+	}
+}
+
+// checkAgain returns a new plan with the same changes, which checkSchemas has accepted.
+func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
+	shown *apply.Plan,
+) (*apply.Plan, error) {
+	p, err := o.plan(ctx, c, file)
+	if err == nil {
+		err = shown.Conflict(p)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var found bytes.Buffer // the first check has printed the warnings
+	if err = checkSchemas(ctx, &found, c, o, file, p); err != nil {
+		_, _ = found.WriteTo(env.Err) // err is the result
+	}
+	return p, err
+}
