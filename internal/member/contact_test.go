@@ -210,16 +210,38 @@ func TestNewAddressesWithoutSeeds(t *testing.T) {
 			for i := range 3 {
 				f.openMember(i, noSeeds)
 			}
-			f.waitMembers(2, func(members []kv.Member) error {
-				for _, m := range members {
-					if want := f.addrs[m.Name[1]-'1']; !slices.Equal(m.PeerAddrs, []string{want}) {
-						return fmt.Errorf("%s does not have the address %s", m.Name, want)
-					}
-				}
-				return nil
-			})
+			f.waitCurrentAddrs()
 		})
 	}
+}
+
+// With seeds, the members are connected again before they have announced their addresses to each other.
+func TestAddressesMoveInARing(t *testing.T) {
+	t.Parallel()
+	const size = 4
+	f := newDiscoveryCluster(t, size, 3)
+	f.open(0, 1, 2)
+	f.open(3)
+	for range 3 {
+		for i := range size {
+			f.close(i)
+		}
+		f.addrs = append(f.addrs[1:], f.addrs[0])
+		f.open(0, 1, 2, 3)
+		f.waitCurrentAddrs()
+	}
+}
+
+func (f *discoveryCluster) waitCurrentAddrs() {
+	f.t.Helper()
+	f.waitMembers(2, func(members []kv.Member) error {
+		for _, m := range members {
+			if want := f.addrs[m.Name[1]-'1']; !slices.Equal(m.PeerAddrs, []string{want}) {
+				return fmt.Errorf("%s does not have the address %s", m.Name, want)
+			}
+		}
+		return nil
+	})
 }
 
 // No member can connect to the third one, but it can connect to them.

@@ -140,10 +140,12 @@ func (e *Exchange) Round(ctx context.Context) {
 }
 
 // targets returns the addresses for a round. If one member is not connected in both directions, they include all
-// members, because any of them can know its new address.
+// members, because any of them can know its new address. They also do while the member list lacks the new address of
+// this member: if members have exchanged their addresses, one of them must know all new ones to update the list.
 func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
-	linked, inUse := map[kv.MemberID]bool{h.Member: true}, slices.Clone(h.Addresses.announcement().Addrs)
+	own := h.Addresses.announcement().Addrs
+	linked, inUse := map[kv.MemberID]bool{h.Member: true}, slices.Clone(own)
 	for _, p := range h.Transport.Peers() {
 		if p.Connected && p.Inbound {
 			linked[kv.MemberID(p.ID)], inUse = true, append(inUse, p.Addr)
@@ -154,11 +156,14 @@ func (e *Exchange) targets(members []kv.Member) []string {
 		addrs = append(addrs, h.Discovered()...)
 	}
 	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(inUse, addr) })
-	if h.Histories.Conflict() != nil || slices.ContainsFunc(members, func(m kv.Member) bool { return !linked[m.ID] }) {
+	unsettled := func(m kv.Member) bool {
+		return !linked[m.ID] || m.ID == h.Member && len(own) > 0 && !slices.Equal(m.PeerAddrs, own)
+	}
+	if h.Histories.Conflict() != nil || slices.ContainsFunc(members, unsettled) {
 		for _, m := range members {
 			if m.ID != h.Member {
 				addrs = append(addrs, h.PeerAddrs(m)...)
-			} else if !overlap(m.PeerAddrs, h.Addresses.announcement().Addrs) {
+			} else if !overlap(m.PeerAddrs, own) {
 				addrs = append(addrs, m.PeerAddrs...) // another member, or the original of this copy
 			}
 		}
