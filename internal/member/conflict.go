@@ -27,9 +27,11 @@ const resolveConflict = "stop all members whose data is not needed, and then sta
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery is the next step on both sides if a recovered cluster and its old members have found each other.
+// resolveRecovery is the next step on both sides if a recovered cluster and its old members have found each other. It does
+// not suggest --rejoin for the old members: those that were down during the conflict would ignore it, and elect a leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
-	"(option Rejoin); to keep the recovered data, do this with all old members instead; " +
+	"(option Rejoin); to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
+	"recovered cluster as new members; " +
 	"if the old members are gone and writes are still rejected, restart one recovered member with --keep-data (option KeepData)"
 
 // rejoinIgnored explains the rule of [Node.saveMismatch].
