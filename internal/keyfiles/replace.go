@@ -151,6 +151,33 @@ func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error 
 	return f.publish(entries, revision, f.replace)
 }
 
+// CheckSpace returns an error if [Files.Replace] certainly lacks the space to replace the files of old by those of next.
+func (f *Files) CheckSpace(old, next []configfile.Entry) error {
+	values, deleted, largest, growth := map[string][]byte{}, 0, 0, 0
+	for _, e := range old {
+		values[e.Key], deleted, growth = e.Value, deleted+len(e.Value), growth-len(e.Value)
+	}
+	for _, e := range next {
+		if deleted, growth = deleted-len(values[e.Key]), growth+len(e.Value); !bytes.Equal(values[e.Key], e.Value) {
+			largest = max(largest, len(e.Value))
+		}
+	}
+	lock, err := os.OpenFile(filepath.Join(f.Dir, revisionFile), os.O_RDWR, 0)
+	if err != nil {
+		return nil // Replace creates a missing directory, and reports other causes
+	}
+	defer lock.Close()
+	lockExclusive(lock) // another process must not find the file while it deletes old ones
+	file, err := os.CreateTemp(f.Dir, ".concord-*.tmp")
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(make([]byte, max(0, largest-deleted, growth)))
+	_ = file.Close()           // the data is not needed
+	_ = os.Remove(file.Name()) // Replace deletes it otherwise
+	return err
+}
+
 func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
 	// Delete first, because a new directory can have the name of an old file.
 	if err := deleteOthers(dir, names); err != nil {

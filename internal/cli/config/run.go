@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -156,8 +157,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			return err
 		}
 		if o.files != "" {
-			release, err := r.dir.Claim(fmt.Sprintf("cluster %v, prefixes %q, links %t, mode %q, owner %q",
-				r.cluster, o.prefixes.GetSlice(), o.signal != "", strings.TrimLeft(o.access.mode, "0o"), o.access.owner))
+			release, err := r.dir.Claim(fmt.Sprintf("cluster %v, prefixes %q, links %t, mode %q, owner %q, check %.8x",
+				r.cluster, o.prefixes.GetSlice(), o.signal != "", strings.TrimLeft(o.access.mode, "0o"), o.access.owner,
+				sha256.Sum256([]byte(o.checkCommand))))
 			if errors.Is(err, keyfiles.ErrNotEmpty) || errors.Is(err, keyfiles.ErrInUse) {
 				return clierr.Usage(err, "Specify a new directory: 'concord run' deletes all other files in it.")
 			} else if err != nil {
@@ -273,7 +275,7 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 	if r.unsaved != nil {
 		r.cache.Save(r.unsaved)
 	}
-	var pause time.Duration // before a failed check is repeated; 0 if none has failed
+	var pause time.Duration // before a failed check or write is repeated; 0 if none has failed
 	for problems := (problemLog{out: r.std.Err}); r.awaitChange(ctx, pause); {
 		entries, snapshot, err := r.read(ctx)
 		if err == nil {
@@ -282,6 +284,10 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 		revision, same := snapshot.Revision(), maps.Equal(r.received(entries), r.received(r.entries))
 		if err == nil && !same {
 			err, pause = r.runCheck(ctx, entries), nextPause(pause)
+		}
+		changed := err == nil && ctx.Err() == nil && (!same || r.files != "" && r.dir.Outdated(r.entries, revision))
+		if changed {
+			err, pause = r.prepareFiles(entries, revision), max(pause, nextPause(0))
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -296,24 +302,18 @@ func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
 			problems.printf("concord run: the new configuration cannot be read yet; the program continues: %v", err)
 			continue
 		default:
-			problems.printf("concord run: the program continues with the old configuration: %v", err)
+			problems.printf("concord run: the program continues with the old configuration: %v", withoutTemporaryName(err))
 			continue
 		}
-		if same && (r.files == "" || !r.dir.Outdated(r.entries, revision)) {
+		if !changed {
 			r.cache.Save(snapshot)
 			continue
 		}
-		old := r.entries
 		if r.entries, r.revision = entries, revision; r.signal == "" {
 			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
 			r.unsaved = snapshot
 			stop(errRestart)
 			return
-		}
-		if err := r.writeFiles(); err != nil {
-			fmt.Fprintf(r.std.Err, "concord run: %v\n", err)
-			r.entries = old // so that the next change writes the files again
-			continue
 		}
 		select {
 		case r.signals <- r.reload:
@@ -395,6 +395,18 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 		env = append(env, name+"="+values[name])
 	}
 	return env, nil
+}
+
+// prepareFiles does what is possible while the program runs: it switches the files for --signal, or else checks that
+// they have space, so that a full disk causes no restart.
+func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
+	switch {
+	case r.files == "":
+		return nil
+	case r.signal != "":
+		return r.dir.Switch(entries, revision)
+	}
+	return r.dir.CheckSpace(r.entries, entries)
 }
 
 func (r *runner) writeFiles() error {
