@@ -182,7 +182,7 @@ func TestMemoryLimitOfOneMember(t *testing.T) {
 	waitPuts("all members reject writes again", kv.ErrNoMemory)
 	c.close(2)
 	waitPuts("the other members accept writes without the full member", nil)
-	_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{12345, true}})
+	_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{12345, true, 0}})
 	checkErr(t, "memory report of an unknown member", err, kv.ErrMemberNotFound)
 }
 

@@ -99,6 +99,7 @@ type (
 	memoryReport struct {
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
+		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
 	}
 
 	hashesRequest struct {

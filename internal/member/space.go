@@ -197,11 +197,12 @@ func (n *Node) reportMemory(ctx context.Context, full bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
 	defer cancel()
+	limit, _, _ := n.memory.Usage()
 	var group sync.WaitGroup
 	for _, m := range n.machine.Members() {
 		if addr := n.peerAddr(m); m.ID != n.id && addr != "" {
 			group.Go(func() {
-				_ = n.callPeer(ctx, addr, memoryRequest{memoryReport{n.id, full}}, new(emptyResponse))
+				_ = n.callPeer(ctx, addr, memoryRequest{memoryReport{n.id, full, limit}}, new(emptyResponse))
 			})
 		}
 	}
@@ -215,7 +216,7 @@ func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse,
 		if m.ID != r.Memory.Member || m.ID == n.id {
 			continue
 		}
-		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner, time.Now()) {
+		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner, r.Memory.Limit, time.Now()) {
 			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
 		}
 		return emptyResponse{}, nil

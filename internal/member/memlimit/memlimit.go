@@ -5,6 +5,7 @@
 package memlimit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -39,7 +40,7 @@ const (
 	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.
 	collectShare = 32
 	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
-	// 1/fullHistory of the memory limit and minHistory bytes.
+	// 1/fullHistory of the lowest memory limit and minHistory bytes.
 	fullHistory = 256
 	minHistory  = 1 << 20
 )
@@ -84,14 +85,14 @@ type Monitor struct {
 	full       bool
 	rejected   bool // a write of a common size did not fit since the last measurement
 	collected  time.Time
-	fullPeers  map[kv.MemberID]time.Time // other members that are full, and when their reports expire
+	fullPeers  map[kv.MemberID]fullPeer // other members that are full
 }
 
 // New returns a Monitor for the given memory limit in bytes; 0 means no limit. The callback state
 // returns the size of the stored data in bytes. The callback heap returns the size of all other
 // memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
-	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]time.Time{}}
+	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
 	m.free.Store(math.MaxInt64)
 	m.paces.until = map[string]time.Time{}
 	return m
@@ -152,8 +153,8 @@ func (m *Monitor) updateFree(now time.Time) {
 	if m.limit > 0 {
 		free = max(0, m.Usable()-m.used)
 	}
-	for id, expiry := range m.fullPeers {
-		if now.After(expiry) {
+	for id, peer := range m.fullPeers {
+		if now.After(peer.expiry) {
 			delete(m.fullPeers, id)
 		}
 	}
@@ -163,14 +164,21 @@ func (m *Monitor) updateFree(now time.Time) {
 	m.free.Store(free)
 }
 
-// SetPeerFull records whether another member is full. It reports whether that has changed.
-func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, now time.Time) (changed bool) {
+// fullPeer is the report of a member that has reached its memory limit.
+type fullPeer struct {
+	expiry time.Time
+	limit  int64
+}
+
+// SetPeerFull records whether another member is full. limit is its memory limit, or 0 if that is unknown.
+// It reports whether that has changed.
+func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.Time) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	expiry, was := m.fullPeers[id]
-	was = was && !now.After(expiry)
+	peer, was := m.fullPeers[id]
+	was = was && !now.After(peer.expiry)
 	if full {
-		m.fullPeers[id] = now.Add(reportExpiry)
+		m.fullPeers[id] = fullPeer{now.Add(reportExpiry), cmp.Or(limit, m.limit)}
 	} else {
 		delete(m.fullPeers, id)
 	}
@@ -226,7 +234,11 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	defer m.mu.Unlock()
 	switch {
 	case m.full || len(m.fullPeers) > 0:
-		if current > max(m.limit/fullHistory, minHistory) {
+		limit := m.limit
+		for _, peer := range m.fullPeers {
+			limit = min(limit, peer.limit)
+		}
+		if current > max(limit/fullHistory, minHistory) {
 			return 0
 		}
 	case m.limit > 0 && m.isTight():

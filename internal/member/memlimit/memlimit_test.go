@@ -96,7 +96,7 @@ func TestFullPeers(t *testing.T) {
 		t.Fatalf("Admit without a limit: %v", err)
 	}
 	for i, want := range []bool{true, false} {
-		if changed := m.SetPeerFull(7, true, now); changed != want {
+		if changed := m.SetPeerFull(7, true, 0, now); changed != want {
 			t.Errorf("report %d of member 7: changed = %v, want %v", i, changed, want)
 		}
 	}
@@ -110,9 +110,9 @@ func TestFullPeers(t *testing.T) {
 		}
 	}
 	wantReason("the memory limit of member 7 is reached, ")
-	m.SetPeerFull(8, true, now)
+	m.SetPeerFull(8, true, 0, now)
 	wantReason("the memory limit of member 7 and of member 8 is reached, ")
-	if !m.SetPeerFull(7, false, now) {
+	if !m.SetPeerFull(7, false, 0, now) {
 		t.Error("the end of the report of member 7 is not a change")
 	}
 	if err := m.Admit(t.Context(), 1); !errors.Is(err, kv.ErrNoMemory) {
@@ -275,6 +275,18 @@ func TestMaxHistory(t *testing.T) {
 		m.Measure(time.Now())
 		if got := m.MaxHistory(step.configured*mib, step.current*mib); got != step.want*mib {
 			t.Errorf("%+v: got %d MiB", step, got/mib)
+		}
+	}
+}
+
+// Old revisions that are small for the leader can fill a member with less memory.
+func TestHistoryYieldsToASmallerPeer(t *testing.T) {
+	const limit, history = 16 << 30, 50 << 20
+	for peerLimit, want := range map[int64]int64{96 << 20: 0, limit: history, 0: history} {
+		m, _ := newTestMonitor(limit)
+		m.SetPeerFull(7, true, peerLimit, time.Now())
+		if got := m.MaxHistory(history, history); got != want {
+			t.Errorf("a full peer with the limit %d: MaxHistory = %d, want %d", peerLimit, got, want)
 		}
 	}
 }
