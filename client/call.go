@@ -85,6 +85,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 			return none, c.finalError(ctx, err, unknown)
 		case retry.WaitsForRate(ctx, err) && pause.Wait(ctx):
 			continue
+		case errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory) && tries < len(c.endpoints()):
+			// A full disk affects only one member, unlike the memory limit.
 		case !lost && !retriable(err):
 			return none, keepUnknownOutcome(err, unknown, again)
 		}

@@ -57,6 +57,21 @@ func cutOffAndHealthy(t *testing.T) []string {
 	return []string{first, second}
 }
 
+func TestWriteLeavesMemberWithFullDisk(t *testing.T) {
+	t.Parallel()
+	node := concordtest.Start(t, 1).Node(0)
+	full := &failing{Store: node}
+	full.err.Store(new(error(kv.ErrNoSpace)))
+	first, _ := serveCluster(t, full, node, server.Config{})
+	second, _ := serveCluster(t, full, node, server.Config{})
+	healthy, _ := serveCluster(t, node, node, server.Config{})
+	for want, endpoints := range map[error][]string{nil: {first, second, healthy}, kv.ErrNoSpace: {first, second}} {
+		if _, err := open(t, client.Config{Endpoints: endpoints, Stall: time.Hour}).Put(t.Context(), "a", "1"); !errors.Is(err, want) {
+			t.Errorf("put with %d endpoints: %v, want %v", len(endpoints), err, want)
+		}
+	}
+}
+
 func TestCallLeavesMemberWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	ctx, endpoints := t.Context(), cutOffAndHealthy(t)

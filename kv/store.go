@@ -145,8 +145,8 @@ type WatchRequest struct {
 	PrevKV bool
 	// NoPut and NoDelete exclude events of that type.
 	NoPut, NoDelete bool
-	// RequireLeader ends the watch with [ErrNoLeader] if the member has no leader for several election
-	// timeouts. Without a leader, the member receives no changes, so the watch would be outdated. A
+	// RequireLeader ends the watch with [ErrNoLeader] if the member has no leader, or is [Status.Blocked], for
+	// several election timeouts. The member then receives no changes, so the watch would be outdated. A
 	// watch of package client does not end: the client continues it on another member.
 	RequireLeader bool
 	// Progress is the time without a batch after which the watch yields a progress

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -94,6 +95,18 @@ func TestFollowerWithFullDisk(t *testing.T) {
 		if _, err := kv.Put(t.Context(), other, fmt.Sprint(i), value); err != nil {
 			t.Fatalf("put %d on another member: %v", i, err)
 		}
+	}
+	// The follower receives no changes now, so a watch must not wait in silence.
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	served, end := context.WithCancelCause(ctx)
+	defer gate.New(n, gate.Config{Cluster: n, NoLeader: time.Second}).RequireLeader(end)()
+	var embedded error
+	for _, embedded = range n.Watch(ctx, kv.WatchRequest{Key: []byte("watched"), Start: n.Status().Revision, RequireLeader: true}) {
+	}
+	<-served.Done()
+	if !errors.Is(embedded, kv.ErrNoLeader) || !errors.Is(context.Cause(served), kv.ErrNoLeader) {
+		t.Errorf("watches on the follower: %v and %v, want %v", embedded, context.Cause(served), kv.ErrNoLeader)
 	}
 	disks[follower].Resize(1 << 40)
 	c.waitFor(func() error {

@@ -29,7 +29,7 @@ func (n *Node) Status() kv.Status {
 	} else if !n.cfg.OperatorManaged && len(r.Voters) == 0 { // the member has joined, and waits for its data
 		s.Role = kv.LearnerRole
 	}
-	s.Version = Version
+	s.Version, s.Blocked = Version, r.DiskStalled && r.Role != replica.Leader
 	return s
 }
 

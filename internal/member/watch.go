@@ -31,11 +31,16 @@ func (n *Node) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchB
 	}
 }
 
-// cancelWithoutLeader calls cancel when this member has had no leader for several election timeouts. It returns
-// when ctx ends.
+// cancelWithoutLeader calls cancel when this member has had no leader, or was blocked, for several election timeouts.
+// It returns when ctx ends.
 func (n *Node) cancelWithoutLeader(ctx context.Context, cancel context.CancelCauseFunc) {
-	for ctx.Err() == nil {
-		if n.replica.Status().Leaderless {
+	const blockedTimeouts = 3
+	for blocked := 0; ctx.Err() == nil; {
+		blocked++
+		if !n.Status().Blocked {
+			blocked = 0
+		}
+		if n.replica.Status().Leaderless || blocked > blockedTimeouts {
 			cancel(kv.ErrNoLeader)
 		}
 		select {

@@ -75,7 +75,10 @@ func New(store kv.Store, cfg Config) *Gate {
 	}
 	g.stopped, g.stop = context.WithCancel(context.Background())
 	g.inFlight.max = cfg.InFlightBytes
-	g.leader = leaderMonitor{hasLeader: func() bool { return cfg.Cluster.Status().Leader != 0 }, grace: cfg.NoLeader}
+	g.leader = leaderMonitor{grace: cfg.NoLeader, hasLeader: func() bool {
+		s := cfg.Cluster.Status()
+		return s.Leader != 0 && !s.Blocked
+	}}
 	return g
 }
 

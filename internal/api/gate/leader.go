@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RequireLeader calls cancel with [kv.ErrNoLeader] if the cluster has no leader for the time [Config.NoLeader].
-// The caller must call done when its stream ends. cancel must not block.
+// RequireLeader calls cancel with [kv.ErrNoLeader] if the member has no leader, or is [kv.Status.Blocked], for the time
+// [Config.NoLeader]. The caller must call done when its stream ends. cancel must not block.
 func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
