@@ -26,6 +26,9 @@ const DefaultWait = 5 * time.Second
 // savePause is the time until a failed save is repeated.
 const savePause = 2 * time.Second
 
+// maxReloads limits how often a start takes later values from the file.
+const maxReloads = 3
+
 // Options are the options of [Open].
 type Options struct {
 	// Path must be in an existing directory.
@@ -71,7 +74,7 @@ func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // Save stores keys from the cluster that the program has accepted. It reports a failure, and repeats the write in the
-// background until the next Save or [Cache.Close]. It does not compare revisions, because a restore lowers them.
+// background until the next Save or [Cache.Close]. It keeps later values that another process has saved.
 func (c *Cache) Save(s *keymirror.Snapshot) {
 	if c == nil {
 		return
@@ -87,6 +90,9 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	if err == nil {
 		if err := c.mismatch(old, next.Cluster); err != nil {
 			c.report("the cache %s is replaced: %v", err)
+		} else if old.follows(next) {
+			c.unsaved, c.inUse = nil, false
+			return
 		}
 	}
 	c.unsaved = next
@@ -101,6 +107,11 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 		c.inUse = false
 		c.report("switched from the cache %s to the values of the cluster at revision %d", next.Revision)
 	}
+}
+
+// follows reports whether c was read after other. Revisions alone cannot decide this, because a restore lowers them.
+func (c *content) follows(other *content) bool {
+	return c.Revision > other.Revision && c.Time.After(other.Time)
 }
 
 // writeUnsaved schedules another attempt if it fails. The caller holds mu.
@@ -182,6 +193,13 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 		return err
 	} else if err == nil {
 		err = use(saved.Replay())
+	}
+	for i := 0; err == nil && i < maxReloads; i++ { // another process can save and deliver later values during the check
+		later, unreadable := readFile(c.options.Path)
+		if unreadable != nil || c.mismatch(later, saved.Cluster) != nil || !later.follows(saved) {
+			break
+		}
+		saved, err = later, use(later.Replay())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -28,6 +28,7 @@ type fixture struct {
 	kv.KV
 	t         *testing.T
 	cluster   kv.ClusterID
+	changes   kv.Revision // since revision 7
 	err       error
 	cache     *Cache
 	path, log string
@@ -37,8 +38,8 @@ func (f *fixture) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error)
 	if r.Key[0] == '/' {
 		return kv.RangeResult{}, kv.ErrPermissionDenied
 	}
-	pager.SameOrigin(ctx, r.Level, f.cluster, 7)
-	return kv.RangeResult{Header: kv.Header{Revision: 7}, KVs: binaryKeys}, f.err
+	pager.SameOrigin(ctx, r.Level, f.cluster, 7+f.changes)
+	return kv.RangeResult{Header: kv.Header{Revision: 7 + f.changes}, KVs: binaryKeys}, f.err
 }
 
 func (f *fixture) must(err error) {
@@ -125,6 +126,33 @@ func TestFallback(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Another process saves later values while this one checks its values.
+func TestLaterValuesOfAnotherProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		slow, checked := f.cache, f.read(keymirror.NewSnapshot(f))
+		f.open(Options{})
+		saveNext := func() {
+			time.Sleep(time.Second)
+			f.changes++
+			f.save()
+		}
+		saveNext()
+		slow.Save(checked)
+		var used []kv.Revision
+		f.must(slow.Fallback(t.Context(), kv.ErrNoLeader, func(s *keymirror.Snapshot) error {
+			used = append(used, f.read(s).Revision())
+			if len(used) == 1 {
+				saveNext()
+			}
+			return nil
+		}))
+		if !reflect.DeepEqual(used, []kv.Revision{8, 9}) {
+			t.Errorf("the start has used the revisions %v, want 8 and then 9", used)
+		}
+	})
 }
 
 func TestRepeatedSave(t *testing.T) {
