@@ -78,6 +78,19 @@ func TestSecondSwitchKeepsPreviousFiles(t *testing.T) {
 	}
 }
 
+// A start with the old files must need no space after a switch that has failed for lack of it.
+func TestSwitchAfterAFailedSwitch(t *testing.T) {
+	f := &Files{Dir: t.TempDir()}
+	current, dangling := filepath.Join(f.Dir, CurrentLink), filepath.Join(f.Dir, "new")
+	err := errors.Join(f.Switch(version(1, 2), 1), os.Symlink(filepath.Join(CurrentLink, "new"), dangling))
+	before, _ := os.Readlink(current)
+	err = errors.Join(err, f.Switch(version(1, 2), 1))
+	after, _ := os.Readlink(current)
+	if _, missing := os.Lstat(dangling); err != nil || after != before || missing == nil {
+		t.Errorf("got the error %v and the files %s; want the files %s without the link", err, after, before)
+	}
+}
+
 func TestClaimAfterDeletedDirectory(t *testing.T) {
 	for name, write := range writers {
 		dir := filepath.Join(t.TempDir(), "files")

@@ -31,10 +31,15 @@ func (f *Files) Switch(entries []configfile.Entry, revision kv.Revision) error {
 
 func (f *Files) switchLinks(dir string, names []string, entries []configfile.Entry) error {
 	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
+	deleteWhere(dir, func(name string) bool { // the links of a switch that has failed
+		_, err := os.Stat(filepath.Join(dir, name))
+		return errors.Is(err, fs.ErrNotExist)
+	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
 		// A second switch to the same files would delete the previous ones too early. Only the access can differ.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
+	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })
 	next, err := os.MkdirTemp(dir, filesPrefix)
 	if err != nil {
 		return err
@@ -63,6 +68,16 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		}
 	}
 	return err
+}
+
+// deleteWhere frees space for a switch. The end of the switch reports the names that cannot be deleted.
+func deleteWhere(dir string, unused func(name string) bool) {
+	existing, _ := os.ReadDir(dir)
+	for _, e := range existing {
+		if unused(e.Name()) {
+			_ = os.RemoveAll(filepath.Join(dir, e.Name()))
+		}
+	}
 }
 
 // hasOnly reports whether dir contains exactly the links and files that a switch to the subdirectory current has written for entries.
