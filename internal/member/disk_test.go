@@ -108,6 +108,11 @@ func TestFollowerWithFullDisk(t *testing.T) {
 	if !errors.Is(embedded, kv.ErrNoLeader) || !errors.Is(context.Cause(served), kv.ErrNoLeader) {
 		t.Errorf("watches on the follower: %v and %v, want %v", embedded, context.Cause(served), kv.ErrNoLeader)
 	}
+	_, read := kv.Get(ctx, n, "0", kv.Strong)
+	_, write := n.Grant(ctx, kv.Grant{TTL: time.Hour})
+	if !errors.Is(read, kv.ErrNoLeader) || !errors.Is(write, kv.ErrNoLeader) {
+		t.Errorf("requests on the follower: %v and %v, want %v", read, write, kv.ErrNoLeader)
+	}
 	disks[follower].Resize(1 << 40)
 	c.waitFor(func() error {
 		_, err := n.Put(t.Context(), "again", "x")

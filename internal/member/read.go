@@ -20,6 +20,9 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	case level == kv.Leader && n.replica.LeaderRead():
 		return nil
 	}
+	if err := checkBlocked(n); err != nil {
+		return err
+	}
 	err := n.replica.ReadIndex(ctx)
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)

@@ -37,6 +37,18 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	return err
 }
 
+// checkBlocked rejects a request that needs the log while a full disk blocks the log of a follower. The request would
+// otherwise wait until it times out. Clients continue on another member after [kv.ErrNoLeader].
+func checkBlocked(n *Node) error {
+	if n.wal.DiskFull() && n.Status().Blocked {
+		return &kv.Error{
+			Code: kv.Unavailable, Err: kv.ErrNoLeader,
+			Message: "the disk of this member is full, so it cannot follow the leader; nothing was done, use another member",
+		}
+	}
+	return nil
+}
+
 // hasPut reports whether a branch of t puts a key.
 func hasPut(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {

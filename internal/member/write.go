@@ -58,7 +58,7 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	if n.service.quarantined.Load() {
 		return nil, kv.ErrQuarantined
 	}
-	if err := n.machine.CheckProposable(cmd); err != nil {
+	if err := cmp.Or(n.machine.CheckProposable(cmd), checkBlocked(n)); err != nil {
 		return nil, err
 	}
 	result, timing, err := n.replica.ProposeTimed(ctx, cmd, delay)
