@@ -111,7 +111,9 @@ func TestRequestIDsOfGreedyTokens(t *testing.T) {
 		_, _ = io.Copy(io.Discard, resp.Body)
 		return resp.StatusCode
 	}
-	newToken := func(name string) string { return f.accessToken(kv.NewAccessToken{Name: name, Roles: []string{"inside"}}) }
+	newToken := func(name string) string {
+		return f.accessToken(kv.NewAccessToken{Name: name, Roles: []string{"inside"}})
+	}
 	for _, token := range []string{f.secret, newToken("second")} {
 		for key := 0; send(token, key) != http.StatusTooManyRequests; key++ {
 			if key == 1000 {

@@ -31,7 +31,9 @@ func (f *Files) Switch(entries []configfile.Entry, revision kv.Revision) error {
 
 func (f *Files) switchLinks(dir string, names []string, entries []configfile.Entry) error {
 	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
-	deleteWhere(dir, func(name string) bool { // the links of a switch that has failed
+
+	// A switch that has failed can leave links without a target.
+	deleteWhere(dir, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return errors.Is(err, fs.ErrNotExist)
 	})
