@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
@@ -153,7 +154,7 @@ func (f *authBootstrap) rootToken() (id kv.TokenID, path string, created bool, e
 		return id, f.generatedFile, false, err
 	}
 	secret := kv.NewSecretToken()
-	if err := certs.CreateFile(f.generatedFile, []byte(secret+"\n"), 0o600); err != nil {
+	if err := atomicfile.ReplaceSecret(f.generatedFile, []byte(secret+"\n")); err != nil {
 		return id, f.generatedFile, false, fmt.Errorf("write the root token: %w", err)
 	}
 	id, err = kv.ParseSecretToken(secret)
