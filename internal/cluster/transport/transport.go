@@ -221,15 +221,19 @@ func (t *Transport) Run(ctx context.Context) error {
 		t.startPeer(p)
 	}
 	t.mu.Unlock()
-	stop := context.AfterFunc(ctx, t.closeAll)
-	defer stop()
+	closed := make(chan struct{})
+	context.AfterFunc(ctx, func() {
+		defer close(closed)
+		t.closeAll()
+	})
 
 	err := t.accept(ctx)
 	if ctx.Err() != nil {
 		err = nil
 	}
 	cancel()
-	t.closeAll()
+	<-closed     // a second Close of the listener would return while its address is still in use
+	t.closeAll() // connections that were accepted in the meantime
 	t.goroutines.Wait()
 	return err
 }

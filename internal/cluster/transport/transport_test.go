@@ -490,3 +490,38 @@ func TestRunEndsWithItsListener(t *testing.T) {
 		t.Errorf("Run: %v", err)
 	}
 }
+
+// slowListener closes as the listeners of package net do: Accept and a second Close return before the first Close.
+type slowListener struct {
+	net.Listener
+	closing        chan struct{}
+	called, closed atomic.Bool
+}
+
+func (l *slowListener) Accept() (net.Conn, error) {
+	<-l.closing
+	return nil, net.ErrClosed
+}
+
+func (l *slowListener) Close() error {
+	if l.called.Swap(true) {
+		return net.ErrClosed
+	}
+	close(l.closing)
+	time.Sleep(time.Second)
+	l.closed.Store(true)
+	return nil
+}
+
+// The next attempt to open a member listens on the same address at once.
+func TestRunWaitsUntilTheListenerIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		l := &slowListener{closing: make(chan struct{})}
+		if err := New(Config{ID: 1, Listener: l}).Run(ctx); err != nil || !l.closed.Load() {
+			t.Errorf("Run has returned %v; the listener is closed: %v", err, l.closed.Load())
+		}
+		time.Sleep(time.Second)
+	})
+}
