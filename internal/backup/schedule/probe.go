@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/kv"
@@ -23,6 +24,9 @@ const markerText = "The members of a Concord cluster recognize this storage by t
 
 // maxMarkers limits the markers in a report. There is at most one per member.
 const maxMarkers = 32
+
+// probeGrace is how long a canceled probe waits for its calls.
+const probeGrace = 500 * time.Millisecond
 
 func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storage/" }
 
@@ -67,8 +71,14 @@ func (p probe) run(ctx context.Context) ([]string, error) {
 	case r := <-done:
 		return r.markers, r.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%v does not respond", p.store)
 	}
+	if errors.Is(ctx.Err(), context.Canceled) { // a member that stops must not leave a write behind
+		select {
+		case <-done:
+		case <-time.After(probeGrace):
+		}
+	}
+	return nil, fmt.Errorf("%v does not respond", p.store)
 }
 
 func explain(err error) error {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
@@ -302,5 +303,23 @@ func TestSilentDestination(t *testing.T) {
 		f.awaitNotes("fails on "+f.Node(2).Name()+":", "does not respond")
 		close(silent.released)
 		f.awaitNotes()
+	})
+}
+
+func TestCanceledProbeWaitsForItsWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, err := destination.Open(t.TempDir(), destination.Options{})
+		must(t, err)
+		slow := silentStore{dir, make(chan struct{})}
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(10*time.Millisecond, cancel)
+		time.AfterFunc(20*time.Millisecond, func() { close(slow.released) })
+		_, _ = probe{store: slow, cluster: 1, object: "1/test/a"}.run(ctx)
+		select {
+		case <-slow.released:
+		default:
+			t.Error("the probe has returned while it still writes")
+			<-slow.released
+		}
 	})
 }
