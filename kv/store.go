@@ -145,9 +145,9 @@ type WatchRequest struct {
 	PrevKV bool
 	// NoPut and NoDelete exclude events of that type.
 	NoPut, NoDelete bool
-	// RequireLeader ends the watch with [ErrNoLeader] if the member has no leader, or is [Status.Blocked], for
-	// several election timeouts. The member then receives no changes, so the watch would be outdated. A
-	// watch of package client does not end: the client continues it on another member.
+	// RequireLeader ends the watch with [ErrNoLeader] if the member cannot receive changes for several election
+	// timeouts, because it has no leader or cannot write its Raft log.
+	// A watch of package client does not end: the client continues it on another member.
 	RequireLeader bool
 	// Progress is the time without a batch after which the watch yields a progress
 	// notification; 0 means never.

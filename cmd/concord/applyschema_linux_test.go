@@ -20,7 +20,7 @@ const (
 	dbSchema  = `{"properties": {"db": {"required": ["host"]}}}`
 )
 
-// applyCommand prepares an apply of YAML text below prefix, for the configuration with this name.
+// applyCommand returns a command 'concord apply --prune' that is not started yet. text is the content of its YAML file.
 func (s *signalServer) applyCommand(t *testing.T, prefix, name, text string) *invocation {
 	t.Helper()
 	c := s.command(t, fmt.Sprintf("apply -f in.yaml --prune --prefix %s --name %[1]s%s", prefix, name))
@@ -28,7 +28,7 @@ func (s *signalServer) applyCommand(t *testing.T, prefix, name, text string) *in
 	return c
 }
 
-// Each of two applies is valid by itself. The second one ends while the first one waits for its confirmation.
+// While one 'concord apply' waits at its prompt, a second one changes the keys. Each is valid alone, but not always both.
 func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t, concord.Schemas(schema.Compile))

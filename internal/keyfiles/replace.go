@@ -151,17 +151,28 @@ func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error 
 	return f.publish(entries, revision, f.replace)
 }
 
-// CheckSpace returns an error if [Files.Replace] certainly lacks the space to replace the files of old by those of next.
-func (f *Files) CheckSpace(old, next []configfile.Entry) error {
-	values, deleted, largest, growth := map[string][]byte{}, 0, 0, 0
+// spaceNeeded returns a lower bound for the free bytes with which [Files.Replace] can change the files from old to next.
+// Replace first deletes files, and then writes a temporary copy of each changed file.
+func spaceNeeded(old, next []configfile.Entry) int {
+	values, oldSize := map[string][]byte{}, 0
 	for _, e := range old {
-		values[e.Key], deleted, growth = e.Value, deleted+len(e.Value), growth-len(e.Value)
+		values[e.Key] = e.Value
+		oldSize += len(e.Value)
 	}
+	deleted, newSize, largest := oldSize, 0, 0
 	for _, e := range next {
-		if deleted, growth = deleted-len(values[e.Key]), growth+len(e.Value); !bytes.Equal(values[e.Key], e.Value) {
+		deleted -= len(values[e.Key])
+		newSize += len(e.Value)
+		if !bytes.Equal(values[e.Key], e.Value) {
 			largest = max(largest, len(e.Value))
 		}
 	}
+	return max(0, largest-deleted, newSize-oldSize)
+}
+
+// CheckSpace writes and deletes a test file, and returns an error if the disk is too full to change the files from old
+// to next. After a success, [Files.Replace] can still run out of space.
+func (f *Files) CheckSpace(old, next []configfile.Entry) error {
 	lock, err := os.OpenFile(filepath.Join(f.Dir, revisionFile), os.O_RDWR, 0)
 	if err != nil {
 		return nil // Replace creates a missing directory, and reports other causes
@@ -172,7 +183,7 @@ func (f *Files) CheckSpace(old, next []configfile.Entry) error {
 	if err != nil {
 		return err
 	}
-	_, err = file.Write(make([]byte, max(0, largest-deleted, growth)))
+	_, err = file.Write(make([]byte, spaceNeeded(old, next)))
 	_ = file.Close()           // the data is not needed
 	_ = os.Remove(file.Name()) // Replace deletes it otherwise
 	return err

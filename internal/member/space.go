@@ -37,8 +37,8 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	return err
 }
 
-// checkBlocked rejects a request that needs the log while a full disk blocks the log of a follower. The request would
-// otherwise wait until it times out. Clients continue on another member after [kv.ErrNoLeader].
+// checkBlocked fails on a follower that cannot append to its Raft log because its disk is full. Writes and linearizable
+// reads would wait there until they time out. The error wraps [kv.ErrNoLeader], so clients try another member.
 func checkBlocked(n *Node) error {
 	if n.wal.DiskFull() && n.Status().Blocked {
 		return &kv.Error{

@@ -30,8 +30,8 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records a request. It returns an error if the client is new, and its user has as many clients as the member can
-// still admit. One user can therefore reach userLimit, and several users with many clients leave room for the others.
+// admit records a request. The member has 2*userLimit slots, and gives one to a new client only if its user holds fewer
+// slots than remain free. One user can therefore reach userLimit, and several busy users leave slots for the others.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

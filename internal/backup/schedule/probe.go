@@ -25,7 +25,7 @@ const markerText = "The members of a Concord cluster recognize this storage by t
 // maxMarkers limits the markers in a report. There is at most one per member.
 const maxMarkers = 32
 
-// probeGrace is how long a canceled probe waits for its calls.
+// probeGrace is how long a member that stops waits for a test of the backup destination to finish its writes.
 const probeGrace = 500 * time.Millisecond
 
 func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storage/" }

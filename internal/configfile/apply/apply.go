@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -213,8 +214,8 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn makes [Plan.Commit] return [ErrOutdated] if another client has created a key below prefix since [New], or has
-// deleted one of the keys with the given names below prefix. With values, a changed value has this effect too.
+// DependOn adds comparisons to the transaction. [Plan.Commit] then returns [ErrOutdated] if, since [New], another client has
+// created a key below prefix, or has deleted a key prefix+name. If values is true, it also fails after a change of a value.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	if all.Number = int64(p.revision) + 1; values {
@@ -238,20 +239,23 @@ func (p *Plan) DropDependence() (had bool) {
 	return had
 }
 
-// Conflict returns an error that wraps [ErrConflict] unless a later plan has the same changes. Both must be sorted by key.
+// Conflict returns an error that wraps [ErrConflict] and names a key, unless a later plan has the same changes as p.
 func (p *Plan) Conflict(later *Plan) error {
-	for i := range max(len(p.Changes), len(later.Changes)) {
-		var keys []string
-		for _, changes := range [...][]Change{p.Changes, later.Changes} {
-			if i < len(changes) {
-				keys = append(keys, changes[i].Key)
-			}
-		}
-		if len(keys) < 2 || !reflect.DeepEqual(p.Changes[i], later.Changes[i]) {
-			return fmt.Errorf("%s: %w", slices.Min(keys), ErrConflict)
+	unmatched := map[string]Change{}
+	for _, c := range p.Changes {
+		unmatched[c.Key] = c
+	}
+	for _, c := range later.Changes {
+		if reflect.DeepEqual(unmatched[c.Key], c) {
+			delete(unmatched, c.Key)
+		} else {
+			unmatched[c.Key] = c
 		}
 	}
-	return nil
+	if len(unmatched) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
 // onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.

@@ -140,8 +140,8 @@ func (e *Exchange) Round(ctx context.Context) {
 }
 
 // targets returns the addresses for a round. If one member is not connected in both directions, they include all
-// members, because any of them can know its new address. They also do while the member list lacks the new address of
-// this member: if members have exchanged their addresses, one of them must know all new ones to update the list.
+// members, because any of them can know its new address. The same applies while the member list has an old address of this
+// member: after a swap of addresses, one member must learn all new ones to update the list in one command.
 func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
 	own := h.Addresses.announcement().Addrs

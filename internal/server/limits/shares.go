@@ -110,7 +110,7 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
 }
 
-// searchPause follows a search of shedAtAddress without a result, so that a flood of connections stays cheap to reject.
+// shedAtAddress scans all connections. If it closes none, it skips the scan for searchPause, so that rejections stay cheap.
 const searchPause = 100 * time.Millisecond
 
 // shedAtAddress closes some connections of a user or token that has more than tolerated from one address.
