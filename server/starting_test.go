@@ -2,10 +2,14 @@ package server_test
 
 import (
 	"crypto/tls"
+	"errors"
+	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -69,5 +73,85 @@ func TestStarting(t *testing.T) {
 			start(t, kvtest.NewModel(kv.Limits{}), m, cfg)
 			checkGRPCAndHTTP(t, dial(t, l.Addr().String(), creds), web, base)
 		})
+	}
+}
+
+// A client cannot repeat every write after a lost connection. So each request must get a response while the listener
+// passes to the final server.
+func TestStartingStopAnswersEveryRequest(t *testing.T) {
+	cert, pool := certstest.New(t, "test")
+	for round := range 20 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg, transport, creds := server.Config{Listeners: []net.Listener{l}, Addrs: []string{}}, new(http.Transport), insecure.NewCredentials()
+		scheme := "http://"
+		if round%2 == 1 {
+			cfg.TLS, transport.TLSClientConfig = &tls.Config{Certificates: []tls.Certificate{cert}}, &tls.Config{RootCAs: pool}
+			creds, scheme = credentials.NewTLS(transport.TLSClientConfig), "https://"
+		}
+		conn := dial(t, l.Addr().String(), creds)
+		put := func() error {
+			_, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("a")})
+			return err
+		}
+		post := func() error {
+			url := scheme + l.Addr().String() + "/v3/kv/put"
+			resp, err := (&http.Client{Transport: transport}).Post(url, "application/json", strings.NewReader(`{"key": "YQ=="}`))
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+			body, err := io.ReadAll(resp.Body)
+			if err == nil && resp.StatusCode != http.StatusOK {
+				return errors.New(string(body))
+			}
+			return err
+		}
+		finishStarting(t, cfg, put, put, post, post)
+	}
+}
+
+// finishStarting replaces a temporary server by the final one, while it repeats requests until they succeed.
+func finishStarting(t *testing.T, cfg server.Config, requests ...func() error) {
+	starting := server.NewStarting(cfg)
+	var answered, finished sync.WaitGroup
+	answered.Add(len(requests))
+	for _, request := range requests {
+		finished.Go(func() {
+			err := request()
+			answered.Done()
+			for ; err != nil; err = request() {
+				if !strings.Contains(err.Error(), "does not serve requests yet") {
+					t.Errorf("got %q, want the response of a server", err)
+					return
+				}
+			}
+		})
+	}
+	answered.Wait()
+	starting.Stop()
+	_, stop := start(t, kvtest.NewModel(kv.Limits{}), newConditionCluster(), cfg)
+	defer stop()
+	finished.Wait()
+}
+
+func TestStartingStopClosesSilentConnections(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	s := server.NewStarting(server.Config{Listeners: []net.Listener{l}, Handshake: time.Hour})
+	silent, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	fetch(t, new(http.Client), "http://"+l.Addr().String()+"/livez") // the server accepts connections in order
+	s.Stop()
+	if _, err := silent.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("got %v, want a closed connection", err)
 	}
 }

@@ -3,9 +3,11 @@ package pages
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +29,9 @@ import (
 // starting. This limit ensures that the member has enough free file descriptors.
 const startingConns = 256
 
+// startingDrain limits each of the two waits of [Starting.Stop] for clients.
+const startingDrain = time.Second
+
 // StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
 type StartingConfig struct {
 	Listeners []net.Listener
@@ -42,8 +47,9 @@ type Starting struct {
 	reason    atomic.Pointer[string]
 	http      *http.Server
 	grpc      *grpc.Server
-	listeners []*startingListener
+	listeners []startingListener
 	running   sync.WaitGroup
+	opening   sync.Map // the connections that have neither ended nor completed the HTTP/2 handshake
 }
 
 // NewStarting serves the listeners in cfg.Listeners.
@@ -62,7 +68,7 @@ func NewStarting(cfg StartingConfig) *Starting {
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	s.http = &http.Server{
-		Handler: s.pages(cfg.Origins, cfg.Console), Protocols: protocols, MaxHeaderBytes: conn.HeaderBytes,
+		Handler: oneRequest(s.pages(cfg.Origins, cfg.Console)), Protocols: protocols, MaxHeaderBytes: conn.HeaderBytes, ConnState: s.track,
 		ReadHeaderTimeout: cfg.Handshake, ReadTimeout: cfg.Handshake, IdleTimeout: cfg.Handshake,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 	}
@@ -122,30 +128,84 @@ func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 	if !ok {
 		return
 	}
-	wrapped := &startingListener{l, deadline.SetDeadline}
-	s.listeners = append(s.listeners, wrapped)
-	l = netutil.LimitListener(wrapped, startingConns)
+	kept := keepOpen{l, deadline.SetDeadline}
+	l = netutil.LimitListener(kept, startingConns)
 	if cfg != nil {
 		l = tls.NewListener(l, cfg)
 	}
+	s.listeners = append(s.listeners, startingListener{l, kept})
 	s.running.Go(func() { _ = s.http.Serve(l) }) // the final server reports the error of a failed listener
 }
 
-// Stop closes all connections, but not the listeners.
-func (s *Starting) Stop() {
-	_ = s.http.Close() // the final server reports the error of a failed listener
-	s.running.Wait()
-	s.grpc.Stop()
-	for _, l := range s.listeners {
-		_ = l.setDeadline(time.Time{})
+// oneRequest ends each HTTP/1 connection with its first response. Closing an idle connection later could lose a request,
+// because HTTP/1 cannot announce the end.
+func oneRequest(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor == 1 {
+			w.Header().Set("Connection", "close")
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+func (s *Starting) track(c net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.opening.Store(c, nil)
+	case http.StateIdle, http.StateClosed:
+		s.opening.Delete(c)
 	}
 }
 
-// startingListener is a listener that remains usable after Close.
+func (s *Starting) hasOpening() bool {
+	for range s.opening.Range {
+		return true
+	}
+	return false
+}
+
+// Stop closes all connections, but not the listeners. It first responds to the requests on these connections: after a lost
+// response, a client cannot know that its write has had no effect.
+func (s *Starting) Stop() {
+	for _, l := range s.listeners {
+		_ = l.Close() // the final server reports the error of a failed listener
+	}
+	s.running.Wait()
+	// Shutdown would drop the request of a new HTTP/1 connection, and send no GOAWAY on a new HTTP/2 connection.
+	for end := time.Now().Add(startingDrain); s.hasOpening() && time.Now().Before(end); {
+		time.Sleep(time.Millisecond)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startingDrain)
+	defer cancel()
+	if s.http.Shutdown(ctx) != nil {
+		_ = s.http.Close() // the drain time has passed
+	}
+	s.grpc.Stop()
+	for _, l := range s.listeners {
+		_ = l.kept.setDeadline(time.Time{})
+	}
+}
+
+// startingListener adds TLS and the connection limit to kept.
 type startingListener struct {
+	net.Listener
+	kept keepOpen
+}
+
+// keepOpen is a listener that remains usable after Close.
+type keepOpen struct {
 	net.Listener
 	setDeadline func(time.Time) error
 }
 
+// Accept returns a permanent error after Close, so that net/http does not call it again.
+func (l keepOpen) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil, net.ErrClosed
+	}
+	return c, err
+}
+
 // Close interrupts Accept.
-func (l *startingListener) Close() error { return l.setDeadline(time.Unix(1, 0)) }
+func (l keepOpen) Close() error { return l.setDeadline(time.Unix(1, 0)) }
