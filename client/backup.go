@@ -36,10 +36,10 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return fromStatus(err)
 	}
-	for {
+	for started := false; ; started = true {
 		part, err := stream.Recv()
 		switch {
-		case errors.Is(err, io.EOF):
+		case started && errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
 			return fromStatus(err)

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -35,7 +36,11 @@ func tooLarge(message string) string {
 // and of gRPC itself wrap [kv.ErrUnavailable].
 func fromStatus(err error) error {
 	st, ok := status.FromError(err)
-	if !ok {
+	switch {
+	case ok:
+	case errors.Is(err, io.EOF): // gRPC can lose the status of a call that it has repeated after a GOAWAY
+		return unavailable(connectionLost+"the call ended without a response", kv.ErrUnavailable, errConnectionLost)
+	default:
 		return err // a context error
 	}
 	if wire.IsStarting(st) {

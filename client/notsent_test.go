@@ -1,9 +1,15 @@
 package client
 
 import (
+	"context"
+	"errors"
+	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -33,5 +39,25 @@ func TestConnectTimeout(t *testing.T) {
 	defer c.Close()
 	if _, err := kv.Get(t.Context(), c, "k", kv.Strong); kv.CodeOf(err) != kv.Unavailable || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("got the error %v, want a refused connection", err)
+	}
+}
+
+// gRPC returns a bare io.EOF if it repeats a call after a GOAWAY, and the next server rejects the call before its request is sent.
+func TestEOFIsALostConnection(t *testing.T) {
+	c, err := New(Config{Endpoints: []string{"127.0.0.1:1"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for policy, want := range map[retryPolicy]error{readOnly: nil, neverRetry: kv.ErrUnavailable} {
+		results := []error{io.EOF, nil}
+		_, err := call(t.Context(), c, policy, func(_ context.Context, _ *connection, opts ...grpc.CallOption) (_ struct{}, err error) {
+			opts[0].(grpc.PeerCallOption).PeerAddr.Addr = new(net.TCPAddr)
+			err, results = results[0], results[1:]
+			return struct{}{}, err
+		})
+		if !errors.Is(err, want) {
+			t.Errorf("policy %d: got %v, want %v", policy, err, want)
+		}
 	}
 }
