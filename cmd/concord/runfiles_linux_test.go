@@ -11,7 +11,14 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess/processtest"
 )
 
-// The limit for the size of files stands for a full disk.
+// limitFileSize stands for a full disk: the process cannot write more than 4096 bytes to a file.
+func (c *invocation) limitFileSize() (restore func()) {
+	var limit unix.Rlimit
+	c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, nil, &limit))
+	c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: 4096, Max: limit.Max}, nil))
+	return func() { c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, &limit, nil)) }
+}
+
 func TestRunRepeatsAFailedWrite(t *testing.T) {
 	t.Parallel()
 	server := startSignalServer(t)
@@ -23,13 +30,11 @@ func TestRunRepeatsAFailedWrite(t *testing.T) {
 			c.put("old")
 			c.start()
 			c.awaitOutput("started")
-			var limit unix.Rlimit
-			c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, nil, &limit))
-			c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: 4096, Max: limit.Max}, nil))
+			restore := c.limitFileSize()
 			value := strings.Repeat("x", 5000)
 			c.put(value)
 			c.awaitOutput("the program continues with the old configuration")
-			c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, &limit, nil))
+			restore()
 			processtest.Await(t, "the new value", func() bool {
 				got, _ := os.ReadFile(filepath.Join(c.cmd.Dir, "conf", "key"))
 				return string(got) == value
@@ -41,4 +46,24 @@ func TestRunRepeatsAFailedWrite(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRunRepeatsAWriteThatFailedDuringARestart(t *testing.T) {
+	t.Parallel()
+	c := startSignalServer(t).command(t, "run --prefix NAME/ --files conf --random-delay 0 --grace 5m -- sh job")
+	job := `trap 'echo stopping; until [ -e full ]; do sleep 0.01; done; exit' TERM
+echo "started with $(wc -c <conf/key) bytes"; while :; do sleep 0.01; done`
+	c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "job"), []byte(job), 0o600))
+	c.put("old")
+	c.start()
+	c.awaitOutput("started with 3 bytes")
+	c.put(strings.Repeat("x", 5000))
+	c.awaitOutput("stopping")
+	restore := c.limitFileSize()
+	c.check(os.WriteFile(filepath.Join(c.cmd.Dir, "full"), nil, 0o600))
+	c.awaitOutput("restart with the old configuration")
+	restore()
+	c.awaitOutput("started with 5000 bytes")
+	c.signal(unix.SIGTERM)
+	c.awaitExit()
 }

@@ -223,6 +223,7 @@ var errRestart = errors.New("the configuration has changed")
 
 // run runs the user's program until it exits, and restarts it when the configuration changes.
 func (r *runner) run(ctx context.Context) error {
+	var unwritten map[string]string // the last values whose files could not be written
 	for {
 		entries := r.entries
 		env, err := r.environment(entries)
@@ -230,6 +231,11 @@ func (r *runner) run(ctx context.Context) error {
 			err = r.writeFiles()
 		}
 		if err != nil {
+			// The disk can fill after prepareFiles. Each attempt restarts the program, so the same values get only one more.
+			if values := r.received(entries); !maps.Equal(values, unwritten) {
+				unwritten = values
+				r.keys.SetChanged()
+			}
 			if err := r.loadOld(ctx, err); err != nil {
 				return err
 			}
