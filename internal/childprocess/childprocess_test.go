@@ -121,13 +121,18 @@ const stubborn = `trap "" TERM; (while :; do sleep 100; done) & echo ready; sh -
 
 // TestContextEndsGroup checks that no process of the group remains after the context has ended.
 func TestContextEndsGroup(t *testing.T) {
-	past := func() time.Time { return time.Now().Add(-time.Second) }
-	for name, o := range map[string]childprocess.Options{
-		"grace":    {Grace: 50 * time.Millisecond},
-		"deadline": {Grace: time.Hour, Deadline: past},
-	} {
+	for _, name := range []string{"grace", "deadline"} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
+			o := childprocess.Options{Grace: 50 * time.Millisecond}
+			if name == "deadline" {
+				o = childprocess.Options{Grace: time.Hour, Deadline: func() time.Time {
+					if ctx.Err() == nil { // the guard must not kill the program before it is ready
+						return time.Now().Add(time.Hour)
+					}
+					return time.Now().Add(-time.Second)
+				}}
+			}
 			cmd, out := command(t, "sh", "-c", stubborn)
 			done := make(chan int)
 			go func() {
