@@ -20,3 +20,6 @@ func lockFile(f *os.File, shared bool) error {
 	}
 	return err
 }
+
+// closeLocked ends the lock on f, and closes f.
+func closeLocked(f *os.File) error { return f.Close() }

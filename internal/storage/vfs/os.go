@@ -115,7 +115,7 @@ func IsLocked(name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	err = errors.Join(lockFile(f, true), f.Close())
+	err = errors.Join(lockFile(f, true), closeLocked(f))
 	if errors.Is(err, errLocked) {
 		return true, nil
 	}
@@ -154,7 +154,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		_, err = f.WriteAt(strconv.AppendInt(nil, int64(os.Getpid()), 10), 0)
 	}
 	if err != nil && !IsNoSpace(err) { // the process ID is only informational
-		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), closeLocked(f))
 	}
 	ownLocks.files.Store(f, nil)
 	return heldLock{f}, nil
@@ -185,7 +185,7 @@ type heldLock struct{ file *os.File }
 
 func (l heldLock) Close() error {
 	defer ownLocks.files.Delete(l.file)
-	return l.file.Close()
+	return closeLocked(l.file)
 }
 
 var errLocked = errors.New("locked")
