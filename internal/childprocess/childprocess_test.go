@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -55,6 +56,9 @@ func TestMain(m *testing.M) {
 	if script := os.Getenv("RUN_BEFORE"); script != "" {
 		runProgram(childprocess.Options{}, "sh", "-c", script)
 	}
+	if os.Getenv("SIGNAL_BEFORE") != "" {
+		o.Interrupted = interruptSlowly(ctx)
+	}
 	code := runProgram(o, os.Args[1], os.Args[2:]...)
 	if os.Getenv("READ_AFTER") != "" {
 		context.AfterFunc(ctx, func() { os.Stdout.WriteString("interrupted\n") })
@@ -62,6 +66,18 @@ func TestMain(m *testing.M) {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	}
 	os.Exit(code)
+}
+
+// interruptSlowly sends SIGTERM to this process, and returns a child of ctx that the cancellation has not reached yet.
+func interruptSlowly(ctx context.Context) context.Context {
+	children := make([]context.Context, 200_000)
+	for i := range children {
+		child, cancel := context.WithCancel(ctx)
+		children[i], _ = child, cancel // the signal cancels it
+	}
+	_ = syscall.Kill(os.Getpid(), syscall.SIGTERM)
+	<-ctx.Done()
+	return children[max(0, slices.IndexFunc(children, func(c context.Context) bool { return c.Err() == nil }))]
 }
 
 func runProgram(o childprocess.Options, name string, args ...string) (code int) {

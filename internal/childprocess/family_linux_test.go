@@ -79,6 +79,13 @@ func (r *runner) awaitExit(want int) {
 	}
 }
 
+// A signal just before Run is not forwarded, so it must prevent the start.
+func TestSignalJustBeforeRun(t *testing.T) {
+	for range 5 {
+		newRunner(t, "exit 7", "SIGNAL_BEFORE=1").start().awaitExit(130)
+	}
+}
+
 // TestDaemon checks which ends of a program also end a daemon that it has started.
 func TestDaemon(t *testing.T) {
 	for _, test := range []struct {

@@ -25,6 +25,9 @@ type interruption struct {
 	ctx context.Context
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
+	always chan os.Signal // SIGINT and SIGTERM
+	// idle accepts values until a signal is taken from its channel. canceled is closed after the children of ctx have ended.
+	idle, canceled chan struct{}
 	// optional receives optionalSignals, except while a program with [Options.Reloads] runs, and after [ReleaseHangup].
 	optional        chan os.Signal
 	optionalSignals []os.Signal
@@ -39,22 +42,17 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 	active, stop := context.WithCancel(parent)
 	ctx, cancel := context.WithCancel(active)
 	i := &interruption{
-		ctx: ctx, optional: make(chan os.Signal, 1),
+		ctx: ctx, always: make(chan os.Signal, 1), optional: make(chan os.Signal, 1), idle: make(chan struct{}), canceled: make(chan struct{}),
 		optionalSignals: slices.DeleteFunc([]os.Signal{syscall.SIGHUP, syscall.SIGQUIT}, signal.Ignored), // nohup ignores SIGHUP
 	}
-	always := make(chan os.Signal, 1)
-	signal.Notify(always, syscall.SIGINT, syscall.SIGTERM)
+	signal.Notify(i.always, syscall.SIGINT, syscall.SIGTERM)
 	i.notifyOptional()
 	command.Store(i)
 	go func() {
-		var s os.Signal = syscall.Signal(0)
-		select {
-		case s = <-always:
-		case s = <-i.optional:
-		case <-active.Done():
-		}
+		s := i.await(active)
 		i.signal.Store(int32(s.(syscall.Signal)))
 		cancel()
+		close(i.canceled)
 		if s == syscall.SIGHUP { // for a closed terminal, both the shell and the system can send it
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
@@ -63,11 +61,42 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 			signal.Notify(repeated, s)
 			time.AfterFunc(time.Second, func() { signal.Stop(repeated) })
 		}
-		signal.Stop(always)
+		signal.Stop(i.always)
 		signal.Stop(i.optional)
 		exitIfOutputBlocks(active, s.(syscall.Signal))
 	}()
 	return ctx, stop
+}
+
+// await returns the first signal, or signal 0 if ctx ends first.
+func (i *interruption) await(ctx context.Context) os.Signal {
+	for {
+		select {
+		case s := <-i.always:
+			return s
+		case s := <-i.optional:
+			return s
+		case <-ctx.Done():
+			return syscall.Signal(0)
+		case <-i.idle:
+		}
+	}
+}
+
+// interrupted reports whether [Options.Interrupted] has ended. Call it after signal.Notify: it waits until an
+// earlier signal has ended the context, because Run does not receive that signal and cannot forward it.
+func (o *Options) interrupted() bool {
+	if i := command.Load(); i != nil {
+		idle := i.idle
+		if len(i.always)+len(i.optional) > 0 {
+			idle = nil
+		}
+		select {
+		case idle <- struct{}{}:
+		case <-i.canceled:
+		}
+	}
+	return o.Interrupted != nil && o.Interrupted.Err() != nil
 }
 
 func (i *interruption) notifyOptional() {

@@ -72,7 +72,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	defer p.reports.Wait()
 	p.catchSignals()
 	defer p.releaseSignals()
-	if o.Interrupted != nil && o.Interrupted.Err() != nil {
+	if o.interrupted() {
 		return interruptedStatus(), context.Cause(o.Interrupted)
 	}
 	if ctx.Err() != nil {

@@ -20,7 +20,7 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt) // only the program decides whether Ctrl-C ends it
 	defer signal.Stop(signals)
-	if o.Interrupted != nil && o.Interrupted.Err() != nil {
+	if o.interrupted() {
 		return interruptedStatus(), context.Cause(o.Interrupted)
 	}
 	if ctx.Err() != nil {
