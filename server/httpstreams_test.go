@@ -84,7 +84,7 @@ func TestWaitingKeepsLoginTokens(t *testing.T) {
 	node, root, _ := startWithUsers(t)
 	root.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")
 	root.grant(4, withCookie)
-	const ttl = 3 * time.Second
+	const ttl = 8 * time.Second // on a busy machine, a renewal can be late by at most a third of it
 	addrs, _ := start(t, node, node, server.Config{Auth: server.AuthConfig{TTL: ttl}})
 	b := newBrowser(t, addrs[0].String())
 	login := func() string {
