@@ -15,7 +15,8 @@ import (
 // backupFormat requests Concord's backup format instead of etcd's; see api/extensions.md.
 const backupFormat = 1
 
-// Backup writes a backup of the current member to w. The member continues to serve requests.
+// Backup writes a backup of the current member to w, or of another one if that member is unavailable
+// before it has sent data. The member continues to serve requests.
 // If Backup returns an error, the written data is not a complete backup. [Config.Timeout]
 // does not apply. If the server is etcd, Backup returns [kv.ErrUnsupported].
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
@@ -29,23 +30,34 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		return kv.Errorf(kv.Unsupported, "the server is etcd, which has no Concord backups; create a snapshot with etcdctl: %w",
 			kv.ErrUnsupported)
 	}
+	for tries := 1; ; tries++ {
+		e := c.current.Load()
+		started, err := copyBackup(ctx, e, w)
+		if err == nil || started || ctx.Err() != nil || !resumable(err) || tries >= len(c.endpoints()) {
+			return err
+		}
+		c.moveOn(e)
+	}
+}
+
+// copyBackup writes the backup of one endpoint to w. started reports whether the endpoint has sent data.
+func copyBackup(ctx context.Context, e *endpoint, w io.Writer) (started bool, _ error) {
 	req := new(pb.SnapshotRequest)
 	extension.Set(req, &extension.SnapshotRequest{Wanted: true, Format: backupFormat})
-	e := c.current.Load()
 	stream, err := pb.NewMaintenanceClient(e.conn.Load()).Snapshot(ctx, req)
 	if err != nil {
-		return fromStatus(err)
+		return false, fromStatus(err)
 	}
-	for started := false; ; started = true {
+	for ; ; started = true {
 		part, err := stream.Recv()
 		switch {
 		case started && errors.Is(err, io.EOF):
-			return nil
+			return true, nil
 		case err != nil:
-			return fromStatus(err)
+			return started, fromStatus(err)
 		}
 		if _, err := w.Write(part.Blob); err != nil {
-			return fmt.Errorf("write backup: %w", err)
+			return true, fmt.Errorf("write backup: %w", err)
 		}
 	}
 }
