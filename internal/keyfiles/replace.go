@@ -12,6 +12,7 @@ import (
 	slashpath "path"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/atomicfile"
@@ -24,6 +25,9 @@ const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all
 
 // revisionFile contains the revision of the files and a hash of their entries. A process locks it while it writes them.
 const revisionFile = ".concord-revision"
+
+// stagingDir contains the changed files until all of them are written.
+const stagingDir = ".concord-staged"
 
 // ownName reports whether [Files] uses a name in its directory for itself.
 func ownName(name string) bool {
@@ -145,56 +149,74 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	return err
 }
 
-// Replace makes the files equal to the entries, and deletes all other files. It replaces one file after
-// the other. While a program reads the files, use [Files.Switch] instead.
+// Replace makes the files equal to the entries, and deletes all other files. It needs space for the old and the changed files,
+// and keeps the old ones if the disk is full. It replaces one file after the other: while a program reads the files, use
+// [Files.Switch] instead.
 func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error {
 	return f.publish(entries, revision, f.replace)
 }
 
-// spaceNeeded returns a lower bound for the free bytes with which [Files.Replace] can change the files from old to next.
-// Replace first deletes files, and then writes a temporary copy of each changed file.
-func spaceNeeded(old, next []configfile.Entry) int {
-	values, oldSize := map[string][]byte{}, 0
-	for _, e := range old {
-		values[e.Key] = e.Value
-		oldSize += len(e.Value)
+// CheckSpace writes and deletes the changed files, and so returns an error if the disk is too full for [Files.Replace].
+func (f *Files) CheckSpace(entries []configfile.Entry) error {
+	names, err := f.Names(entries)
+	if err != nil {
+		return err
 	}
-	deleted, newSize, largest := oldSize, 0, 0
-	for _, e := range next {
-		deleted -= len(values[e.Key])
-		newSize += len(e.Value)
-		if !bytes.Equal(values[e.Key], e.Value) {
-			largest = max(largest, len(e.Value))
-		}
-	}
-	return max(0, largest-deleted, newSize-oldSize)
-}
-
-// CheckSpace writes and deletes a test file, and returns an error if the disk is too full to change the files from old
-// to next. After a success, [Files.Replace] can still run out of space.
-func (f *Files) CheckSpace(old, next []configfile.Entry) error {
 	lock, err := os.OpenFile(filepath.Join(f.Dir, revisionFile), os.O_RDWR, 0)
 	if err != nil {
 		return nil // Replace creates a missing directory, and reports other causes
 	}
 	defer lock.Close()
-	lockExclusive(lock) // another process must not find the file while it deletes old ones
-	file, err := os.CreateTemp(f.Dir, ".concord-*.tmp")
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(make([]byte, spaceNeeded(old, next)))
-	_ = file.Close()           // the data is not needed
-	_ = os.Remove(file.Name()) // Replace deletes it otherwise
+	lockExclusive(lock)
+	defer os.RemoveAll(filepath.Join(f.Dir, stagingDir))
+	_, err = f.stage(f.Dir, names, entries)
 	return err
 }
 
+// stage writes the changed files to stagingDir, and returns their names in dir. The caller holds the lock, and removes stagingDir.
+func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (staged []string, _ error) {
+	if err := os.RemoveAll(filepath.Join(dir, stagingDir)); err != nil { // left by a crash
+		return nil, err
+	}
+	var changed []configfile.Entry
+	for i, name := range names {
+		if !hasContent(filepath.Join(dir, filepath.FromSlash(name)), entries[i].Value) {
+			staged, changed = append(staged, stagingDir+"/"+name), append(changed, entries[i])
+		}
+	}
+	return staged, f.write(dir, staged, changed)
+}
+
+func hasContent(path string, value []byte) bool {
+	old, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(old, value)
+}
+
 func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
-	// Delete first, because a new directory can have the name of an old file.
-	if err := deleteOthers(dir, names); err != nil {
+	defer os.RemoveAll(filepath.Join(dir, stagingDir))
+	staged, err := f.stage(dir, names, entries)
+	if err == nil { // before the move, because a new directory can have the name of an old file
+		err = deleteOthers(dir, slices.Concat(names, staged))
+	}
+	if err == nil && len(staged) > 0 {
+		err = moveInto(filepath.Join(dir, stagingDir), dir)
+	}
+	if err != nil {
 		return err
 	}
-	return f.write(dir, names, entries)
+	return f.write(dir, names, entries) // sets the access of unchanged files, and replaces the links of Switch
+}
+
+// moveInto renames from to the path to, and merges directories.
+func moveInto(from, to string) error {
+	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
+		return os.Rename(from, to)
+	}
+	children, err := os.ReadDir(from)
+	for i := 0; err == nil && i < len(children); i++ {
+		err = moveInto(filepath.Join(from, children[i].Name()), filepath.Join(to, children[i].Name()))
+	}
+	return err
 }
 
 // write writes the files that do not have their content already. A reader sees the old or the new content of each.
@@ -212,7 +234,7 @@ func (f *Files) write(dir string, names []string, entries []configfile.Entry) er
 		if err != nil {
 			return err
 		}
-		if old, unreadable := os.ReadFile(path); unreadable == nil && bytes.Equal(old, entries[i].Value) {
+		if hasContent(path, entries[i].Value) {
 			err = access.Set(path)
 		} else {
 			err = atomicfile.Write(path, atomicfile.Options{Access: access, NoSync: true}, atomicfile.Bytes(entries[i].Value))

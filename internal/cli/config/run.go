@@ -412,7 +412,7 @@ func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) 
 	case r.signal != "":
 		return r.dir.Switch(entries, revision)
 	}
-	return r.dir.CheckSpace(r.entries, entries)
+	return r.dir.CheckSpace(entries)
 }
 
 func (r *runner) writeFiles() error {
