@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"runtime"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -57,6 +59,21 @@ func (a Access) Set(path string) error {
 	}
 	defer f.Close()
 	return a.setFile(f)
+}
+
+// HasDefaultOwner reports whether a file has the user and the group of a new file, as far as a does not set them.
+func (a Access) HasDefaultOwner(path string) bool {
+	info, fileErr := os.Stat(path)
+	parent, err := os.Stat(filepath.Dir(path))
+	if fileErr != nil || err != nil {
+		return false
+	}
+	newGroup := os.Getegid()
+	if parent.Mode()&fs.ModeSetgid != 0 || runtime.GOOS != "linux" { // see open(2)
+		_, newGroup, _ = vfs.Owner(parent)
+	}
+	user, group, known := vfs.Owner(info)
+	return !known || (a.UID != nil || user == os.Geteuid()) && (a.GID != nil || group == newGroup)
 }
 
 func accessOf(info fs.FileInfo) Access {

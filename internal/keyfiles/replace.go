@@ -180,16 +180,17 @@ func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (s
 	}
 	var changed []configfile.Entry
 	for i, name := range names {
-		if !hasContent(filepath.Join(dir, filepath.FromSlash(name)), entries[i].Value) {
+		if !f.canKeep(filepath.Join(dir, filepath.FromSlash(name)), entries[i].Value) {
 			staged, changed = append(staged, stagingDir+"/"+name), append(changed, entries[i])
 		}
 	}
 	return staged, f.write(dir, staged, changed)
 }
 
-func hasContent(path string, value []byte) bool {
+// canKeep reports whether the file has the value, and no owner that only an earlier [Files.Access] has set.
+func (f *Files) canKeep(path string, value []byte) bool {
 	old, err := os.ReadFile(path)
-	return err == nil && bytes.Equal(old, value)
+	return err == nil && bytes.Equal(old, value) && f.Access.HasDefaultOwner(path)
 }
 
 func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
@@ -219,10 +220,10 @@ func moveInto(from, to string) error {
 	return err
 }
 
-// write writes the files that do not have their content already. A reader sees the old or the new content of each.
+// write writes the files that it cannot keep. A reader sees the old or the new content of each.
 func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
-	access, prepared := f.Access, map[string]bool{}
-	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600))) // also for a file that had another mode in an earlier run
+	access, prepared := f.Access, map[string]bool{stagingDir: true} // a new mode would clear its inherited setgid bit
+	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))      // also for a file that had another mode in an earlier run
 	for i, name := range names {
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
@@ -234,7 +235,7 @@ func (f *Files) write(dir string, names []string, entries []configfile.Entry) er
 		if err != nil {
 			return err
 		}
-		if hasContent(path, entries[i].Value) {
+		if f.canKeep(path, entries[i].Value) {
 			err = access.Set(path)
 		} else {
 			err = atomicfile.Write(path, atomicfile.Options{Access: access, NoSync: true}, atomicfile.Bytes(entries[i].Value))
