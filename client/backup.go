@@ -40,7 +40,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	}
 }
 
-// copyBackup writes the backup of one endpoint to w. started reports whether the endpoint has sent data.
+// copyBackup streams a backup from e to w. If started is true, w has received data, so the caller must not retry.
 func copyBackup(ctx context.Context, e *endpoint, w io.Writer) (started bool, _ error) {
 	req := new(pb.SnapshotRequest)
 	extension.Set(req, &extension.SnapshotRequest{Wanted: true, Format: backupFormat})

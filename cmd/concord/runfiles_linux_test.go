@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/childprocess/processtest"
 )
 
-// limitFileSize stands for a full disk: the process cannot write more than 4096 bytes to a file.
+// limitFileSize simulates a full disk: it limits the files that the process writes to 4096 bytes.
 func (c *invocation) limitFileSize() (restore func()) {
 	var limit unix.Rlimit
 	c.check(unix.Prlimit(c.cmd.Process.Pid, unix.RLIMIT_FSIZE, nil, &limit))

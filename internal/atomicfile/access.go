@@ -61,7 +61,7 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether a file has the user and the group of a new file, as far as a does not set them.
+// HasDefaultOwner reports whether a new file at path would get the same owner. It compares only the IDs that are nil in a.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))

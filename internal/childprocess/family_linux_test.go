@@ -79,7 +79,7 @@ func (r *runner) awaitExit(want int) {
 	}
 }
 
-// A signal just before Run is not forwarded, so it must prevent the start.
+// Run cannot forward a signal that arrived before it installed its handlers, so it must not start the program.
 func TestSignalJustBeforeRun(t *testing.T) {
 	for range 5 {
 		newRunner(t, "exit 7", "SIGNAL_BEFORE=1").start().awaitExit(130)

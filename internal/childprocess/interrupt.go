@@ -26,7 +26,7 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// idle accepts values until a signal is taken from its channel. canceled is closed after the children of ctx have ended.
+	// A send on idle succeeds only while await waits for the first signal. canceled is closed once ctx and its children are canceled.
 	idle, canceled chan struct{}
 	// optional receives optionalSignals, except while a program with [Options.Reloads] runs, and after [ReleaseHangup].
 	optional        chan os.Signal

@@ -149,14 +149,14 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	return err
 }
 
-// Replace makes the files equal to the entries, and deletes all other files. It needs space for the old and the changed files,
-// and keeps the old ones if the disk is full. It replaces one file after the other: while a program reads the files, use
-// [Files.Switch] instead.
+// Replace makes the files equal to the entries, and deletes all other files. It writes all changed files before it
+// deletes an old one, so a full disk leaves the old files intact. A running program could see a mix of old and new
+// files; [Files.Switch] avoids that.
 func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error {
 	return f.publish(entries, revision, f.replace)
 }
 
-// CheckSpace writes and deletes the changed files, and so returns an error if the disk is too full for [Files.Replace].
+// CheckSpace returns an error if the disk is too full for [Files.Replace]. It writes temporary copies of the changed files.
 func (f *Files) CheckSpace(entries []configfile.Entry) error {
 	names, err := f.Names(entries)
 	if err != nil {
@@ -187,7 +187,7 @@ func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (s
 	return staged, f.write(dir, staged, changed)
 }
 
-// canKeep reports whether the file has the value, and no owner that only an earlier [Files.Access] has set.
+// canKeep reports whether the file need not be rewritten: it contains value, and has no owner left from an earlier run.
 func (f *Files) canKeep(path string, value []byte) bool {
 	old, err := os.ReadFile(path)
 	return err == nil && bytes.Equal(old, value) && f.Access.HasDefaultOwner(path)
@@ -220,7 +220,7 @@ func moveInto(from, to string) error {
 	return err
 }
 
-// write writes the files that it cannot keep. A reader sees the old or the new content of each.
+// write creates missing files, atomically replaces outdated ones, and sets the mode and the owner of all.
 func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
 	access, prepared := f.Access, map[string]bool{stagingDir: true} // a new mode would clear its inherited setgid bit
 	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))      // also for a file that had another mode in an earlier run
