@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
 func TestLoadProfileInChildProcess(t *testing.T) {

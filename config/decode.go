@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
 

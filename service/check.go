@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/text/duration"
 )
 
 // Check is a health check. Up to three members execute the check, and the majority decides the

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/test/loopback"
 	"github.com/concord-kv/concord/test/poll"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // removedMachine returns a cluster of one member, and a machine that was removed from it while it was stopped.

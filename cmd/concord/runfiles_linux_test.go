@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 )
 
 // limitFileSize simulates a full disk: it limits the files that the process writes to 4096 bytes.

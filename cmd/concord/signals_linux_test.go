@@ -21,7 +21,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"
 )

@@ -13,9 +13,9 @@ import (
 	"math"
 	"os"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // Meta describes a backup.

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // Files are the certificate files and TLS settings of a process. All files have the PEM format.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 func authorityInMemory(t *testing.T, life time.Duration) (Keys, *Authority) {

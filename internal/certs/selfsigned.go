@@ -14,7 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // SelfSigned returns the paths of a self-signed certificate and its key in dir. It creates them for

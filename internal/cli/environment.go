@@ -11,8 +11,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/envvar"
-	"github.com/concord-kv/concord/internal/spelling"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/spelling"
 )
 
 // checkClientEnv rejects environment variables with a misspelled name. The command would ignore

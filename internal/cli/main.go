@@ -17,14 +17,14 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/etcd"
 	"github.com/concord-kv/concord/internal/cli/keys"
-	"github.com/concord-kv/concord/internal/cmdline"
-	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/sys/cmdline"
+	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
 // Main runs the command in the arguments of this process, and returns its exit code.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // Entry is a key with its value.

@@ -7,8 +7,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/concord-kv/concord/internal/strictjson"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 var errNoDocument = errors.New("it contains no map and no list")

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/strictjson"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // parseJSON accepts the comments and trailing commas of JSONC. It returns nil for a file without content.

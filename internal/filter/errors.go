@@ -8,7 +8,7 @@ import (
 	"github.com/expr-lang/expr/ast"
 	"github.com/expr-lang/expr/file"
 
-	"github.com/concord-kv/concord/internal/spelling"
+	"github.com/concord-kv/concord/internal/text/spelling"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // ErrInUse means that another command would delete or replace a file.

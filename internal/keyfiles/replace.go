@@ -15,8 +15,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
 )
 

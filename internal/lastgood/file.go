@@ -11,9 +11,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/keymirror"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // A file has three lines: magic and version, the hexadecimal SHA-256 of the third line, and [content] as JSON.

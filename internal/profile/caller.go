@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/concord-kv/concord/internal/envvar"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
-	"github.com/concord-kv/concord/internal/resources"
 	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )

@@ -19,8 +19,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/strictjson"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 func encodingFunctions() template.FuncMap {

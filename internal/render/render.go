@@ -16,7 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/keymirror"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/service"
 )
 

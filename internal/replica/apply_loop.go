@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/concord-kv/concord/internal/wakeup"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 )
 
 type applyWork struct {

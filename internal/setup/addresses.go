@@ -7,8 +7,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // ChangeAddrs changes the settings. Unless to is empty, it also replaces the endpoint from in the profile of the

@@ -18,54 +18,54 @@ var mayImport = map[string]string{
 	"kv/kvtest": "kv",
 
 	// These packages access the user's text files, child processes and the operating system.
-	"internal/textfile":     "",
-	"internal/configfile":   "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/textfile internal/strictjson",
-	"internal/strictjson":   "internal/textfile",
-	"internal/atomicfile":   "internal/storage/vfs",
-	"internal/keyfiles":     "kv internal/atomicfile internal/configfile",
-	"internal/childprocess": "",
-	"internal/spelling":     "",
-	"internal/keyschema":    "",
-	"internal/envvar":       "",
-	"internal/duration":     "",
-	"internal/pasttime":     "internal/duration",
-	"internal/resources":    "",
-	"internal/wakeup":       "",
-	"internal/stack":        "",
+	"internal/text/textfile":    "",
+	"internal/configfile":       "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/text/textfile internal/text/strictjson",
+	"internal/text/strictjson":  "internal/text/textfile",
+	"internal/sys/atomicfile":   "internal/storage/vfs",
+	"internal/keyfiles":         "kv internal/sys/atomicfile internal/configfile",
+	"internal/sys/childprocess": "",
+	"internal/text/spelling":    "",
+	"internal/keyschema":        "",
+	"internal/sys/envvar":       "",
+	"internal/text/duration":    "",
+	"internal/text/pasttime":    "internal/text/duration",
+	"internal/sys/resources":    "",
+	"internal/sys/wakeup":       "",
+	"internal/sys/stack":        "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
 	"internal/storage":         "internal/storage/vfs",
 	"internal/storage/datadir": "kv internal/storage",
 	"internal/testhooks":       "internal/storage/vfs",
-	"internal/cluster":         "internal/textfile",
+	"internal/cluster":         "internal/text/textfile",
 	"internal/state":           "kv",
 	"internal/state/machine":   "kv internal/state",
-	"internal/replica":         "internal/wakeup internal/cluster/transport internal/storage",
+	"internal/replica":         "internal/sys/wakeup internal/cluster/transport internal/storage",
 	"internal/journal":         "kv internal/keyclass internal/state internal/storage/vfs",
-	"internal/backup":          "kv internal/journal internal/replica internal/state/machine internal/storage internal/atomicfile",
+	"internal/backup":          "kv internal/journal internal/replica internal/state/machine internal/storage internal/sys/atomicfile",
 
 	// Scheduled backups. Only the program links them.
-	"internal/backup/archive":     "internal/textfile",
-	"internal/backup/destination": "internal/storage/vfs internal/textfile internal/atomicfile",
+	"internal/backup/archive":     "internal/text/textfile",
+	"internal/backup/destination": "internal/storage/vfs internal/text/textfile internal/sys/atomicfile",
 	"internal/backup/series":      "kv internal/backup internal/storage/wal",
-	"internal/backup/schedule":    "kv observe internal/wakeup internal/backup internal/storage",
+	"internal/backup/schedule":    "kv observe internal/sys/wakeup internal/backup internal/storage",
 
 	// A member.
 	"internal/leader": "kv",
-	"internal/member": "kv observe internal/wakeup internal/cluster internal/journal internal/leader internal/member " +
-		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/textfile",
-	"internal/member/contacts":  "kv internal/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
+	"internal/member": "kv observe internal/sys/wakeup internal/cluster internal/journal internal/leader internal/member " +
+		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/text/textfile",
+	"internal/member/contacts":  "kv internal/sys/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
 	"internal/member/events":    "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/backups":   "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
 	"internal/leader/autopilot": "kv internal/state/machine",
 	"internal/member/keyhost":   "kv internal/state/machine",
 	"internal/member/levels":    "kv internal/state/machine",
-	"internal/member/memlimit":  "kv internal/resources",
+	"internal/member/memlimit":  "kv internal/sys/resources",
 	"internal/member/password":  "kv",
 	"internal/member/peertls":   "",
 	"internal/member/rules":     "kv internal/state/machine",
 	"internal/member/stats":     "kv internal/replica internal/storage/snapshot",
-	"internal/member/watch":     "kv observe internal/stack internal/state",
+	"internal/member/watch":     "kv observe internal/sys/stack internal/state",
 	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
@@ -73,17 +73,17 @@ var mayImport = map[string]string{
 	"internal/retry":      "kv",
 	"internal/pager":      "kv internal/retry",
 	"internal/keymirror":  "kv internal/pager internal/retry",
-	"internal/lastgood":   "kv internal/atomicfile internal/keymirror internal/retry internal/storage/vfs",
+	"internal/lastgood":   "kv internal/sys/atomicfile internal/keymirror internal/retry internal/storage/vfs",
 	"internal/bench":      "kv internal/retry",
-	"internal/filter":     "kv internal/pager internal/spelling",
+	"internal/filter":     "kv internal/pager internal/text/spelling",
 	"internal/migrate":    "kv internal/migrate/etcdfile internal/pager internal/retry internal/schemaplan",
 	"internal/schemaplan": "kv",
 	"schema":              "kv internal/keyschema",
-	"config":              "internal/duration kv internal/keymirror internal/retry internal/textfile internal/lastgood",
+	"config":              "internal/text/duration kv internal/keymirror internal/retry internal/text/textfile internal/lastgood",
 	"coord":               "kv internal/keyclass internal/lockkey internal/pager internal/retry",
 
 	// History and undo.
-	"internal/member/journaling": "kv internal/wakeup internal/journal internal/member/stats internal/replica " +
+	"internal/member/journaling": "kv internal/sys/wakeup internal/journal internal/member/stats internal/replica " +
 		"internal/state/machine internal/storage/vfs",
 	"internal/applyrecord": "kv",
 	"history":              "kv internal/applyrecord internal/keyclass internal/pager internal/retry internal/schemaplan",
@@ -92,57 +92,57 @@ var mayImport = map[string]string{
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service": "internal/duration kv service internal/keymirror internal/pager internal/registry/layout " +
+	"service": "internal/text/duration kv service internal/keymirror internal/pager internal/registry/layout " +
 		"internal/registry/target internal/retry internal/keyclass",
-	"internal/registry": "kv service internal/api/dnsapi internal/resources internal/keymirror internal/registry internal/retry",
+	"internal/registry": "kv service internal/api/dnsapi internal/sys/resources internal/keymirror internal/registry internal/retry",
 
 	// Templates.
-	"internal/render": "kv service internal/configfile internal/keymirror internal/registry/layout internal/textfile internal/strictjson",
+	"internal/render": "kv service internal/configfile internal/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
 	"internal/api/extension": "",
 	"internal/api/grpcwrap":  "",
-	"internal/api/gate":      "internal/duration internal/retry kv",
+	"internal/api/gate":      "internal/text/duration internal/retry kv",
 	"internal/api/wire":      "kv coord history service internal/keyclass",
 	"internal/api/dnsapi":    "internal/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
-		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat internal/stack",
-	"internal/api/httpapi": "internal/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
+		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat internal/sys/stack",
+	"internal/api/httpapi": "internal/text/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
 		"internal/keyclass internal/lockkey internal/registry/layout internal/pager internal/retry " +
-		"history internal/pasttime internal/spelling internal/textfile internal/strictjson",
+		"history internal/text/pasttime internal/text/spelling internal/text/textfile internal/text/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
-	"client": "internal/envvar " +
+	"client": "internal/sys/envvar " +
 		"kv internal/certs internal/profile internal/api/extension internal/api/wire internal/filter " +
 		"internal/keymirror internal/pager internal/retry",
 
 	// The server.
 	"internal/console":          "internal/api/httpapi",
-	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/resources",
+	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/sys/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
-	"internal/server": "internal/cmdline internal/stack " +
-		"kv observe api internal/wakeup internal/api internal/console internal/resources internal/retry " +
+	"internal/server": "internal/sys/cmdline internal/sys/stack " +
+		"kv observe api internal/sys/wakeup internal/api internal/console internal/sys/resources internal/retry " +
 		"internal/server internal/state/auth internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
 	// Programs. Commands use the HTTP API only through package client.
-	"internal/invitation": "kv",
-	"internal/cmdline":    "kv",
-	"internal/profile":    "internal/envvar kv internal/certs internal/textfile internal/atomicfile internal/storage/datadir",
-	"internal/rotation": "kv internal/atomicfile internal/certs internal/cluster/secret internal/member/keyhost internal/profile " +
-		"internal/storage/vfs internal/textfile",
+	"internal/invitation":  "kv",
+	"internal/sys/cmdline": "kv",
+	"internal/profile":     "internal/sys/envvar kv internal/certs internal/text/textfile internal/sys/atomicfile internal/storage/datadir",
+	"internal/rotation": "kv internal/sys/atomicfile internal/certs internal/cluster/secret internal/member/keyhost internal/profile " +
+		"internal/storage/vfs internal/text/textfile",
 	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
-		"internal/storage internal/textfile internal/atomicfile",
-	"internal/certs": "internal/storage/vfs internal/textfile internal/atomicfile",
-	"internal/cli": "internal/cmdline internal/envvar internal/server/pages schema internal/keyschema " +
-		"internal/duration . kv client coord history service server internal/filter internal/pasttime " +
-		"internal/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
+		"internal/storage internal/text/textfile internal/sys/atomicfile",
+	"internal/certs": "internal/storage/vfs internal/text/textfile internal/sys/atomicfile",
+	"internal/cli": "internal/sys/cmdline internal/sys/envvar internal/server/pages schema internal/keyschema " +
+		"internal/text/duration . kv client coord history service server internal/filter internal/text/pasttime " +
+		"internal/sys/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +
-		"internal/certs internal/childprocess internal/cli internal/lastgood internal/configfile internal/keymirror internal/member internal/migrate " +
+		"internal/certs internal/sys/childprocess internal/cli internal/lastgood internal/configfile internal/keymirror internal/member internal/migrate " +
 		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
-		"internal/keyclass internal/render internal/spelling internal/telemetry/tracing internal/textfile internal/atomicfile internal/keyfiles",
+		"internal/keyclass internal/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
-	"github.com/concord-kv/concord/internal/stack"
+	"github.com/concord-kv/concord/internal/sys/stack"
 	"github.com/concord-kv/concord/kv"
 )
 

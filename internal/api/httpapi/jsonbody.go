@@ -8,8 +8,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/concord-kv/concord/internal/strictjson"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/strictjson"
+	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 

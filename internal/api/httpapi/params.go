@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/spelling"
+	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/spelling"
 	"github.com/concord-kv/concord/kv"
 )
 

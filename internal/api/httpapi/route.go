@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/spelling"
+	"github.com/concord-kv/concord/internal/text/spelling"
 	"github.com/concord-kv/concord/kv"
 )
 

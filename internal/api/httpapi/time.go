@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/internal/text/pasttime"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -18,7 +18,7 @@ import (
 	"filippo.io/age/armor"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // Errors for an encrypted backup that cannot be opened.

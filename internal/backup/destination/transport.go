@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // stallTimeout is the time without any transferred byte after which a request fails. A request has no

@@ -20,9 +20,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/migrate/etcdfile"
-	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/pasttime"
 )
 
 // Options contains the flags of the commands that read a file or a destination.

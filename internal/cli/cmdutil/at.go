@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/filter"
-	"github.com/concord-kv/concord/internal/pasttime"
+	"github.com/concord-kv/concord/internal/text/pasttime"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
 // ConnectionVariables returns the environment variables that give a child process the connection flags

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 )
 
 func TestHiddenPrompt(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 // Streams contains the standard input, output and error of a command.

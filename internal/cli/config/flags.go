@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/concord-kv/concord/internal/atomicfile"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
 // layers is the value of a text flag that can be repeated. A value that occurs twice counts at its last position.

@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/keyfiles"
 	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 // loadFirst sets the configuration for the first start of the program, from the cluster or else from the cache.

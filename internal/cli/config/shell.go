@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 // shellCommand is the command of --check or --reload.

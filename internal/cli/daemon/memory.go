@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/wakeup"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 )
 
 const (

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/server/pages"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/text/duration"
 )
 
 // etcdFlag is a flag of etcd 3.7. Exactly one of the fields usage, ignored and rejected is set.

@@ -14,11 +14,11 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/withlock"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 type programOptions struct {

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 // Terminal returns the file of a reader or writer that is a terminal, otherwise nil.

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/envvar"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
 // NewServeCommand returns the command 'concord serve'.

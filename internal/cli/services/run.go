@@ -16,13 +16,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/childprocess"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/envvar"
 	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/schedule"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/duration"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/envvar"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // DefaultPeerAddr is the default of --peer-addr with --cluster.

@@ -17,9 +17,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/envvar"
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/sys/envvar"
+	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // A settings struct has one field per setting. The tag `set` is the name of the setting:

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
-	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/text/duration"
 )
 
 type certificateOptions struct {

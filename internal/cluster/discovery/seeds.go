@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // Timing and limits of seed queries.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/strictjson"
+	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 

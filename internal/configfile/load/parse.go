@@ -20,7 +20,7 @@ import (
 	"golang.org/x/text/transform"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/strictjson"
+	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 

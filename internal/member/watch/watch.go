@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/stack"
 	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/internal/sys/stack"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )

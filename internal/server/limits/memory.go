@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/resources"
-	"github.com/concord-kv/concord/internal/wakeup"
+	"github.com/concord-kv/concord/internal/sys/resources"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/resources"
+	"github.com/concord-kv/concord/internal/sys/resources"
 )
 
 // Estimated memory in bytes of each connection, of each call in progress, and of each watch.

@@ -7,8 +7,8 @@ import (
 	"net/http/pprof"
 	"os"
 
-	"github.com/concord-kv/concord/internal/cmdline"
 	"github.com/concord-kv/concord/internal/server/router"
+	"github.com/concord-kv/concord/internal/sys/cmdline"
 	"github.com/concord-kv/concord/kv"
 )
 

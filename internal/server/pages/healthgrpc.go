@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/concord-kv/concord/internal/wakeup"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 )
 
 // healthInterval is the time between two health checks for clients that watch

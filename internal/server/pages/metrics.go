@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/router"
-	"github.com/concord-kv/concord/internal/stack"
+	"github.com/concord-kv/concord/internal/sys/stack"
 	"github.com/concord-kv/concord/internal/telemetry/metrics"
 	"github.com/concord-kv/concord/kv"
 )

@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/resources"
+	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )

@@ -9,8 +9,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/duration"
-	"github.com/concord-kv/concord/internal/strictjson"
+	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/internal/text/strictjson"
 	"github.com/concord-kv/concord/kv"
 )
 

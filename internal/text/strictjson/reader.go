@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 // Reader reads the values of a JSON text in their order. Its caller decides what a repeated name means.

@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 	"unicode/utf16"
 
-	"github.com/concord-kv/concord/internal/textfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
 func encode(text string, order binary.AppendByteOrder) (data []byte) {

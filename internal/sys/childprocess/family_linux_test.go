@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 )
 
 // runner is a process that runs a shell script with package childprocess.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/childprocess/processtest"
+	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 )
 
 // console is an interactive shell in a terminal.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/duration"
+	"github.com/concord-kv/concord/internal/text/duration"
 )
 
 // maxLength is the maximum length of a time in bytes.

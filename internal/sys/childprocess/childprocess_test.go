@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/childprocess"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 
 // TestMain runs a program with package childprocess if the environment contains RUN_PROGRAM. Tests use
