@@ -272,7 +272,7 @@ bench-handover: build ## measure the time from the end of a lock holder, and fro
 bench-config: build ## measure event streams, apply, load, levels, the CPU time of HTTP, and shared filters (needs ulimit -Hn 11000)
 	go -C test/bench run ./commands -concord "$(CURDIR)/bin/concord" -ops streams,apply,load,level
 	go test ./server -run '^$$' -bench HTTPCPU
-	go test ./internal/filter -run '^$$' -bench 'Match|SharedWatches'
+	go test ./internal/keys/filter -run '^$$' -bench 'Match|SharedWatches'
 
 bench-leases: NETWORK = -rounds 5
 bench-leases: build ## measure puts with 100,000 leases that clients renew; with -members 3, also kill the leader

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
 

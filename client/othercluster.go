@@ -1,7 +1,7 @@
 package client
 
 import (
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
 // Is lets package config recognize [ErrOtherCluster] without an import of this package.

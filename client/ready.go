@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

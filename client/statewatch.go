@@ -9,7 +9,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 

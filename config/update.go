@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

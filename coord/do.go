@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keyclass"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/pager"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

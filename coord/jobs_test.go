@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

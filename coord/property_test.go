@@ -14,7 +14,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/concord-kv/concord/internal/lockkey"
+	"github.com/concord-kv/concord/internal/layout/lockkey"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/applyrecord"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/applyrecord"
 	"github.com/concord-kv/concord/kv"
 )
 

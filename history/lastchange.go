@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

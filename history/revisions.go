@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

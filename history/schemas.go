@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/schemaplan"
+	"github.com/concord-kv/concord/internal/keys/schemaplan"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keyclass"
-	"github.com/concord-kv/concord/internal/schemaplan"
+	"github.com/concord-kv/concord/internal/keys/schemaplan"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"

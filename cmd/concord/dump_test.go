@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 

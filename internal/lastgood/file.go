@@ -11,7 +11,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )

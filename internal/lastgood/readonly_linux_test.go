@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 

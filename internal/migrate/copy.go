@@ -7,7 +7,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
-	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"

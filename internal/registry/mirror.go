@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"

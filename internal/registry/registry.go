@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/registry/layout"
-	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/registry/layout"
-	"github.com/concord-kv/concord/internal/retry"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/service"
 )

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"github.com/concord-kv/concord/internal/keymirror"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"

@@ -19,7 +19,7 @@ var mayImport = map[string]string{
 
 	// These packages access the user's text files, child processes and the operating system.
 	"internal/text/textfile":    "",
-	"internal/configfile":       "kv internal/applyrecord internal/configfile internal/pager internal/retry internal/text/textfile internal/text/strictjson",
+	"internal/configfile":       "kv internal/layout/applyrecord internal/configfile internal/keys/pager internal/keys/retry internal/text/textfile internal/text/strictjson",
 	"internal/text/strictjson":  "internal/text/textfile",
 	"internal/sys/atomicfile":   "internal/storage/vfs",
 	"internal/keyfiles":         "kv internal/sys/atomicfile internal/configfile",
@@ -41,7 +41,7 @@ var mayImport = map[string]string{
 	"internal/state":           "kv",
 	"internal/state/machine":   "kv internal/state",
 	"internal/replica":         "internal/sys/wakeup internal/cluster/transport internal/storage",
-	"internal/journal":         "kv internal/keyclass internal/state internal/storage/vfs",
+	"internal/journal":         "kv internal/layout/keyclass internal/state internal/storage/vfs",
 	"internal/backup":          "kv internal/journal internal/replica internal/state/machine internal/storage internal/sys/atomicfile",
 
 	// Scheduled backups. Only the program links them.
@@ -69,61 +69,61 @@ var mayImport = map[string]string{
 	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
-	"internal/lockkey":    "kv",
-	"internal/retry":      "kv",
-	"internal/pager":      "kv internal/retry",
-	"internal/keymirror":  "kv internal/pager internal/retry",
-	"internal/lastgood":   "kv internal/sys/atomicfile internal/keymirror internal/retry internal/storage/vfs",
-	"internal/bench":      "kv internal/retry",
-	"internal/filter":     "kv internal/pager internal/text/spelling",
-	"internal/migrate":    "kv internal/migrate/etcdfile internal/pager internal/retry internal/schemaplan",
-	"internal/schemaplan": "kv",
-	"schema":              "kv internal/keyschema",
-	"config":              "internal/text/duration kv internal/keymirror internal/retry internal/text/textfile internal/lastgood",
-	"coord":               "kv internal/keyclass internal/lockkey internal/pager internal/retry",
+	"internal/layout/lockkey":  "kv",
+	"internal/keys/retry":      "kv",
+	"internal/keys/pager":      "kv internal/keys/retry",
+	"internal/keys/keymirror":  "kv internal/keys/pager internal/keys/retry",
+	"internal/lastgood":        "kv internal/sys/atomicfile internal/keys/keymirror internal/keys/retry internal/storage/vfs",
+	"internal/bench":           "kv internal/keys/retry",
+	"internal/keys/filter":     "kv internal/keys/pager internal/text/spelling",
+	"internal/migrate":         "kv internal/migrate/etcdfile internal/keys/pager internal/keys/retry internal/keys/schemaplan",
+	"internal/keys/schemaplan": "kv",
+	"schema":                   "kv internal/keyschema",
+	"config":                   "internal/text/duration kv internal/keys/keymirror internal/keys/retry internal/text/textfile internal/lastgood",
+	"coord":                    "kv internal/layout/keyclass internal/layout/lockkey internal/keys/pager internal/keys/retry",
 
 	// History and undo.
 	"internal/member/journaling": "kv internal/sys/wakeup internal/journal internal/member/stats internal/replica " +
 		"internal/state/machine internal/storage/vfs",
-	"internal/applyrecord": "kv",
-	"history":              "kv internal/applyrecord internal/keyclass internal/pager internal/retry internal/schemaplan",
-	"internal/keyclass":    "kv internal/lockkey internal/registry/layout",
+	"internal/layout/applyrecord": "kv",
+	"history":                     "kv internal/layout/applyrecord internal/layout/keyclass internal/keys/pager internal/keys/retry internal/keys/schemaplan",
+	"internal/layout/keyclass":    "kv internal/layout/lockkey internal/registry/layout",
 
 	// Service discovery. These packages access a member only through package kv and one interface.
 	"internal/registry/layout": "kv",
 	"internal/registry/target": "kv",
-	"service": "internal/text/duration kv service internal/keymirror internal/pager internal/registry/layout " +
-		"internal/registry/target internal/retry internal/keyclass",
-	"internal/registry": "kv service internal/api/dnsapi internal/sys/resources internal/keymirror internal/registry internal/retry",
+	"service": "internal/text/duration kv service internal/keys/keymirror internal/keys/pager internal/registry/layout " +
+		"internal/registry/target internal/keys/retry internal/layout/keyclass",
+	"internal/registry": "kv service internal/api/dnsapi internal/sys/resources internal/keys/keymirror internal/registry internal/keys/retry",
 
 	// Templates.
-	"internal/render": "kv service internal/configfile internal/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
+	"internal/render": "kv service internal/configfile internal/keys/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
 	"api/internal/generate":  "kv internal/api/httpapi internal/api/wire internal/member",
 	"internal/api/extension": "",
 	"internal/api/grpcwrap":  "",
-	"internal/api/gate":      "internal/text/duration internal/retry kv",
-	"internal/api/wire":      "kv coord history service internal/keyclass",
-	"internal/api/dnsapi":    "internal/retry",
+	"internal/api/gate":      "internal/text/duration internal/keys/retry kv",
+	"internal/api/wire":      "kv coord history service internal/layout/keyclass",
+	"internal/api/dnsapi":    "internal/keys/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
-		"internal/filter internal/migrate/etcdfile internal/pager internal/server/grpcwire/flat internal/sys/stack",
-	"internal/api/httpapi": "internal/text/duration kv coord service internal/api/httpapi internal/api/wire internal/filter " +
-		"internal/keyclass internal/lockkey internal/registry/layout internal/pager internal/retry " +
+		"internal/keys/filter internal/migrate/etcdfile internal/keys/pager internal/server/grpcwire/flat internal/sys/stack",
+	"internal/api/httpapi": "internal/text/duration kv coord service internal/api/httpapi internal/api/wire internal/keys/filter " +
+		"internal/layout/keyclass internal/layout/lockkey internal/registry/layout internal/keys/pager internal/keys/retry " +
 		"history internal/text/pasttime internal/text/spelling internal/text/textfile internal/text/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
 	"client": "internal/sys/envvar " +
-		"kv internal/certs internal/profile internal/api/extension internal/api/wire internal/filter " +
-		"internal/keymirror internal/pager internal/retry",
+		"kv internal/certs internal/profile internal/api/extension internal/api/wire internal/keys/filter " +
+		"internal/keys/keymirror internal/keys/pager internal/keys/retry",
 
 	// The server.
 	"internal/console":          "internal/api/httpapi",
 	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/sys/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
 	"internal/server": "internal/sys/cmdline internal/sys/stack " +
-		"kv observe api internal/sys/wakeup internal/api internal/console internal/sys/resources internal/retry " +
+		"kv observe api internal/sys/wakeup internal/api internal/console internal/sys/resources internal/keys/retry " +
 		"internal/server internal/state/auth internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
@@ -137,12 +137,12 @@ var mayImport = map[string]string{
 		"internal/storage internal/text/textfile internal/sys/atomicfile",
 	"internal/certs": "internal/storage/vfs internal/text/textfile internal/sys/atomicfile",
 	"internal/cli": "internal/sys/cmdline internal/sys/envvar internal/server/pages schema internal/keyschema " +
-		"internal/text/duration . kv client coord history service server internal/filter internal/text/pasttime " +
+		"internal/text/duration . kv client coord history service server internal/keys/filter internal/text/pasttime " +
 		"internal/sys/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +
-		"internal/certs internal/sys/childprocess internal/cli internal/lastgood internal/configfile internal/keymirror internal/member internal/migrate " +
-		"internal/pager internal/registry/layout internal/registry/target internal/retry " +
-		"internal/keyclass internal/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/keyfiles",
+		"internal/certs internal/sys/childprocess internal/cli internal/lastgood internal/configfile internal/keys/keymirror internal/member internal/migrate " +
+		"internal/keys/pager internal/registry/layout internal/registry/target internal/keys/retry " +
+		"internal/layout/keyclass internal/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/keyfiles",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/testhooks",
 }
@@ -202,7 +202,7 @@ func ownImport(quoted string) (dir string, ok bool) {
 // Programs can then embed them without dependencies, and reviewers can read all their code.
 var standardOnly = []string{
 	"kv", "observe", "coord", "config", "service", "kv/kvtest", "internal/cluster/transport", "internal/cluster/bootstrap",
-	"internal/keymirror", "internal/pager", "internal/retry",
+	"internal/keys/keymirror", "internal/keys/pager", "internal/keys/retry",
 }
 
 // checkStandardOnly reports imports of other modules in packages that must not have dependencies.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
 const (

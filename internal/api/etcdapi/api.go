@@ -14,7 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -2,7 +2,7 @@ package wire
 
 import (
 	"github.com/concord-kv/concord/history"
-	"github.com/concord-kv/concord/internal/keyclass"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/backupsource"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/concord-kv/concord/internal/keymirror"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/internal/text/pasttime"
 	"github.com/concord-kv/concord/kv"
 )

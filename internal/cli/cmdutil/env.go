@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"

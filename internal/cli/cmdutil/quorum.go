@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/keyfiles"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/configfile"
 	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keyschema"
-	"github.com/concord-kv/concord/internal/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

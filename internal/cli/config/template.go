@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keyfiles"
-	"github.com/concord-kv/concord/internal/keymirror"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/lastgood"
 	"github.com/concord-kv/concord/internal/render"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"

@@ -16,7 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"

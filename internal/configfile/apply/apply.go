@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/applyrecord"
 	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/layout/applyrecord"
 	"github.com/concord-kv/concord/kv"
 )
 

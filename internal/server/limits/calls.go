@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strconv"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/filter"
-	"github.com/concord-kv/concord/internal/keyclass"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/filter"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 

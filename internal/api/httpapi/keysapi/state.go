@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/filter"
+	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
 

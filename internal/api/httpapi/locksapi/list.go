@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/lockkey"
+	"github.com/concord-kv/concord/internal/layout/lockkey"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

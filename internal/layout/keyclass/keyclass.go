@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/lockkey"
+	"github.com/concord-kv/concord/internal/layout/lockkey"
 	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 )

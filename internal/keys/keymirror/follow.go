@@ -10,8 +10,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/pager"
-	"github.com/concord-kv/concord/internal/retry"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/pager"
+	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
 )
 
