@@ -48,7 +48,7 @@ proto: ## generate the Go code and descriptors from api/*.proto
 
 # Fuzz tests of the decoders that process unauthenticated input; see docs/reference/security.md.
 UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
-	./internal/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
+	./internal/setup/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
 	./internal/api/httpapi/keysapi:FuzzMergeJSON ./internal/api/httpapi/keysapi:FuzzETags ./internal/api/dnsapi:FuzzRespond ./internal/api/etcdapi/kvstream:FuzzPlainPut \
 	./internal/cluster/bootstrap:FuzzMessage ./internal/replica:FuzzReceive ./internal/replica:FuzzPayload ./internal/storage/snapshot:FuzzVerify \
 	./internal/cluster/discovery:FuzzGossip ./internal/cluster/discovery:FuzzState ./internal/cluster/discovery:FuzzAnnouncement ./internal/cluster/discovery:FuzzBeacon ./internal/cluster/discovery:FuzzSeeds
@@ -184,7 +184,7 @@ browser-tools: console-bundle
 	command -v chromium >/dev/null && PATH="$$PATH:/usr/sbin" command -v nginx >/dev/null || apt-get install -y --no-install-recommends chromium nginx
 	npm --prefix test/browser ci --no-audit --no-fund
 
-console-bundle: ## bundle the web console after a change in internal/console/ui or tools/console (needs Node.js 20)
+console-bundle: ## bundle the web console after a change in internal/server/console/ui or tools/console (needs Node.js 20)
 	npm --prefix tools/console ci --no-audit --no-fund
 	npm --prefix tools/console run bundle
 

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 

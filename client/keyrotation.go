@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -1,7 +1,7 @@
 package client
 
 import (
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
 )

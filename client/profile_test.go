@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 

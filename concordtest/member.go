@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/testhooks"
 )
 
 // member is a member of the test cluster. It remains the same object when the

@@ -9,9 +9,9 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/lastgood"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/configfile/apply"
-	"github.com/concord-kv/concord/internal/configfile/load"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/configfile/load"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )

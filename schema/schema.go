@@ -5,7 +5,7 @@
 package schema
 
 import (
-	"github.com/concord-kv/concord/internal/keyschema"
+	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"

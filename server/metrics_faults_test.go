@@ -14,8 +14,8 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/testhooks"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/certstest"

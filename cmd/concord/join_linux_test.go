@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/invitation"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/invitation"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/test/loopback"
 	"github.com/concord-kv/concord/test/poll"

@@ -20,9 +20,9 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/loopback"
 )

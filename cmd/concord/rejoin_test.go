@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 

@@ -18,10 +18,10 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/cluster"
 )

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/concord-kv/concord/internal/leader/compaction"
+	"github.com/concord-kv/concord/internal/member/leader/compaction"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"

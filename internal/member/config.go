@@ -10,10 +10,10 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/testhooks"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )

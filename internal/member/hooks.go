@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/internal/testhooks"
 	"github.com/concord-kv/concord/kv"
 )
 

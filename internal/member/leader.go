@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/leader/consistency"
-	"github.com/concord-kv/concord/internal/leader/expiry"
+	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/leader/expiry"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )

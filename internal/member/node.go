@@ -11,12 +11,12 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"

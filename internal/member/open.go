@@ -14,9 +14,10 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -25,7 +26,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
-	"github.com/concord-kv/concord/internal/testhooks"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/leader/autopilot"
-	"github.com/concord-kv/concord/internal/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/concord-kv/concord/internal/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )

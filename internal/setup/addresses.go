@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 

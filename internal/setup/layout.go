@@ -15,7 +15,7 @@ import (
 	"strconv"
 
 	"github.com/concord-kv/concord/internal/backup"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"

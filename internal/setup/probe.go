@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 )
 

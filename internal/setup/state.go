@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"

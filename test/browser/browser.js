@@ -53,7 +53,7 @@ export async function openPage(t, url, options = {}) {
 
 /** Lets a test import single modules of the console. A member serves only their bundle, which has its own copy of their state. */
 export async function withModules(page) {
-  const pathOf = (route) => join(import.meta.dirname, '../../internal/console', new URL(route.request().url()).pathname);
+  const pathOf = (route) => join(import.meta.dirname, '../../internal/server/console', new URL(route.request().url()).pathname);
   await page.route('**/ui/**/*.js', (route) => route.fulfill({ path: pathOf(route) }));
   return page;
 }

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { show, showText, toBytes } from '../../internal/console/ui/core/bytes.js';
-import { number } from '../../internal/console/ui/core/format.js';
-import { looksSecret } from '../../internal/console/ui/core/secrets.js';
-import { durationProblem, parsePastTime } from '../../internal/console/ui/core/times.js';
+import { show, showText, toBytes } from '../../internal/server/console/ui/core/bytes.js';
+import { number } from '../../internal/server/console/ui/core/format.js';
+import { looksSecret } from '../../internal/server/console/ui/core/secrets.js';
+import { durationProblem, parsePastTime } from '../../internal/server/console/ui/core/times.js';
 
 process.env.TZ = 'Europe/Paris';
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { check } from '../../internal/console/ui/editor/syntax.js';
+import { check } from '../../internal/server/console/ui/editor/syntax.js';
 
 test('a YAML alias needs an earlier anchor in its document', async () => {
   for (const text of ['hosts: *example.com', 'a: *x\nb: &x 1', 'a: &x 1\n---\nb: [*x]', '*x : 1']) {

@@ -11,10 +11,10 @@ import (
 // libraryErrors lists the files that test the message of another module's error, because that error has no type.
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
-	"internal/configfile/yamlsyntax.go", // the YAML parser
-	"internal/registry/probe/probe.go",  // net/http
-	"internal/server/conn/split.go",     // crypto/tls
-	"service/check.go",                  // encoding/json
+	"internal/config/configfile/yamlsyntax.go", // the YAML parser
+	"internal/registry/probe/probe.go",         // net/http
+	"internal/server/conn/split.go",            // crypto/tls
+	"service/check.go",                         // encoding/json
 }
 
 // shortensErrors is the file that removes a repetition from a message before it is printed.
@@ -78,7 +78,7 @@ func (texts errorTexts) isMessage(e ast.Expr) bool {
 
 // embedded lists the directories whose errors reach programs that may not have the command concord.
 var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
-	internal/member internal/profile internal/registry internal/replica internal/state internal/storage`)
+	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 
 // statusReports lists the functions that write the status report for operators, which is not an error.
 var statusReports = []string{"kv.Health", "kv.notes", "kv.keyNotes"}

@@ -18,31 +18,31 @@ var mayImport = map[string]string{
 	"kv/kvtest": "kv",
 
 	// These packages access the user's text files, child processes and the operating system.
-	"internal/text/textfile":    "",
-	"internal/configfile":       "kv internal/layout/applyrecord internal/configfile internal/keys/pager internal/keys/retry internal/text/textfile internal/text/strictjson",
-	"internal/text/strictjson":  "internal/text/textfile",
-	"internal/sys/atomicfile":   "internal/storage/vfs",
-	"internal/keyfiles":         "kv internal/sys/atomicfile internal/configfile",
-	"internal/sys/childprocess": "",
-	"internal/text/spelling":    "",
-	"internal/keyschema":        "",
-	"internal/sys/envvar":       "",
-	"internal/text/duration":    "",
-	"internal/text/pasttime":    "internal/text/duration",
-	"internal/sys/resources":    "",
-	"internal/sys/wakeup":       "",
-	"internal/sys/stack":        "",
+	"internal/text/textfile":     "",
+	"internal/config/configfile": "kv internal/layout/applyrecord internal/config/configfile internal/keys/pager internal/keys/retry internal/text/textfile internal/text/strictjson",
+	"internal/text/strictjson":   "internal/text/textfile",
+	"internal/sys/atomicfile":    "internal/storage/vfs",
+	"internal/config/keyfiles":   "kv internal/sys/atomicfile internal/config/configfile",
+	"internal/sys/childprocess":  "",
+	"internal/text/spelling":     "",
+	"internal/config/keyschema":  "",
+	"internal/sys/envvar":        "",
+	"internal/text/duration":     "",
+	"internal/text/pasttime":     "internal/text/duration",
+	"internal/sys/resources":     "",
+	"internal/sys/wakeup":        "",
+	"internal/sys/stack":         "",
 
 	// Storage, state and replication. These packages must not import those in the groups below.
-	"internal/storage":         "internal/storage/vfs",
-	"internal/storage/datadir": "kv internal/storage",
-	"internal/testhooks":       "internal/storage/vfs",
-	"internal/cluster":         "internal/text/textfile",
-	"internal/state":           "kv",
-	"internal/state/machine":   "kv internal/state",
-	"internal/replica":         "internal/sys/wakeup internal/cluster/transport internal/storage",
-	"internal/journal":         "kv internal/layout/keyclass internal/state internal/storage/vfs",
-	"internal/backup":          "kv internal/journal internal/replica internal/state/machine internal/storage internal/sys/atomicfile",
+	"internal/storage":          "internal/storage/vfs",
+	"internal/storage/datadir":  "kv internal/storage",
+	"internal/member/testhooks": "internal/storage/vfs",
+	"internal/cluster":          "internal/text/textfile",
+	"internal/state":            "kv",
+	"internal/state/machine":    "kv internal/state",
+	"internal/replica":          "internal/sys/wakeup internal/cluster/transport internal/storage",
+	"internal/journal":          "kv internal/layout/keyclass internal/state internal/storage/vfs",
+	"internal/backup":           "kv internal/journal internal/replica internal/state/machine internal/storage internal/sys/atomicfile",
 
 	// Scheduled backups. Only the program links them.
 	"internal/backup/archive":     "internal/text/textfile",
@@ -51,35 +51,35 @@ var mayImport = map[string]string{
 	"internal/backup/schedule":    "kv observe internal/sys/wakeup internal/backup internal/storage",
 
 	// A member.
-	"internal/leader": "kv",
-	"internal/member": "kv observe internal/sys/wakeup internal/cluster internal/journal internal/leader internal/member " +
-		"internal/registry/layout internal/replica internal/state internal/storage internal/testhooks internal/text/textfile",
-	"internal/member/contacts":  "kv internal/sys/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
-	"internal/member/events":    "kv observe internal/replica internal/state/machine internal/storage",
-	"internal/member/backups":   "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
-	"internal/leader/autopilot": "kv internal/state/machine",
-	"internal/member/keyhost":   "kv internal/state/machine",
-	"internal/member/levels":    "kv internal/state/machine",
-	"internal/member/memlimit":  "kv internal/sys/resources",
-	"internal/member/password":  "kv",
-	"internal/member/peertls":   "",
-	"internal/member/rules":     "kv internal/state/machine",
-	"internal/member/stats":     "kv internal/replica internal/storage/snapshot",
-	"internal/member/watch":     "kv observe internal/sys/stack internal/state",
-	".":                         "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
+	"internal/member/leader": "kv",
+	"internal/member": "kv observe internal/sys/wakeup internal/cluster internal/journal internal/member/leader internal/member " +
+		"internal/registry/layout internal/replica internal/state internal/storage internal/member/testhooks internal/text/textfile",
+	"internal/member/contacts":         "kv internal/sys/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
+	"internal/member/events":           "kv observe internal/replica internal/state/machine internal/storage",
+	"internal/member/backups":          "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
+	"internal/member/leader/autopilot": "kv internal/state/machine",
+	"internal/member/keyhost":          "kv internal/state/machine",
+	"internal/member/levels":           "kv internal/state/machine",
+	"internal/member/memlimit":         "kv internal/sys/resources",
+	"internal/member/password":         "kv",
+	"internal/member/peertls":          "",
+	"internal/member/rules":            "kv internal/state/machine",
+	"internal/member/stats":            "kv internal/replica internal/storage/snapshot",
+	"internal/member/watch":            "kv observe internal/sys/stack internal/state",
+	".":                                "kv observe internal/api/dnsapi internal/cluster/secret internal/member internal/registry",
 
 	// Packages for any kv.Store.
 	"internal/layout/lockkey":  "kv",
 	"internal/keys/retry":      "kv",
 	"internal/keys/pager":      "kv internal/keys/retry",
 	"internal/keys/keymirror":  "kv internal/keys/pager internal/keys/retry",
-	"internal/lastgood":        "kv internal/sys/atomicfile internal/keys/keymirror internal/keys/retry internal/storage/vfs",
-	"internal/bench":           "kv internal/keys/retry",
+	"internal/config/lastgood": "kv internal/sys/atomicfile internal/keys/keymirror internal/keys/retry internal/storage/vfs",
+	"internal/cli/bench":       "kv internal/keys/retry",
 	"internal/keys/filter":     "kv internal/keys/pager internal/text/spelling",
-	"internal/migrate":         "kv internal/migrate/etcdfile internal/keys/pager internal/keys/retry internal/keys/schemaplan",
+	"internal/backup/migrate":  "kv internal/backup/migrate/etcdfile internal/keys/pager internal/keys/retry internal/keys/schemaplan",
 	"internal/keys/schemaplan": "kv",
-	"schema":                   "kv internal/keyschema",
-	"config":                   "internal/text/duration kv internal/keys/keymirror internal/keys/retry internal/text/textfile internal/lastgood",
+	"schema":                   "kv internal/config/keyschema",
+	"config":                   "internal/text/duration kv internal/keys/keymirror internal/keys/retry internal/text/textfile internal/config/lastgood",
 	"coord":                    "kv internal/layout/keyclass internal/layout/lockkey internal/keys/pager internal/keys/retry",
 
 	// History and undo.
@@ -97,7 +97,7 @@ var mayImport = map[string]string{
 	"internal/registry": "kv service internal/api/dnsapi internal/sys/resources internal/keys/keymirror internal/registry internal/keys/retry",
 
 	// Templates.
-	"internal/render": "kv service internal/configfile internal/keys/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
+	"internal/config/render": "kv service internal/config/configfile internal/keys/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
@@ -108,43 +108,43 @@ var mayImport = map[string]string{
 	"internal/api/wire":      "kv coord history service internal/layout/keyclass",
 	"internal/api/dnsapi":    "internal/keys/retry",
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
-		"internal/keys/filter internal/migrate/etcdfile internal/keys/pager internal/server/grpcwire/flat internal/sys/stack",
+		"internal/keys/filter internal/backup/migrate/etcdfile internal/keys/pager internal/server/grpcwire/flat internal/sys/stack",
 	"internal/api/httpapi": "internal/text/duration kv coord service internal/api/httpapi internal/api/wire internal/keys/filter " +
 		"internal/layout/keyclass internal/layout/lockkey internal/registry/layout internal/keys/pager internal/keys/retry " +
 		"history internal/text/pasttime internal/text/spelling internal/text/textfile internal/text/strictjson",
-	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/invitation",
-	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/certs internal/invitation",
+	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/setup/invitation",
+	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/setup/certs internal/setup/invitation",
 	"client": "internal/sys/envvar " +
-		"kv internal/certs internal/profile internal/api/extension internal/api/wire internal/keys/filter " +
+		"kv internal/setup/certs internal/setup/profile internal/api/extension internal/api/wire internal/keys/filter " +
 		"internal/keys/keymirror internal/keys/pager internal/keys/retry",
 
 	// The server.
-	"internal/console":          "internal/api/httpapi",
+	"internal/server/console":   "internal/api/httpapi",
 	"internal/telemetry":        "kv observe internal/api/grpcwrap internal/sys/resources",
 	"internal/telemetry/docgen": "internal/telemetry/metrics",
 	"internal/server": "internal/sys/cmdline internal/sys/stack " +
-		"kv observe api internal/sys/wakeup internal/api internal/console internal/sys/resources internal/keys/retry " +
+		"kv observe api internal/sys/wakeup internal/api internal/server/console internal/sys/resources internal/keys/retry " +
 		"internal/server internal/state/auth internal/telemetry/metrics",
 	"server": "kv internal/api internal/server internal/telemetry/metrics",
 
 	// Programs. Commands use the HTTP API only through package client.
-	"internal/invitation":  "kv",
-	"internal/sys/cmdline": "kv",
-	"internal/profile":     "internal/sys/envvar kv internal/certs internal/text/textfile internal/sys/atomicfile internal/storage/datadir",
-	"internal/rotation": "kv internal/sys/atomicfile internal/certs internal/cluster/secret internal/member/keyhost internal/profile " +
+	"internal/setup/invitation": "kv",
+	"internal/sys/cmdline":      "kv",
+	"internal/setup/profile":    "internal/sys/envvar kv internal/setup/certs internal/text/textfile internal/sys/atomicfile internal/storage/datadir",
+	"internal/setup/rotation": "kv internal/sys/atomicfile internal/setup/certs internal/cluster/secret internal/member/keyhost internal/setup/profile " +
 		"internal/storage/vfs internal/text/textfile",
-	"internal/setup": "kv client internal/api/wire internal/backup internal/certs internal/invitation internal/profile " +
+	"internal/setup": "kv client internal/api/wire internal/backup internal/setup/certs internal/setup/invitation internal/setup/profile " +
 		"internal/storage internal/text/textfile internal/sys/atomicfile",
-	"internal/certs": "internal/storage/vfs internal/text/textfile internal/sys/atomicfile",
-	"internal/cli": "internal/sys/cmdline internal/sys/envvar internal/server/pages schema internal/keyschema " +
+	"internal/setup/certs": "internal/storage/vfs internal/text/textfile internal/sys/atomicfile",
+	"internal/cli": "internal/sys/cmdline internal/sys/envvar internal/server/pages schema internal/config/keyschema " +
 		"internal/text/duration . kv client coord history service server internal/keys/filter internal/text/pasttime " +
-		"internal/sys/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/bench " +
-		"internal/cluster/discovery internal/cluster/secret internal/invitation internal/profile internal/rotation internal/setup " +
-		"internal/certs internal/sys/childprocess internal/cli internal/lastgood internal/configfile internal/keys/keymirror internal/member internal/migrate " +
+		"internal/sys/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/cli/bench " +
+		"internal/cluster/discovery internal/cluster/secret internal/setup/invitation internal/setup/profile internal/setup/rotation internal/setup " +
+		"internal/setup/certs internal/sys/childprocess internal/cli internal/config/lastgood internal/config/configfile internal/keys/keymirror internal/member internal/backup/migrate " +
 		"internal/keys/pager internal/registry/layout internal/registry/target internal/keys/retry " +
-		"internal/layout/keyclass internal/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/keyfiles",
+		"internal/layout/keyclass internal/config/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/config/keyfiles",
 	"cmd/concord": "internal/cli",
-	"concordtest": ". kv internal/storage/vfs internal/testhooks",
+	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",
 }
 
 func inDirectory(dir, parent string) bool {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"

@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/kv"
 )
 

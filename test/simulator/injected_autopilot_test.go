@@ -3,7 +3,7 @@ package simulator
 import (
 	"time"
 
-	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/kv"
 )
 

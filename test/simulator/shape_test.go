@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 )
 
 // TestShape checks that the autopilot restores the planned shape after outages, and then comes to rest.

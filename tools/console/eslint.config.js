@@ -4,7 +4,7 @@ import js from '@eslint/js';
 import globals from 'globals';
 
 export default [
-  { ignores: ['internal/console/ui/lib'] },
+  { ignores: ['internal/server/console/ui/lib'] },
   js.configs.recommended,
   {
     rules: {
@@ -17,7 +17,7 @@ export default [
     },
   },
   {
-    files: ['internal/console/ui/**'],
+    files: ['internal/server/console/ui/**'],
     languageOptions: { globals: globals.browser },
     rules: { 'max-lines-per-function': ['error', 70] },
   },

@@ -16,7 +16,7 @@ import (
 const materialsName = "concord.cdx.json"
 
 // consoleDir contains the JavaScript libraries that the program embeds, with their list and their licences.
-const consoleDir = "internal/console/ui/lib/"
+const consoleDir = "internal/server/console/ui/lib/"
 
 func consoleLibraries(list string) (all []cyclonedx.Component, err error) {
 	text, err := os.ReadFile(list)

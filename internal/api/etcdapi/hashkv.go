@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -22,7 +22,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/api/gate"
-	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
 )
 

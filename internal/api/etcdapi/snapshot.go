@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/internal/api/extension"
-	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
 )
 

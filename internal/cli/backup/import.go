@@ -15,13 +15,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/backup/migrate"
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/migrate"
-	"github.com/concord-kv/concord/internal/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -17,11 +17,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/backup/migrate"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/migrate"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )

@@ -16,11 +16,11 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/migrate/etcdfile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/pasttime"
 )

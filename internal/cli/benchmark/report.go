@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 )

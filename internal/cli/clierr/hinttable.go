@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/member"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 )
 

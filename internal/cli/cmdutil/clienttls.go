@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 

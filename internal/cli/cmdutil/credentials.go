@@ -13,10 +13,10 @@ import (
 	"golang.org/x/term"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/textfile"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 

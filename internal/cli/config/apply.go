@@ -18,8 +18,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
 

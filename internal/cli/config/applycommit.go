@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )

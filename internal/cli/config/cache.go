@@ -7,8 +7,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/keyfiles"
-	"github.com/concord-kv/concord/internal/lastgood"
+	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/config/lastgood"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
 )

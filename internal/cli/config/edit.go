@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"

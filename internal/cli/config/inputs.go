@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/keyfiles"
 )
 
 // inputs are the flags that select the files of 'concord apply'.

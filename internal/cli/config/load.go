@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile/load"
+	"github.com/concord-kv/concord/internal/config/configfile/load"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )

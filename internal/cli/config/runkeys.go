@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/kv"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/keyschema"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/kv"
 )
 

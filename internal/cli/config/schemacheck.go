@@ -11,10 +11,10 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/internal/keys/pager"
-	"github.com/concord-kv/concord/internal/keyschema"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/kv"
 )

@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/configfile"
-	"github.com/concord-kv/concord/internal/configfile/apply"
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/kv"
 )
 

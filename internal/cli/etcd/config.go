@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"

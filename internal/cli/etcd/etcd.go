@@ -22,7 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile"
 )
 
 // etcdVersion is the version of etcd whose flags are supported.

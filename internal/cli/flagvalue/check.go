@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/keyfiles"
+	"github.com/concord-kv/concord/internal/config/keyfiles"
 )
 
 // Policy is the reaction to a value that a command cannot distinguish from an omitted flag.

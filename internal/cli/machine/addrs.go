@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/settings"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/invitation"
-	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/invitation"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/profile"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/loopback"
 )

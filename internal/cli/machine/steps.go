@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/invitation"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 

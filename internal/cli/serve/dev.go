@@ -23,7 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/settings"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
 )

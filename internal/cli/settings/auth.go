@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/server"
 )
 

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"

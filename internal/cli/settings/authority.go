@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/server"
 )
 

@@ -9,8 +9,8 @@ import (
 	"unicode"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/textfile"
 )

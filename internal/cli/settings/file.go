@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/configfile"
+	"github.com/concord-kv/concord/internal/config/configfile"
 )
 
 // readSettings reads a settings file, and returns a map from setting names to values. Each value is

@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/member/keyhost"
-	"github.com/concord-kv/concord/internal/rotation"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/rotation"
 )
 
 // openKeys makes a member of 'concord init --start' or 'concord join' use the keys of the last replacement.

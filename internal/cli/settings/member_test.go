@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/certs"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -5,9 +5,9 @@ import (
 	"log/slog"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
-	"github.com/concord-kv/concord/internal/rotation"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/rotation"
 )
 
 type tlsSettings struct {

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/internal/certs"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
 // NewSecretCommand returns the command 'concord secret'.

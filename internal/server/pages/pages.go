@@ -14,7 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/httpapi"
-	"github.com/concord-kv/concord/internal/console"
+	"github.com/concord-kv/concord/internal/server/console"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
 )

@@ -23,7 +23,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // store is a store under test.

@@ -24,7 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/loopback"
 )

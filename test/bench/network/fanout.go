@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // fanout describes a load in which many watchers receive every change of one key.

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // measurement contains the results of a load.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // lockFunc acquires a lock and returns the function that releases it.

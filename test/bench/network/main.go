@@ -23,7 +23,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // settings contains the values of the flags.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 // row is one benchmark in the table that compares Concord with etcd (flag -peers).

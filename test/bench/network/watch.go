@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/concord-kv/concord/internal/bench"
+	"github.com/concord-kv/concord/internal/cli/bench"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/internal/profile"
+	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/cluster"

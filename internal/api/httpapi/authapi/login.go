@@ -8,7 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/certs"
-	"github.com/concord-kv/concord/internal/invitation"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
 

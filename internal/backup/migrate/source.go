@@ -1,0 +1,154 @@
+package migrate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Source provides the keys and leases to copy, at one revision.
+type Source interface {
+	// Revision returns the revision of the source.
+	Revision() kv.Revision
+	// Count returns the number of keys in a range.
+	Count(ctx context.Context, key, end []byte) (int64, error)
+	// Page returns the first r.Limit keys of a range, at the revision of the source.
+	Page(ctx context.Context, r kv.Range) (kv.RangeResult, error)
+	// Leases returns the current leases, ordered by ID.
+	Leases(ctx context.Context) ([]kv.LeaseResult, error)
+}
+
+type storeSource struct {
+	kv.Store
+	rev kv.Revision
+}
+
+// FromStore returns a source that reads the current revision of a running store. Reads
+// fail after the store has compacted this revision.
+func FromStore(ctx context.Context, s kv.Store) (Source, error) {
+	res, err := s.Range(ctx, kv.Range{Key: []byte{0}, KeysOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	return &storeSource{s, res.Revision}, nil
+}
+
+func (l *storeSource) Revision() kv.Revision { return l.rev }
+
+func (l *storeSource) Count(ctx context.Context, key, end []byte) (int64, error) {
+	res, err := l.Range(ctx, kv.Range{Key: key, End: end, Revision: l.rev, CountOnly: true})
+	return res.Count, err
+}
+
+func (l *storeSource) Page(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	r.Revision = l.rev
+	res, err := l.Range(ctx, r)
+	if errors.Is(err, kv.ErrCompacted) {
+		err = kv.Errorf(kv.OutOfRange, "the source compacted revision %d during the copy; "+
+			"start the copy again, it will continue with the remaining keys: %w", l.rev, err)
+	}
+	return res, err
+}
+
+// maxParallelCalls is the maximum number of concurrent calls to read, create or renew leases.
+const maxParallelCalls = 32
+
+func (l *storeSource) Leases(ctx context.Context) ([]kv.LeaseResult, error) {
+	list, err := l.Store.Leases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found := make([]kv.LeaseResult, len(list.IDs))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxParallelCalls)
+	for i, id := range list.IDs {
+		group.Go(func() (err error) {
+			found[i], err = l.TimeToLive(ctx, id, false)
+			if errors.Is(err, kv.ErrLeaseNotFound) {
+				err = nil // ended in the meantime
+			}
+			return err
+		})
+	}
+	err = group.Wait()
+	return slices.DeleteFunc(found, func(l kv.LeaseResult) bool { return l.ID == 0 }), err
+}
+
+type fileSource struct{ *etcdfile.File }
+
+// FromFile returns a source that reads an etcd database file. The file must remain open.
+func FromFile(f *etcdfile.File) Source { return fileSource{f} }
+
+func (f fileSource) Revision() kv.Revision { return f.File.Revision }
+
+func (f fileSource) bounds(key, end []byte) (from, to int) {
+	return bounds(f.Search, f.Len(), key, end)
+}
+
+// bounds returns the positions of a range in n sorted keys. search returns the position of the first key that is not smaller.
+func bounds(search func(key []byte) int, n int, key, end []byte) (from, to int) {
+	from, to = search(key), n
+	switch {
+	case len(end) == 0:
+		to = search(append(bytes.Clone(key), 0))
+	case !kv.FromKey(end):
+		to = search(end)
+	}
+	return from, max(from, to)
+}
+
+func (f fileSource) Count(_ context.Context, key, end []byte) (int64, error) {
+	from, to := f.bounds(key, end)
+	return int64(to - from), nil
+}
+
+func (f fileSource) Page(_ context.Context, r kv.Range) (res kv.RangeResult, err error) {
+	from, to := f.bounds(r.Key, r.End)
+	until := min(to, from+int(r.Limit))
+	for i := from; i < until; i++ {
+		k, err := f.Key(i)
+		if err != nil {
+			return kv.RangeResult{}, err
+		}
+		res.KVs = append(res.KVs, k)
+	}
+	res.More = until < to
+	return res, nil
+}
+
+func (f fileSource) Leases(context.Context) ([]kv.LeaseResult, error) { return f.File.Leases, nil }
+
+// cursor iterates over the keys of a range.
+type cursor struct {
+	pages    pager.Pager
+	buffered []kv.KeyValue
+	ended    bool
+}
+
+func newCursor(s pager.Reader, key, end []byte) *cursor {
+	return &cursor{pages: pager.Pager{Store: s, Rest: kv.Range{Key: key, End: end}}}
+}
+
+// peek returns the next key without removing it, or nil at the end of the range.
+func (c *cursor) peek(ctx context.Context) (*kv.KeyValue, error) {
+	for len(c.buffered) == 0 {
+		if c.ended {
+			return nil, nil
+		}
+		page, err := c.pages.Next(ctx, 0)
+		if err != nil {
+			return nil, err
+		}
+		c.buffered, c.ended = page.KVs, !page.More
+	}
+	return &c.buffered[0], nil
+}
+
+func (c *cursor) pop() { c.buffered = c.buffered[1:] }

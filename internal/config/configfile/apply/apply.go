@@ -1,0 +1,305 @@
+// Package apply changes the keys of a store so that they are equal to a configuration. It makes all
+// changes at one revision, and detects changes of other clients.
+package apply
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/layout/applyrecord"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Request describes a configuration and the keys to change.
+type Request struct {
+	// Prefix is added to the key of each entry.
+	Prefix  string
+	Entries []configfile.Entry
+	// Name identifies the configuration. The list of the keys that the configuration has created is
+	// stored under this name.
+	Name string
+	// Prune deletes the keys that an earlier configuration with this Name and Prefix created and that
+	// are not in Entries. A key is retained if another client has changed it since then, or if another
+	// configuration contains it.
+	Prune bool
+	// Adopt makes the configuration the owner of the keys in Entries that exist already, as if it had created them.
+	Adopt bool
+}
+
+// Change is the change of one key.
+type Change struct {
+	Key string
+	// Old and New are the values before and after the change. Old is nil only for a new key. New is
+	// nil only for a deleted key.
+	Old, New []byte
+	// Temporary is true if the key has a lease or a TTL, which the new value does not retain.
+	Temporary bool
+}
+
+// Plan contains the changes that make the store equal to a configuration.
+type Plan struct {
+	Changes []Change
+	// Unchanged is the number of keys that have the right value already.
+	Unchanged int
+	// Retained contains the keys that [Request.Prune] would delete, but that remain because another
+	// client has changed them.
+	Retained []string
+	// Adopted contains the unchanged keys that another configuration has created. The plan writes their
+	// values again, so that the other configuration cannot prune them.
+	Adopted []string
+	// TakenOver contains the existing keys that the configuration owns only because of [Request.Adopt].
+	TakenOver []string
+	// Released contains the keys that [Request.Prune] would delete, but that another configuration contains.
+	Released []string
+	// NoRecord is true if the caller has no permission to read the stored list of created keys.
+	NoRecord bool
+	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
+	// other configurations contain them.
+	NoOtherRecords bool
+
+	adopt    bool
+	record   *record
+	others   otherRecords
+	revision kv.Revision // of the keys that New has read
+	compare  []kv.Compare
+	ops      []kv.Op
+	related  []kv.Compare // the conditions of DependOn
+}
+
+// New compares the store with a configuration.
+func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
+	keys := make([]string, len(r.Entries))
+	for i, e := range r.Entries {
+		keys[i] = r.Prefix + e.Key
+		if strings.HasPrefix(keys[i], kv.ReservedPrefix) {
+			return nil, kv.Errorf(kv.InvalidArgument, "%s: the key %q starts with %s, which is reserved for Concord",
+				e.Source, keys[i], kv.ReservedPrefix)
+		}
+	}
+	record, err := loadRecord(ctx, s, r.Name, r.Prefix)
+	p := &Plan{adopt: r.Adopt, record: record, others: otherRecords{store: s, except: record.key}}
+	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune && !r.Adopt {
+		p.NoRecord = true
+	} else if err != nil {
+		return nil, fmt.Errorf("read the list of keys that the configuration has created: %w", err)
+	}
+	current, err := kv.GetKeys(ctx, s, 0, keys...)
+	if err != nil {
+		return nil, err
+	}
+	p.revision = current.Revision
+	wanted := make(map[string]bool, len(keys))
+	for i, key := range keys {
+		wanted[key] = true
+		if err := p.write(ctx, key, r.Entries[i].Value, current.KVs[i]); err != nil {
+			return nil, err
+		}
+	}
+	if r.Prune {
+		if err := p.prune(ctx, s, wanted); err != nil {
+			return nil, err
+		}
+	}
+	if (len(p.ops) > 0 || record.moved) && !p.NoRecord {
+		p.compare = append(p.compare, unchanged(record.key, record.revision))
+		p.ops = append(p.ops, record.op())
+	}
+	return p, nil
+}
+
+// Empty reports whether [Plan.Commit] would write nothing. A plan without Changes is not empty if a key
+// moves to another configuration.
+func (p *Plan) Empty() bool { return len(p.ops) == 0 }
+
+// unchanged returns the condition that key has the modification revision rev (0: does not exist).
+func unchanged(key string, rev kv.Revision) kv.Compare {
+	return kv.Compare{Key: []byte(key), Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
+}
+
+// write adds a put to the plan, unless the key is already a permanent key with this value. The parameter
+// current is the key in the store, or nil if the key does not exist.
+func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
+	change := Change{Key: key, New: append([]byte{}, value...)}
+	listed := p.record.keys[key]
+	if listed.Released { // the key returns, as if from another configuration
+		delete(p.record.keys, key)
+	}
+	owned, adopted := current == nil || p.record.claim(key, current), false
+	if !owned && !p.NoRecord {
+		others, err := p.others.entries(ctx, key)
+		if err != nil {
+			return err
+		}
+		adopted = describes(others, current) || listed.Version == applyrecord.VersionOf(current)
+	}
+	takenOver := p.adopt && current != nil && !adopted && p.record.keys[key].Version != applyrecord.VersionOf(current)
+	if takenOver {
+		owned, p.TakenOver = true, append(p.TakenOver, key)
+	}
+	if current != nil {
+		change.Old, change.Temporary = append([]byte{}, current.Value...), current.Lease != 0 || current.Expires != 0
+	}
+	if current == nil || change.Temporary || !bytes.Equal(current.Value, value) {
+		p.Changes = append(p.Changes, change)
+	} else {
+		p.Unchanged++
+		if takenOver { // without a write, which would restart the programs that watch the key
+			p.record.adopt(current)
+			p.compare = append(p.compare, unchanged(key, current.ModRevision))
+		}
+		if !adopted {
+			return nil
+		}
+		p.Adopted = append(p.Adopted, key)
+	}
+	p.record.written(key, current, owned || adopted)
+	p.compare = append(p.compare, unchanged(key, applyrecord.VersionOf(current).Changed))
+	p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: value})
+	return nil
+}
+
+// prune adds deletions to the plan for the keys that the configuration created but no longer has.
+func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error {
+	keys := slices.DeleteFunc(p.record.sorted(), func(key string) bool { return wanted[key] || !p.record.hasPrefix(key) })
+	current, err := kv.GetKeys(ctx, s, 0, keys...)
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		found, own := current.KVs[i], p.record.keys[key]
+		wroteLast := own.Version == applyrecord.VersionOf(found)
+		if found == nil || own.Released && !wroteLast { // the entry has no further use
+			delete(p.record.keys, key)
+			continue
+		}
+		others, err := p.others.entries(ctx, key)
+		switch {
+		case err != nil:
+			return err
+		case own.Released: // the configuration that contains the key deletes it
+		case slices.ContainsFunc(others, func(e applyrecord.Entry) bool { return !e.Released && e.Created == found.CreateRevision }):
+			own.Released = true
+			if p.record.keys[key] = own; !wroteLast {
+				delete(p.record.keys, key)
+			}
+			p.Released, p.record.moved = append(p.Released, key), true
+		case !wroteLast && !describes(others, found):
+			p.Retained = append(p.Retained, key)
+		default:
+			delete(p.record.keys, key)
+			p.NoOtherRecords = p.others.denied
+			p.Changes = append(p.Changes, Change{Key: key, Old: append([]byte{}, found.Value...)})
+			p.compare = append(p.compare, unchanged(key, found.ModRevision))
+			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: []byte(key)})
+		}
+	}
+	return nil
+}
+
+// DeleteAsRanges turns the deletions below prefix into deletions of ranges with one key, which schemas exempt. The
+// caller must have checked the result: a valid file can drop an optional map together with its required names.
+func (p *Plan) DeleteAsRanges(prefix string) {
+	for i := range p.ops {
+		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
+			op.End = append(bytes.Clone(op.Key), 0)
+		}
+	}
+}
+
+// DependOn adds comparisons to the transaction. [Plan.Commit] then returns [ErrOutdated] if, since [New], another client has
+// created a key below prefix, or has deleted a key prefix+name. If values is true, it also fails after a change of a value.
+func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
+	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
+	if all.Number = int64(p.revision) + 1; values {
+		all.Target = kv.CompareMod
+	}
+	p.related = append(p.related, all)
+	compared := map[string]bool{}
+	for _, c := range p.compare {
+		compared[string(c.Key)] = true
+	}
+	for name := range names {
+		if key := prefix + name; !compared[key] { // the comparison of a range cannot detect a deletion
+			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
+		}
+	}
+}
+
+// DropDependence reverses all calls of [Plan.DependOn], and reports whether there were any.
+func (p *Plan) DropDependence() (had bool) {
+	had, p.related = len(p.related) > 0, nil
+	return had
+}
+
+// Conflict returns an error that wraps [ErrConflict] and names a key, unless a later plan has the same changes as p.
+func (p *Plan) Conflict(later *Plan) error {
+	unmatched := map[string]Change{}
+	for _, c := range p.Changes {
+		unmatched[c.Key] = c
+	}
+	for _, c := range later.Changes {
+		if reflect.DeepEqual(unmatched[c.Key], c) {
+			delete(unmatched, c.Key)
+		} else {
+			unmatched[c.Key] = c
+		}
+	}
+	if len(unmatched) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
+}
+
+// onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
+func (p *Plan) onlyDeletes() bool {
+	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
+	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
+}
+
+// ErrConflict means that another client has changed a key after [New] has read it. Nothing was written.
+var ErrConflict = &kv.Error{
+	Code: kv.FailedPrecondition, Message: "another client has changed the key at the same time; nothing was written",
+}
+
+// ErrOutdated means that a key of [Plan.DependOn] has changed. Nothing was written, and a new plan can succeed.
+var ErrOutdated = fmt.Errorf("a related key: %w", ErrConflict)
+
+// Commit makes all changes at one revision, which it returns. If another client has changed one of the keys
+// since [New], it changes nothing and returns an error that wraps [ErrConflict].
+func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
+	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
+	res, err := s.Txn(ctx, txn)
+	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
+		// A full cluster accepts deletions, but not the record. A later plan ignores listed keys that are gone.
+		txn.Success = p.ops[:len(p.ops)-1]
+		res, err = s.Txn(ctx, txn)
+	}
+	if err != nil || res.Succeeded {
+		return res.Revision, err
+	}
+	keys := make([][]byte, len(p.compare))
+	for i := range p.compare {
+		keys[i] = p.compare[i].Key
+	}
+	current, err := kv.GetKeys(ctx, s, 0, keys...)
+	if err != nil {
+		return 0, err
+	}
+	for i, found := range current.KVs {
+		if applyrecord.VersionOf(found).Changed != kv.Revision(p.compare[i].Number) {
+			return 0, fmt.Errorf("%s: %w", keys[i], ErrConflict)
+		}
+	}
+	if len(p.related) > 0 {
+		return 0, ErrOutdated
+	}
+	return 0, ErrConflict
+}

@@ -1,0 +1,339 @@
+package keyfiles
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	slashpath "path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ownerFile marks a directory whose content [Files.Replace] may delete.
+const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
+
+// revisionFile contains the revision of the files and a hash of their entries. A process locks it while it writes them.
+const revisionFile = ".concord-revision"
+
+// stagingDir contains the changed files until all of them are written.
+const stagingDir = ".concord-staged"
+
+// ownName reports whether [Files] uses a name in its directory for itself.
+func ownName(name string) bool {
+	name = strings.ToLower(name)
+	return name == CurrentLink || name == newLink || strings.HasPrefix(name, ".concord-") || strings.HasPrefix(name, filesPrefix)
+}
+
+// Files is a directory with one file per key, for a program on this machine. The name of a file is its key, unless
+// the system does not allow that name.
+type Files struct {
+	// Dir must be new, empty, or written by Files; otherwise the error is [ErrNotEmpty].
+	Dir string
+	// Access defaults to files that only the current user can read.
+	Access atomicfile.Access
+
+	seen   string   // the content of revisionFile before the last read
+	source string   // the argument of Claim
+	marker *os.File // the locked ownerFile; nil without a claim
+}
+
+// Names returns the path of the file for each entry, with slashes, or a [configfile.KeyError].
+func (*Files) Names(entries []configfile.Entry) ([]string, error) {
+	return localNames(keysOf(entries), runtime.GOOS)
+}
+
+// Claim reserves the directory for the files that source describes, until release is called. Processes with
+// the same source can share it.
+func (f *Files) Claim(source string) (release func() error, err error) {
+	dir, err := f.own()
+	if err != nil {
+		return nil, err
+	}
+	f.source = source
+	if err := f.hold(dir); err != nil {
+		return nil, err
+	}
+	return func() error {
+		marker := f.marker
+		f.marker = nil
+		return marker.Close()
+	}, nil
+}
+
+// hold locks the marker of dir, and releases the previous marker.
+func (f *Files) hold(dir string) error {
+	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+f.source+"\n")
+	if errors.Is(err, ErrInUse) {
+		err = fmt.Errorf("%s is %w: another 'concord run' writes it with other prefixes, other flags or another cluster", f.Dir, err)
+	}
+	if err != nil {
+		return err
+	}
+	if f.marker != nil {
+		_ = f.marker.Close() // only its lock was in use
+	}
+	f.marker = marker
+	return nil
+}
+
+// BeforeRead must be called before the keys for the next write are read. If another process writes a later revision after this
+// call, that write does nothing. The revisions alone cannot decide this, because a restore lowers them.
+func (f *Files) BeforeRead() {
+	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
+	f.seen = string(data)
+}
+
+// errOutdated means that the directory was last written with other entries.
+var errOutdated = errors.New("the files have other entries")
+
+// Outdated reports whether another process has written other entries to the directory since this process wrote these ones.
+// If not, it stores the revision in the directory, so that a slower process does not write files of an earlier revision.
+func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
+	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
+}
+
+func hashOf(entries []configfile.Entry) string {
+	h := sha256.New()
+	for _, e := range entries {
+		fmt.Fprintf(h, "%q %d %s", e.Key, len(e.Value), e.Value)
+	}
+	return fmt.Sprintf("%x\n", h.Sum(nil))
+}
+
+// publish calls write while no other process writes the directory. If write is nil, the directory must have the entries already.
+func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
+	names, err := f.Names(entries)
+	if err != nil {
+		return err
+	}
+	dir, err := f.own()
+	if err == nil && f.marker != nil && !holds(f.marker, filepath.Join(dir, ownerFile)) { // the directory was deleted or replaced
+		err = f.hold(dir)
+	}
+	if err != nil {
+		return err
+	}
+	lock, err := os.OpenFile(filepath.Join(dir, revisionFile), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	lockExclusive(lock)
+	current, err := io.ReadAll(lock)
+	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
+	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // mine sorts like the number
+	switch {
+	case err != nil || string(current) != f.seen && currentRevision > mine:
+		return err
+	case write != nil:
+		err = write(dir, names, entries)
+	case currentHash != hash:
+		err = errOutdated
+	}
+	if err != nil {
+		return err
+	}
+	f.seen = mine + "\n" + hash
+	_, err = lock.WriteAt([]byte(f.seen), 0)
+	return err
+}
+
+// Replace makes the files equal to the entries, and deletes all other files. It writes all changed files before it
+// deletes an old one, so a full disk leaves the old files intact. A running program could see a mix of old and new
+// files; [Files.Switch] avoids that.
+func (f *Files) Replace(entries []configfile.Entry, revision kv.Revision) error {
+	return f.publish(entries, revision, f.replace)
+}
+
+// CheckSpace returns an error if the disk is too full for [Files.Replace]. It writes temporary copies of the changed files.
+func (f *Files) CheckSpace(entries []configfile.Entry) error {
+	names, err := f.Names(entries)
+	if err != nil {
+		return err
+	}
+	lock, err := os.OpenFile(filepath.Join(f.Dir, revisionFile), os.O_RDWR, 0)
+	if err != nil {
+		return nil // Replace creates a missing directory, and reports other causes
+	}
+	defer lock.Close()
+	lockExclusive(lock)
+	defer os.RemoveAll(filepath.Join(f.Dir, stagingDir))
+	_, err = f.stage(f.Dir, names, entries)
+	return err
+}
+
+// stage writes the changed files to stagingDir, and returns their names in dir. The caller holds the lock, and removes stagingDir.
+func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (staged []string, _ error) {
+	if err := os.RemoveAll(filepath.Join(dir, stagingDir)); err != nil { // left by a crash
+		return nil, err
+	}
+	var changed []configfile.Entry
+	for i, name := range names {
+		if !f.canKeep(filepath.Join(dir, filepath.FromSlash(name)), entries[i].Value) {
+			staged, changed = append(staged, stagingDir+"/"+name), append(changed, entries[i])
+		}
+	}
+	return staged, f.write(dir, staged, changed)
+}
+
+// canKeep reports whether the file need not be rewritten: it contains value, and has no owner left from an earlier run.
+func (f *Files) canKeep(path string, value []byte) bool {
+	old, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(old, value) && f.Access.HasDefaultOwner(path)
+}
+
+func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
+	defer os.RemoveAll(filepath.Join(dir, stagingDir))
+	staged, err := f.stage(dir, names, entries)
+	if err == nil { // before the move, because a new directory can have the name of an old file
+		err = deleteOthers(dir, slices.Concat(names, staged))
+	}
+	if err == nil && len(staged) > 0 {
+		err = moveInto(filepath.Join(dir, stagingDir), dir)
+	}
+	if err != nil {
+		return err
+	}
+	return f.write(dir, names, entries) // sets the access of unchanged files, and replaces the links of Switch
+}
+
+// moveInto renames from to the path to, and merges directories.
+func moveInto(from, to string) error {
+	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
+		return os.Rename(from, to)
+	}
+	children, err := os.ReadDir(from)
+	for i := 0; err == nil && i < len(children); i++ {
+		err = moveInto(filepath.Join(from, children[i].Name()), filepath.Join(to, children[i].Name()))
+	}
+	return err
+}
+
+// write creates missing files, atomically replaces outdated ones, and sets the mode and the owner of all.
+func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
+	access, prepared := f.Access, map[string]bool{stagingDir: true} // a new mode would clear its inherited setgid bit
+	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))      // also for a file that had another mode in an earlier run
+	for i, name := range names {
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		err := os.MkdirAll(filepath.Dir(path), 0o700)
+		for parent := name; err == nil && parent != "."; {
+			if parent = slashpath.Dir(parent); !prepared[parent] {
+				prepared[parent], err = true, directoryAccess(f.Access).Set(filepath.Join(dir, filepath.FromSlash(parent)))
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if f.canKeep(path, entries[i].Value) {
+			err = access.Set(path)
+		} else {
+			err = atomicfile.Write(path, atomicfile.Options{Access: access, NoSync: true}, atomicfile.Bytes(entries[i].Value))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// own creates the directory and its marker file if needed. It returns the directory with symlinks resolved.
+func (f *Files) own() (string, error) {
+	dir := f.Dir
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil { // otherwise dir does not exist
+		dir = resolved
+	}
+	if err := checkParents(f.Dir, filepath.Dir(resolve(dir))); err != nil {
+		return "", err
+	}
+	owner := filepath.Join(dir, ownerFile)
+	_, err := os.Stat(owner)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = createEmpty(dir, f.Access); err == nil {
+			err = touch(owner)
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	return dir, directoryAccess(f.Access).Set(dir)
+}
+
+// createEmpty creates dir if it does not exist. If dir contains any file, also a hidden one, the error is
+// [ErrNotEmpty].
+func createEmpty(dir string, access atomicfile.Access) error {
+	mode := cmp.Or(directoryAccess(access).Mode, new(fs.FileMode(0o700))) // also for new parents
+	if err := os.MkdirAll(dir, *mode); err != nil {
+		return err
+	}
+	existing, err := os.ReadDir(dir)
+	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) { // another process can start at the same time
+		err = fmt.Errorf("%s contains %q: %w", dir, existing[0].Name(), ErrNotEmpty)
+	}
+	return err
+}
+
+func keysOf(entries []configfile.Entry) []string {
+	keys := make([]string, len(entries))
+	for i := range entries {
+		keys[i] = entries[i].Key
+	}
+	return keys
+}
+
+func deleteOthers(dir string, names []string) error {
+	retained := map[string]bool{".": true}
+	files := map[string]bool{}
+	for _, name := range names {
+		files[name] = true
+		for end := len(name); end > 0; end = strings.LastIndexByte(name[:end], '/') {
+			retained[name[:end]] = true
+		}
+	}
+	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		name, err := filepath.Rel(dir, path)
+		if err != nil {
+			return err
+		}
+		name = filepath.ToSlash(name)
+		switch {
+		case name == ownerFile, name == revisionFile, retained[name] && d.IsDir() != files[name] && d.Type() != fs.ModeSymlink:
+			return nil
+		case !d.IsDir():
+			return os.Remove(path)
+		}
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+		return fs.SkipDir
+	})
+}
+
+// directoryAccess returns the access with which the readers of the files can list their directory. Only the current user
+// can write there: another user could otherwise redirect the next write with a symbolic link.
+func directoryAccess(a atomicfile.Access) atomicfile.Access {
+	if a == (atomicfile.Access{}) {
+		return a
+	}
+	mode := fs.FileMode(0o700)
+	if a.Mode != nil {
+		mode |= *a.Mode&0o044 | *a.Mode&0o044>>2
+	}
+	if a.UID != nil && *a.UID != os.Geteuid() {
+		mode |= 0o055
+	}
+	return atomicfile.Access{Mode: &mode, GID: a.GID}
+}

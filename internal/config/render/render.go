@@ -1,0 +1,205 @@
+// Package render renders Go templates from keys and services. The functions have the names and results of those
+// of consul-template (github.com/hashicorp/consul-template/blob/main/docs/templating-language.md).
+package render
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+	"time"
+
+	"github.com/concord-kv/concord/internal/config/configfile"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/text/textfile"
+	"github.com/concord-kv/concord/service"
+)
+
+// Limits of a template.
+const (
+	// MaxTemplateBytes is the maximum size of the file of a template.
+	MaxTemplateBytes = 16 << 20
+	maxOutputBytes   = 256 << 20
+	maxLoop          = 1_000_000
+	maxNesting       = 100 // of executeTemplate
+	maxWarnings      = 10
+)
+
+var (
+	errLargeOutput = fmt.Errorf("the output has more than %d MiB", maxOutputBytes>>20)
+	errNesting     = fmt.Errorf("more than %d nested calls", maxNesting)
+)
+
+// Template is a parsed template. It is not safe for concurrent use.
+type Template struct {
+	// Datacenter is the name that selects this cluster in an argument such as "app/port@dc1". It can be empty.
+	Datacenter string
+	// ChangedLineEnds is true if all lines of the file end with CRLF or CR, and those of the output end with LF.
+	ChangedLineEnds bool
+
+	parsed   *template.Template
+	usesName bool
+	hosts    hostCache
+	failed   bool // the last call of Render
+	warnings []string
+
+	// The last output, and the time for which it was rendered.
+	last []byte
+	now  time.Time
+}
+
+// Delimiters enclose the actions of a template. The defaults are {{ and }}.
+type Delimiters struct{ Left, Right string }
+
+// Parse parses the content of a file. name is for error messages.
+func Parse(name string, data []byte, d Delimiters) (*Template, error) {
+	text, err := configfile.DecodeText(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	// An editor gives all lines the same end. Different ends are content, such as the header of an HTTP response.
+	saved := textfile.DecodeCharacters(data)
+	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
+		text = saved
+	}
+	parsed, err := template.New(name).Delims(d.Left, d.Right).Option("missingkey=zero").Funcs(new(execution).functions()).Parse(text)
+	if err != nil {
+		return nil, errors.New(strings.TrimPrefix(err.Error(), "template: "))
+	}
+	return &Template{
+		parsed: parsed, usesName: strings.Contains(text, ".Name"),
+		ChangedLineEnds: text != saved,
+	}, nil
+}
+
+// Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has
+// changed, so that the time alone causes no reload.
+func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
+	if t.now.IsZero() {
+		t.now = time.Now()
+	}
+	t.hosts.begin(t.failed)
+	e := &execution{ctx: ctx, template: t, snapshot: s, now: t.now}
+	out, err := e.run()
+	if err == nil && e.usedTime && !bytes.Equal(out, t.last) {
+		t.now = time.Now()
+		out, err = (&execution{ctx: ctx, template: t, snapshot: s, now: t.now}).run()
+	}
+	if t.failed = err != nil; t.failed {
+		return nil, err
+	}
+	if i := bytes.Index(out, []byte(noValue)); i >= 0 {
+		e.warn("line %d of the output contains %s, which a template prints for a missing field or null",
+			1+bytes.Count(out[:i], []byte("\n")), noValue)
+	}
+	t.last, t.warnings = out, e.warnings
+	return out, nil
+}
+
+// noValue is the text that package template prints for nil.
+const noValue = "<no value>"
+
+// Warnings returns the first few reasons for which the last output can be incomplete.
+func (t *Template) Warnings() []string { return t.warnings }
+
+// UsesDNS reports whether the last output contains addresses of host names. They can change without a change of the keys.
+func (t *Template) UsesDNS() bool { return len(t.hosts.used) > 0 }
+
+// execution is the state of one execution of a template.
+type execution struct {
+	ctx      context.Context
+	template *Template
+	snapshot *keymirror.Snapshot
+	now      time.Time
+
+	usedTime bool
+	nesting  int
+	scratch  scratch
+	services map[string]service.Service // by name
+	warnings []string
+}
+
+func (e *execution) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); len(e.warnings) < maxWarnings && !slices.Contains(e.warnings, text) {
+		e.warnings = append(e.warnings, text)
+	}
+}
+
+func (e *execution) functions() template.FuncMap {
+	all := template.FuncMap{
+		"key": e.key, "keyExists": e.keyExists, "keyOrDefault": e.keyOrDefault,
+		"ls": e.list(oneLevel, false), "safeLs": e.list(oneLevel, true), "tree": e.list(allLevels, false), "safeTree": e.list(allLevels, true),
+		"service": e.service, "services": e.allServices, "byTag": byTag, "byMeta": byMeta, "byPort": byPort, "lookupIP": e.lookupIP,
+		"scratch": func() scratch { return e.scratch }, "executeTemplate": e.executeTemplate, "timestamp": e.timestamp,
+		"parseJSON": e.parseJSON, "parseYAML": e.parseYAML,
+	}
+	for _, group := range []template.FuncMap{textFunctions(), encodingFunctions(), collectionFunctions(), numberFunctions()} {
+		maps.Copy(all, group)
+	}
+	return all
+}
+
+func (e *execution) run() ([]byte, error) {
+	e.scratch, e.services = scratch{}, map[string]service.Service{}
+	out := output{ctx: e.ctx}
+	if err := e.template.parsed.Funcs(e.functions()).Execute(&out, nil); err != nil {
+		return nil, executionError{err}
+	}
+	return out.data, nil
+}
+
+// executionError has the message of package template without its first word.
+type executionError struct{ error }
+
+func (e executionError) Error() string { return strings.TrimPrefix(e.error.Error(), "template: ") }
+func (e executionError) Unwrap() error { return e.error }
+
+func (e *execution) executeTemplate(name string, data ...any) (string, error) {
+	switch {
+	case len(data) > 1:
+		return "", errors.New("the arguments are a name and at most one value")
+	case e.nesting == maxNesting:
+		return "", errNesting
+	}
+	e.nesting++
+	defer func() { e.nesting-- }()
+	out := output{ctx: e.ctx}
+	err := e.template.parsed.ExecuteTemplate(&out, name, append(data, nil)[0])
+	if errors.Is(err, errNesting) {
+		return "", errNesting // without the position of each call
+	}
+	return string(out.data), err
+}
+
+func (e *execution) timestamp(layout ...string) (string, error) {
+	e.usedTime = true
+	switch now := e.now.UTC(); {
+	case len(layout) == 0:
+		return now.Format(time.RFC3339), nil
+	case len(layout) > 1:
+		return "", errors.New("the only argument is a layout")
+	case layout[0] == "unix":
+		return strconv.FormatInt(now.Unix(), 10), nil
+	default:
+		return now.Format(layout[0]), nil
+	}
+}
+
+// output ends an execution that writes too much, or whose context has ended.
+type output struct {
+	ctx  context.Context
+	data []byte
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	if len(p) > maxOutputBytes-len(o.data) {
+		return 0, errLargeOutput
+	}
+	o.data = append(o.data, p...)
+	return len(p), o.ctx.Err()
+}

@@ -1,0 +1,147 @@
+package profile
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ReplacementFile is the name of the [Replacement] in [RotatedKeysDir].
+const ReplacementFile = "login.json"
+
+// RotatedKeysDir returns the directory in which a member stores its keys after their first replacement. dir
+// contains the settings of the member.
+func RotatedKeysDir(dir string) string {
+	if dir == filepath.Dir(SystemDir) { // the service cannot write there
+		dir = "/var/lib/concord"
+	}
+	return filepath.Join(dir, datadir.KeysDir)
+}
+
+// Replacement is how a member passes new keys to the profiles of its machine, which it cannot write.
+type Replacement struct {
+	Authorities string `json:"authorities"`
+	// Token is the root token of the machine. It is empty until the cluster knows the token.
+	Token string `json:"token,omitempty"`
+	// Replaces contains the pins of the earlier and current authorities, and the SHA-256 of the earlier tokens.
+	Replaces []string `json:"replaces"`
+}
+
+// ReadReplacement returns the replacement of the member with the settings in dir, if it applies to one of the authorities.
+// The result contains the other authorities too.
+func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
+	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
+	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
+		return r, false
+	}
+	data, err := readFile(path)
+	if err != nil || json.Unmarshal(data, &r) != nil {
+		return r, false
+	}
+	current, err := certs.ParseCertificates(r.Authorities)
+	had, _ := certs.ParseCertificates(authorities) // nothing applies to an invalid text
+	others := slices.DeleteFunc(slices.Clone(had), func(c *x509.Certificate) bool {
+		return slices.Contains(r.Replaces, certs.PinOf(c).String())
+	})
+	r.Authorities = certs.EncodeAuthorities(append(current, others...))
+	return r, err == nil && len(others) < len(had)
+}
+
+// memberDir returns the directory with the settings of the member to whose machine p can belong, or "".
+func (p *Profile) memberDir() string {
+	switch dir := filepath.Dir(p.Path); {
+	case dir == SystemDir:
+		return filepath.Dir(dir)
+	case filepath.Base(p.Path) == FileInDir:
+		return dir
+	}
+	return ""
+}
+
+// replaced returns p with the current keys of its machine. Any token other than that of the machine remains.
+func (p Profile) replaced() Profile {
+	dir := p.memberDir()
+	if dir == "" {
+		return p
+	}
+	if r, ok := ReadReplacement(dir, p.Authorities); ok {
+		p.Authorities = r.Authorities
+		if id, err := kv.ParseSecretToken(p.Token); err == nil && r.Token != "" && slices.Contains(r.Replaces, hex.EncodeToString(id[:])) {
+			p.Token = r.Token
+		}
+	}
+	return p
+}
+
+// TokenLoader returns a function that finds the successor of the root token of a machine. It returns nil for
+// the profiles of other computers.
+func (p Profile) TokenLoader() func() string {
+	if p.memberDir() == "" || p.Token == "" {
+		return nil
+	}
+	return func() string { return p.replaced().Token }
+}
+
+// update saves p if the caller may write its file. Otherwise the next process repeats the change in its memory.
+func (p *Profile) update() {
+	if f, err := os.OpenFile(p.Path, os.O_WRONLY, 0); err == nil && f.Close() == nil {
+		_ = p.save(atomicfile.Replace) // a group can keep its access
+	}
+}
+
+// trust contains the authorities of a profile while a process runs. It follows the file and the members.
+type trust struct {
+	path string // empty if the authorities are not those of a file
+
+	mu      sync.Mutex
+	inFile  string
+	current []*x509.Certificate
+}
+
+func (t *trust) roots() *x509.CertPool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p := t.load(); p != nil && p.Authorities != t.inFile {
+		if all, err := certs.ParseCertificates(p.Authorities); err == nil {
+			t.inFile, t.current = p.Authorities, all
+		}
+	}
+	pool := x509.NewCertPool()
+	for _, cert := range t.current {
+		pool.AddCert(cert)
+	}
+	return pool
+}
+
+func (t *trust) load() *Profile {
+	if info, err := os.Stat(t.path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return nil
+	}
+	p, _ := Load(t.path) // nil after an error
+	return p
+}
+
+// adopt saves the authorities that a member with a verified certificate announces.
+func (t *trust) adopt(state *tls.ConnectionState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	next := certs.Adopt(t.current, state)
+	if slices.EqualFunc(next, t.current, (*x509.Certificate).Equal) {
+		return
+	}
+	t.current = next
+	if p := t.load(); p != nil && p.Authorities == t.inFile {
+		p.Authorities = certs.EncodeAuthorities(next)
+		p.update()
+	}
+}

@@ -1,0 +1,143 @@
+package rotation
+
+import (
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+
+	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/profile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/text/textfile"
+)
+
+const (
+	stateFormat = 1
+	stateFile   = "state.json"
+	secretFile  = "secret"
+)
+
+// Files contains the keys of a machine. The service cannot write the directory of its setup, so the first rotation
+// moves the keys to a second directory. There, state.json is the original, and the other files are derived from it.
+type Files struct {
+	first, rotated string
+	state          atomic.Pointer[state] // nil before the first rotation
+}
+
+// OpenFiles returns the keys of the machine whose setup has written the directory keysDir.
+func OpenFiles(keysDir string) (*Files, error) {
+	f := &Files{first: keysDir, rotated: profile.RotatedKeysDir(filepath.Dir(keysDir))}
+	path := filepath.Join(f.rotated, stateFile)
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return f, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := new(state)
+	if json.Unmarshal(data, s) != nil || s.Format != stateFormat || len(s.Secrets) == 0 { // the error could quote a key
+		return nil, fmt.Errorf("%s is damaged, or a newer version has written it; join the cluster again with a new join token", path)
+	}
+	f.state.Store(s)
+	return f, f.derive(s) // completes a change that a crash has interrupted
+}
+
+// Dir returns the directory that contains the current files secret, ca.pem and ca.key.
+func (f *Files) Dir() string {
+	if f.state.Load() == nil {
+		return f.first
+	}
+	return f.rotated
+}
+
+// SecretFile returns the path of the current cluster secret.
+func (f *Files) SecretFile() string { return filepath.Join(f.Dir(), secretFile) }
+
+// Closed reports whether a rotation after a theft is in progress. A machine that joins would receive the new secret.
+func (f *Files) Closed() bool {
+	s := f.state.Load()
+	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
+}
+
+// load returns the state. Before the first rotation, it consists of the keys of the setup.
+func (f *Files) load() (state, error) {
+	if s := f.state.Load(); s != nil {
+		return *s, nil
+	}
+	secrets, authority, err := readKeys(f.SecretFile(), f.first)
+	return state{Format: stateFormat, Secrets: secrets, Authority: authority}, err
+}
+
+func readKeys(secretPath, authorityDir string) (secrets []string, authority certs.Keys, err error) {
+	data, err := os.ReadFile(secretPath)
+	if err == nil {
+		authority, err = certs.ReadKeys(authorityDir)
+	}
+	return textfile.Lines(data), authority, err
+}
+
+func (f *Files) save(s state) error {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := vfs.OS().MkdirAll(f.rotated); err != nil {
+		return err
+	}
+	if err := f.write(stateFile, string(data)); err != nil {
+		return err
+	}
+	if err := f.derive(&s); err != nil {
+		return err
+	}
+	f.state.Store(&s)
+	return nil
+}
+
+// derive writes the files that the member and the profiles of root read.
+func (f *Files) derive(s *state) error {
+	login, err := json.Marshal(profile.Replacement{Authorities: s.Authority.Authorities, Token: s.Token, Replaces: s.Replaced})
+	if err != nil {
+		return err
+	}
+	// In this order, ca.pem always contains the certificate of ca.key.
+	for _, file := range [][2]string{
+		{profile.ReplacementFile, string(login)}, {"ca.key", s.Authority.Key}, {"ca.pem", s.Authority.Authorities},
+		{secretFile, strings.Join(s.Secrets, "\n") + "\n"},
+	} {
+		if err := f.write(file[0], file[1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write leaves an equal file alone, so that a member can start with a full disk.
+func (f *Files) write(name, text string) error {
+	path := filepath.Join(f.rotated, name)
+	if old, err := os.ReadFile(path); err == nil && string(old) == text {
+		return nil
+	}
+	return atomicfile.Write(path, atomicfile.Options{Suffix: ".tmp"}, atomicfile.Bytes([]byte(text)))
+}
+
+func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
+	return secret.NewRing(cluster, strings.Join(secrets, "\n"))
+}
+
+// authorityIDs returns IDs that have the length of those of secrets.
+func authorityIDs(all []*x509.Certificate) (ids []string) {
+	for _, cert := range all {
+		ids = append(ids, certs.PinOf(cert).String()[:8])
+	}
+	return ids
+}

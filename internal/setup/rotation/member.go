@@ -1,0 +1,195 @@
+package rotation
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Config describes the keys of a member.
+type Config struct {
+	Cluster, Name string
+	// Files is nil if the member cannot replace its keys. Refusal is then the reason, and SecretFile and
+	// AuthorityDir are its settings, which can be empty.
+	Files                             *Files
+	Refusal, SecretFile, AuthorityDir string
+	// Certificate returns the chain that the member presents to clients. It is nil without an authority.
+	Certificate func() (*tls.Certificate, error)
+	Logger      *slog.Logger
+}
+
+// service implements [keyhost.Service].
+type service struct {
+	Config
+	host *keyhost.Host
+
+	changing sync.Mutex // serializes the changes of Files
+}
+
+// Attach makes a member report its keys, and take part in rotations.
+func Attach(host *keyhost.Host, cfg Config) { host.Attach(&service{Config: cfg, host: host}) }
+
+// request is a message between members. Without further fields, it only asks for a [report].
+type request struct {
+	// To is the member for which the request is meant.
+	To kv.MemberID `json:"to,string"`
+	// Keys starts a rotation on the receiver.
+	Keys *newKeys `json:"keys,omitempty"`
+	// Share makes the receiver send the keys of Version to all members except those in Skip.
+	Share bool     `json:"share,omitempty"`
+	Skip  []string `json:"skip,omitempty"`
+	// Phase is the phase of Version that the receiver must enter.
+	Phase   phase   `json:"phase,omitempty"`
+	Version version `json:"version,omitzero"`
+}
+
+func (s *service) Serve(ctx context.Context, data json.RawMessage) (any, error) {
+	var r request
+	if json.Unmarshal(data, &r) != nil { // the error could quote a key
+		return nil, kv.Errorf(kv.InvalidArgument, "invalid request about keys")
+	}
+	return s.serve(ctx, r)
+}
+
+func (s *service) serve(ctx context.Context, r request) (_ report, err error) {
+	switch {
+	case r.To != s.host.ID:
+		err = kv.Errorf(kv.FailedPrecondition, "its address belongs to the member %v", s.host.ID)
+	case s.Files == nil:
+		return report{Member: s.host.ID, Refusal: s.Refusal}, nil
+	case r.Keys != nil:
+		err = s.change(func(old state) (state, error) { return old.accept(*r.Keys, kv.NewSecretToken()) })
+	case r.Share:
+		err = s.share(ctx, r.Version, r.Skip)
+	case r.Phase != unaware:
+		err = s.change(func(old state) (state, error) { return s.enter(ctx, old, r.Version, r.Phase) })
+	}
+	if err != nil {
+		return report{}, err
+	}
+	return s.report()
+}
+
+// change saves the result of f. The member then loads the files by itself.
+func (s *service) change(f func(state) (state, error)) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	old, err := s.Files.load()
+	if err != nil {
+		return err
+	}
+	next, err := f(old)
+	if err != nil || next.Phase == old.Phase && next.Next.Version == old.Next.Version {
+		return err
+	}
+	ids, err := identify(s.Cluster, next.Secrets, next.Authority)
+	if err == nil {
+		_, err = next.Next.Authority.Authority()
+	}
+	if err == nil {
+		err = s.Files.save(next)
+	}
+	if err != nil {
+		return fmt.Errorf("save the new keys: %w", err)
+	}
+	s.host.UseSecretFile(s.Files.SecretFile())
+	s.Logger.Info("keys changed", "phase", int(next.Phase), "secrets", ids.Secrets, "authorities", ids.Authorities, "dir", s.Files.Dir())
+	return nil
+}
+
+func (s *service) enter(ctx context.Context, old state, v version, to phase) (state, error) {
+	switch {
+	case old.Next.Version != v || old.Phase == unaware || to > old.Phase+1 || to > checked:
+		return old, errSuperseded
+	case to <= old.Phase:
+		return old, nil
+	case to != used:
+		return old.advance(), nil
+	}
+	id, err := kv.ParseSecretToken(old.NextToken)
+	if err != nil {
+		return old, err
+	}
+	_, _, err = s.host.Tokens.CreateToken(ctx, kv.NewAccessToken{
+		ID: id, Name: kv.MachineTokenPrefix + s.Name + "-" + id.String(), Roles: []string{kv.RootName}, Machine: s.Name,
+	})
+	if err != nil && !errors.Is(err, kv.ErrTokenExists) {
+		return old, fmt.Errorf("create the root token of the machine: %w", err)
+	}
+	for _, t := range s.host.Machine.AuthTables().AccessTokens() {
+		if t.MachineName() == s.Name || t.OfFirstMachine() {
+			old.Replaced = appendNew(old.Replaced, hex.EncodeToString(t.ID[:]))
+		}
+	}
+	return old.advance(), nil
+}
+
+// report compares the keys of the running member with those of its phase.
+func (s *service) report() (report, error) {
+	stored, err := s.Files.load()
+	if err != nil {
+		return report{}, err
+	}
+	want, err := identify(s.Cluster, stored.Secrets, stored.Authority)
+	if err != nil {
+		return report{}, err
+	}
+	r := report{Member: s.host.ID, Version: stored.Next.Version, Phase: stored.Phase}
+	if id, err := kv.ParseSecretToken(stored.Token); err == nil {
+		r.Token = id.String()
+	}
+	var outdated int
+	switch r.Keys, outdated = s.keysInUse(); {
+	case !slices.Equal(r.Keys.Secrets, want.Secrets) || !slices.Equal(r.Keys.Authorities, want.Authorities):
+		r.Unsettled = "has not loaded its keys from " + s.Files.Dir()
+	case outdated > 0:
+		r.Unsettled = "still has connections with an old secret"
+	}
+	return r, nil
+}
+
+// keysInUse also returns the number of connections with a removed secret.
+func (s *service) keysInUse() (keys kv.KeyReport, outdated int) {
+	keys.Secrets, outdated = s.host.Secrets()
+	if s.Certificate != nil {
+		if cert, err := s.Certificate(); err == nil {
+			keys.Authorities = authorityIDs(certs.AuthoritiesIn(cert))
+		}
+	}
+	return keys, outdated
+}
+
+func (s *service) Report() *kv.KeyReport {
+	keys, _ := s.keysInUse()
+	if len(keys.Secrets) == 0 {
+		return nil
+	}
+	secretFile, authorityDir := s.SecretFile, s.AuthorityDir
+	if s.Files != nil {
+		secretFile, authorityDir = s.Files.SecretFile(), s.Files.Dir()
+		if stored := s.Files.state.Load(); stored != nil { // the next start repairs the other files
+			keys.Pending, keys.Transition = stored.Phase < checked, stored.Phase == secretRetired && !stored.Next.Version.Now
+			return &keys
+		}
+	}
+	if secretFile != "" && authorityDir != "" {
+		secrets, authority, err := readKeys(secretFile, authorityDir)
+		if err == nil {
+			_, err = identify(s.Cluster, secrets, authority)
+		}
+		if err != nil {
+			keys.Problem = err.Error()
+		}
+	}
+	return &keys
+}

@@ -1,0 +1,151 @@
+// Package rotation replaces the cluster secret, the certificate authority and the root tokens of the machines in a
+// cluster of 'concord init --start'.
+//
+// Each member stores its [phase] in a file, and no phase is in the replicated state. The member that receives a
+// request asks all members for their phases, and [decide] derives one step from the responses. Any member can
+// therefore continue after any crash. No member enters a phase before all members have completed the previous one,
+// so all members can always connect to each other.
+//
+// Only the last phases remove keys. A newer rotation can therefore take the place of an incomplete one at any time.
+package rotation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// phase is the progress of one member in a rotation. The numbers are in files and messages.
+type phase int
+
+const (
+	unaware          phase = iota // the member does not have the new keys
+	accepted                      // it accepts the new secret, and announces the new authority to clients
+	used                          // it connects with the new secret, and its machine has a new root token
+	secretRetired                 // it rejects the old secret; a planned rotation pauses here
+	authorityRetired              // it signs its certificate with the new authority
+	checked                       // no member has accepted an old key
+)
+
+// version identifies a rotation, and contains no secret. The zero value means none.
+type version struct {
+	Number uint64 `json:"number"`
+	// Now is true for a rotation without a transition period.
+	Now bool `json:"now,omitempty"`
+	// Secret and Authority are the IDs of the new keys.
+	Secret    string `json:"secret"`
+	Authority string `json:"authority"`
+	// Recipients is the result of [recipients] for the members to which the keys were sent.
+	Recipients string `json:"recipients,omitempty"`
+}
+
+// compare orders rotations by age. Two commands at the same time can create the same number.
+func (v version) compare(o version) int {
+	if v.Number == o.Number && v.Now != o.Now {
+		if v.Now {
+			return 1
+		}
+		return -1
+	}
+	return cmp.Or(cmp.Compare(v.Number, o.Number), cmp.Compare(v.Authority, o.Authority))
+}
+
+// newKeys is the message that distributes the keys of a rotation.
+type newKeys struct {
+	Version   version    `json:"version"`
+	Secret    string     `json:"secret"`
+	Authority certs.Keys `json:"authority"`
+}
+
+func generate(cluster string, number uint64, now bool) (keys newKeys, err error) {
+	keys.Secret = secret.New()
+	// The first authority has no number. OpenSSL finds an authority by its name.
+	if keys.Authority, err = certs.NewKeys(fmt.Sprint(cluster, " authority ", number+1), certs.AuthorityLifetime); err != nil {
+		return keys, err
+	}
+	ids, err := identify(cluster, []string{keys.Secret}, keys.Authority)
+	if err != nil {
+		return keys, err
+	}
+	keys.Version = version{Number: number, Now: now, Secret: ids.Secrets[0], Authority: ids.Authorities[0]}
+	return keys, nil
+}
+
+// state is what a member stores. Its methods return changed copies.
+type state struct {
+	Format int `json:"format"`
+	// Secrets and Authority are the keys in use. The member connects with the first secret.
+	Secrets   []string   `json:"secrets"`
+	Authority certs.Keys `json:"authority"`
+
+	Phase phase   `json:"phase"`
+	Next  newKeys `json:"next"`
+	// NextToken becomes Token, the root token of the machine, when the cluster knows it.
+	NextToken string `json:"next_token"`
+	Token     string `json:"token,omitempty"`
+	// Replaced contains the hashes of all earlier tokens and authorities that a profile of the machine can have.
+	Replaced []string `json:"replaced"`
+	// Retired contains the secrets that the final check presents to the members.
+	Retired []string `json:"retired,omitempty"`
+}
+
+// accept starts a rotation with a new root token for the machine. It keeps all keys of earlier rotations.
+func (s state) accept(keys newKeys, token string) (state, error) {
+	switch order := keys.Version.compare(s.Next.Version); {
+	case order == 0:
+		return s, nil
+	case order < 0:
+		return s, errSuperseded
+	}
+	s.Phase, s.Next, s.NextToken, s.Secrets = accepted, keys, token, appendNew(s.Secrets, keys.Secret)
+	all, err := certs.ParseCertificates(s.Authority.Authorities + keys.Authority.Authorities)
+	if err != nil {
+		return s, fmt.Errorf("the list of authorities %w", err)
+	}
+	s.Authority.Authorities = certs.EncodeAuthorities(all)
+	for _, cert := range all {
+		s.Replaced = appendNew(s.Replaced, certs.PinOf(cert).String())
+	}
+	return s, nil
+}
+
+var errSuperseded = kv.Errorf(kv.FailedPrecondition, "the member takes part in another replacement of the keys")
+
+// advance enters the next phase after accepted.
+func (s state) advance() state {
+	old := slices.DeleteFunc(slices.Clone(s.Secrets), func(text string) bool { return text == s.Next.Secret })
+	switch s.Phase++; s.Phase {
+	case used:
+		s.Secrets, s.Token = append([]string{s.Next.Secret}, old...), s.NextToken
+	case secretRetired:
+		s.Secrets, s.Retired = []string{s.Next.Secret}, old
+	case authorityRetired:
+		s.Authority = s.Next.Authority
+	}
+	return s
+}
+
+// identify checks keys, and returns their IDs.
+func identify(cluster string, secrets []string, keys certs.Keys) (ids kv.KeyReport, err error) {
+	ring, err := newRing(cluster, secrets...)
+	if err != nil {
+		return ids, err
+	}
+	authority, err := keys.Authority()
+	if err != nil {
+		return ids, err
+	}
+	return kv.KeyReport{Secrets: ring.IDs(), Authorities: authorityIDs(authority.Certificates())}, nil
+}
+
+// appendNew appends an item to a copy of list, unless list contains it.
+func appendNew(list []string, item string) []string {
+	if slices.Contains(list, item) {
+		return list
+	}
+	return append(slices.Clip(list), item)
+}
