@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // backupServer sends the parts of a backup, and then ends the call with err.

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/loopback"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // A client that has verified one connection must verify the next one too.

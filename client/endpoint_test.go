@@ -10,7 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 func TestInvalidEndpoints(t *testing.T) {

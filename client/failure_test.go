@@ -14,7 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func TestResponseAboveTheLimit(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func put(t *testing.T, db *concord.Node, key, value string) {

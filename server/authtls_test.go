@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // certificateFor returns a self-signed certificate with a common name, and adds it to trusted.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // events opens a stream. The result reads up to the next line that contains a text, and returns this line.

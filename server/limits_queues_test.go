@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // renewalStore counts renewals. Each renewal waits until the channel proceed is closed.

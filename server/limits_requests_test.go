@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // blockingStore executes transactions on the key "large" only after next was received.

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // reservingStore is a store that reserves 100 KiB for each result, although the response is small.

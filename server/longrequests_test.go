@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // longRequests is a server with authentication on, and a client with the certificate of alice.

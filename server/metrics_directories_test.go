@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // brokenDirectories runs a member whose directories for the journal and the backups are files at first.

@@ -18,8 +18,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/certstest"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/certstest"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // faultyDisk is a disk that can block or fail writes.

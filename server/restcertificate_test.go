@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // TestRESTCertificate checks that a client certificate identifies the user,

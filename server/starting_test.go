@@ -21,7 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // TestStarting checks the responses before a member is open, and that the server then serves the same

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // A client without a certificate receives the reason, also if it first sends its request. In TLS 1.3, the handshake of

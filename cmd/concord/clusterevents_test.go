@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/loopback"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // The values that clients must show: at the start, after an event, and at the end. A service needs an address.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // testHost is a machine with its own network, a directory for data, and a host name that can change.

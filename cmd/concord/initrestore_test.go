@@ -11,7 +11,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/concord-kv/concord/internal/setup"
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 func TestSetupKeepsKeysInSimilarDirectory(t *testing.T) {

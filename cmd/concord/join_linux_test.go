@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 func TestInitPrintsTokenToTerminal(t *testing.T) {

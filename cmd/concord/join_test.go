@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
-	"github.com/concord-kv/concord/test/loopback"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestJoinedCluster follows a cluster from its first member to the loss of all disks.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/envvar"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // site is a group of machines and a laptop. Each machine is a directory with two loopback ports.

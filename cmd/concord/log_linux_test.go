@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // TestCrashWithoutLogReader crashes a member with SIGQUIT, after which the Go runtime prints as after a panic. The

@@ -16,8 +16,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // rotationTest runs three members whose cluster secret is changed while clients write.

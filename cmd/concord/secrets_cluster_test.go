@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestSecretsOfThreeMembers is like TestSecretsAreNotExposed, with three members. They receive

@@ -23,7 +23,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // programCommand is a command that runs a program. In args, NAME is a name that only one test uses.

@@ -18,8 +18,8 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // teams is a member with little memory and a small journal. The team greedy has the prefix b/, a quota and limits.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // waitVoters waits until these members are the voters, all running members have applied that, and the member

@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // failingConditions maps the name of each failing condition of a member to its reason. It ignores the disk latency,

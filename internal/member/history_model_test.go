@@ -15,7 +15,7 @@ import (
 	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // noCopies is a disk on which a member cannot copy records from other members.

@@ -18,7 +18,7 @@ import (
 	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func withHistory() Option { return func(c *Config) { c.History = true } }

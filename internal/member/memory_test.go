@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // withHeap replaces the measurement of the memory that the process uses in addition to the state.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func overviewOf(t *testing.T, n *Node) kv.Overview {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/peertls"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // dialWith returns the function that members use to connect to each other.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/test/loopback"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // secretFileCluster is a cluster in which each member has its own copy of the secret file.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 func TestDisaster(t *testing.T) {

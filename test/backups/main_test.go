@@ -18,9 +18,9 @@ import (
 	"filippo.io/age"
 
 	"github.com/concord-kv/concord/client"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/fakes3"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/fakes3"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 var program = flag.String("binary", "", "concord program to test (default: build it from the source)")

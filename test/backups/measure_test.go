@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 var (

@@ -17,8 +17,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 var weed = flag.String("weed", "weed", "program of SeaweedFS")

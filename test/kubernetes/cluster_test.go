@@ -17,7 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // TestScaling follows docs/guides/kubernetes.md: it installs the chart, scales to five members and back, and upgrades.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 // TestNetnsCredentials tests the search for credentials. It runs in a network namespace that has only

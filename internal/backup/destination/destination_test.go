@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 func must(t *testing.T, err error) {

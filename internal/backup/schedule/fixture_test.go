@@ -23,7 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func must(t *testing.T, err error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // A script replaces systemctl. It reports a failed service, and records the settings at each start.

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // fakePeers implements [Config.Identify] for the processes of a test.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/poll"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // fakeInterface returns an interface. flags contains u (up), m (multicast) and l

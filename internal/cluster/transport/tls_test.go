@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // tlsNetwork is a tcpNetwork with TLS.

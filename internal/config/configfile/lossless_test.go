@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/test/oddkeys"
+	"github.com/concord-kv/concord/test/harness/oddkeys"
 )
 
 func oddEntries(seed uint64) (entries []Entry) {

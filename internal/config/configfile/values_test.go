@@ -13,7 +13,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/test/oddkeys"
+	"github.com/concord-kv/concord/test/harness/oddkeys"
 )
 
 // positions contains, for each format, files with one value (%s) in each position, and the expected entry.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/config/configfile"
-	"github.com/concord-kv/concord/test/oddkeys"
+	"github.com/concord-kv/concord/test/harness/oddkeys"
 )
 
 func oddEntries(seed uint64) (entries []configfile.Entry) {

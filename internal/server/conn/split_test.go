@@ -18,7 +18,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
-	"github.com/concord-kv/concord/test/certstest"
+	"github.com/concord-kv/concord/test/harness/certstest"
 )
 
 // identity returns a TLS configuration for a server and a client with the same

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // cleanExits is the number of measurements in which the lock holder exits normally.

@@ -11,7 +11,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // streamChanges is the number of changes that each stream receives after its idle time.

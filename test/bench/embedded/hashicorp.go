@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // hashicorpStore is hashicorp/raft with raft-wal and a plain Go map as its state

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // releaseRow is one load in the table of the flag -releases.

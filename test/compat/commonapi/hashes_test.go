@@ -7,8 +7,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 func ofHashes() []behaviour {

@@ -18,8 +18,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // patience is the time limit of one behaviour test on a busy machine.

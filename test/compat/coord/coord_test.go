@@ -22,8 +22,8 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // patience is the time limit of one test on a busy machine.

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // errNotEnoughStarted is the error as etcd sends it. Clients recognize it by its text.

@@ -3,8 +3,8 @@ package etcdctl
 import (
 	"testing"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 const asRoot, asAlice = "--user root:secret ", "--user alice:pass "

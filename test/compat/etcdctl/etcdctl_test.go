@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/servers"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // patience is the time limit of one command on a busy machine.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestJoinedClusterHealth connects to the advertised address of each member, and verifies its certificate. The

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // prod is a cluster of three members of "concord serve --env prod" with the files that

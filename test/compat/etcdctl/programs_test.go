@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // endpoints matches the client addresses that concord dev prints.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestUndo repairs a prefix that etcdctl has deleted and a wrong apply, each with one command. Before that, the

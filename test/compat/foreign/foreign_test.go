@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/authority"
 	"github.com/concord-kv/concord/test/compat/processes"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // TestNpm installs the npm client etcd3 in the version of the lockfile, into a

@@ -19,8 +19,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/concord-kv/concord/test/cluster"
 	"github.com/concord-kv/concord/test/compat/processes"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // programs is set by TestMain.

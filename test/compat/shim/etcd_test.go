@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // patience is the time limit of one step on a busy machine.

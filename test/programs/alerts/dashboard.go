@@ -12,7 +12,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // busyHistograms matches the histograms that receive values while clients write.

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // fault is an injected failure, with the alerts and the status texts that it must cause.

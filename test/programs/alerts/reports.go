@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // prometheusAddr is the address of Prometheus in the test's network namespace.

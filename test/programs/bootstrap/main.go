@@ -29,7 +29,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // options are the flags.

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // timeout limits each wait for the cluster. It is much longer than necessary on an idle

@@ -27,7 +27,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // timeout limits each wait. It is long enough for a busy machine.

@@ -17,8 +17,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 type scenario struct {

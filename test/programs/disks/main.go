@@ -24,7 +24,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // diskSize is the size of each file system in bytes. xfs needs at least 300 MiB.

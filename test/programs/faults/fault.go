@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // The kinds of faults. The help text of -kinds describes them.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // checkEqualHistories waits until all members have the same history, without gaps.

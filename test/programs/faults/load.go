@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // keysPerRound is the number of keys in one test round. With many keys, the history of each key is

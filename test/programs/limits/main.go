@@ -34,7 +34,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // options are the flags.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // slowReaderTimeout is the value of the member's option --slow-reader: the time after which it ends

@@ -21,7 +21,7 @@ import (
 	"os/signal"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // options are the flags.

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // goPrograms maps each program that is built from source to its module directory and main package.

@@ -15,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // forwardedRecords contains the response code and the sorted data of the answers for each question.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // quorum is a test of a cluster that has lost its quorum. Each member must still answer DNS

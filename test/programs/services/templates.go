@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/service"
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // followExample runs the commands in the comment at the start of a template in deploy. The last command keeps

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // Each writer has one write in progress at most, and pauses after it.

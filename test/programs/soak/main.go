@@ -28,7 +28,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 const (

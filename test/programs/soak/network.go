@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // siteDelay is the time that a packet needs to or from the distant site.

@@ -23,7 +23,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 func main() {

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 func must(t *testing.T, err error) {

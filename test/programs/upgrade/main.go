@@ -23,8 +23,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
-	"github.com/concord-kv/concord/test/loopback"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
 // timeout limits each wait for the cluster.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/concord-kv/concord/test/cluster"
+	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
 // advice is the upgrade section in the JSON output of 'concord cluster status'.

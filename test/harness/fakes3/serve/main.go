@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/concord-kv/concord/test/fakes3"
+	"github.com/concord-kv/concord/test/harness/fakes3"
 )
 
 func main() {
