@@ -9,9 +9,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/dnsapi"
 	"github.com/concord-kv/concord/internal/cluster/secret"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/registry"
-	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -25,7 +25,7 @@ type config struct {
 }
 
 func newConfig(dir string, opts []Option) config {
-	c := config{Config: member.Config{Dir: dir, RegistryPrefix: layout.Root}}
+	c := config{Config: member.Config{Dir: dir, RegistryPrefix: servicekey.Root}}
 	for _, opt := range opts {
 		opt(&c)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -159,7 +159,7 @@ func TestRegistrationWithLease(t *testing.T) {
 	for _, lease := range []string{"1", "2", "2"} {
 		b.expect("PUT /v1/services/web/a?lease="+lease, "", instance, 200, `"ttl_ms":3600000,"lease":"000000000000000`+lease)
 	}
-	if k, err := kv.Get(t.Context(), c.Node(0), layout.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong); k.Version != 2 {
+	if k, err := kv.Get(t.Context(), c.Node(0), servicekey.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong); k.Version != 2 {
 		t.Errorf("got %+v and %v, want one write per lease", k, err)
 	}
 	await("10.0.0.1")

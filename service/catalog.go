@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -93,7 +93,7 @@ type entry struct {
 	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.
 	checked kv.Revision
-	health  layout.HealthValue
+	health  servicekey.HealthValue
 	// disabled explains why the instance is disabled. It is empty for an enabled instance.
 	disabled string
 }
@@ -108,7 +108,7 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 	if !strings.HasPrefix(key, Prefix) {
 		return
 	}
-	kind, r := layout.Parse(key)
+	kind, r := servicekey.Parse(key)
 	e := c.services[r.Service][r.ID]
 	if e == nil {
 		e = new(entry)
@@ -131,7 +131,7 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 }
 
 // set replaces one key of the entry. k is nil if the key was deleted.
-func (e *entry) set(kind layout.Kind, r layout.Ref, k *kv.KeyValue) {
+func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 	parse := func() (*Instance, error) {
 		in, err := parseInstance(r, k.Value)
 		if err != nil {
@@ -140,25 +140,25 @@ func (e *entry) set(kind layout.Kind, r layout.Ref, k *kv.KeyValue) {
 		return &in, nil
 	}
 	switch {
-	case kind == layout.Instance && k == nil:
+	case kind == servicekey.Instance && k == nil:
 		e.instance, e.invalid, e.created = nil, nil, 0
-	case kind == layout.Instance:
+	case kind == servicekey.Instance:
 		in, err := parse()
 		if e.instance, e.invalid, e.created = in, nil, k.CreateRevision; err != nil {
 			e.invalid = &InvalidKey{string(k.Key), err.Error()}
 		}
-	case kind == layout.Retained && k == nil:
+	case kind == servicekey.Retained && k == nil:
 		e.retained = nil
-	case kind == layout.Retained:
+	case kind == servicekey.Retained:
 		e.retained, _ = parse() // an invalid copy counts as a missing copy
-	case kind == layout.Maintenance && k == nil:
+	case kind == servicekey.Maintenance && k == nil:
 		e.disabled = ""
-	case kind == layout.Maintenance:
-		e.disabled = layout.ParseMaintenance(k.Value).Explanation()
+	case kind == servicekey.Maintenance:
+		e.disabled = servicekey.ParseMaintenance(k.Value).Explanation()
 	case k == nil:
-		e.checked, e.health = 0, layout.HealthValue{}
+		e.checked, e.health = 0, servicekey.HealthValue{}
 	default:
-		e.checked, e.health = k.ModRevision, layout.HealthValue{}
+		e.checked, e.health = k.ModRevision, servicekey.HealthValue{}
 		if decode(k.Value, &e.health) != nil || e.health.State != string(Up) && e.health.State != string(Down) {
 			e.health.State = string(Unknown)
 		}

@@ -13,15 +13,15 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
 // Prefix is the key prefix of all instances. CheckPrefix is the key prefix of all health checks. The rest of
 // a key is SERVICE/ID.
 const (
-	Prefix      = layout.Services
-	CheckPrefix = layout.Checks
+	Prefix      = servicekey.Services
+	CheckPrefix = servicekey.Checks
 )
 
 // Limits of an instance.
@@ -84,7 +84,7 @@ func (in Instance) HasTag(tag string) bool {
 	return slices.ContainsFunc(in.Tags, func(t string) bool { return strings.EqualFold(t, tag) })
 }
 
-func (in Instance) ref() layout.Ref { return layout.Ref{Service: in.Service, ID: in.ID} }
+func (in Instance) ref() servicekey.Ref { return servicekey.Ref{Service: in.Service, ID: in.ID} }
 
 type storedInstance struct {
 	Address string            `json:"address"`
@@ -193,12 +193,12 @@ func checkID(id string) error {
 	return nil
 }
 
-func parseRef(name, id string) (layout.Ref, error) {
+func parseRef(name, id string) (servicekey.Ref, error) {
 	name, err := ParseName(name)
 	if err == nil {
 		err = checkID(id)
 	}
-	return layout.Ref{Service: name, ID: id}, err
+	return servicekey.Ref{Service: name, ID: id}, err
 }
 
 // parseHost returns an IP address in its canonical form, or a host name in lower case.
@@ -218,7 +218,7 @@ func parseHost(host string) (string, error) {
 	return strings.ToLower(name), nil
 }
 
-func parseInstance(r layout.Ref, value []byte) (Instance, error) {
+func parseInstance(r servicekey.Ref, value []byte) (Instance, error) {
 	if name, err := ParseName(r.Service); err != nil {
 		return Instance{}, err
 	} else if name != r.Service {

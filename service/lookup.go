@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,7 +22,7 @@ func Lookup(ctx context.Context, s kv.KV, name string, level ...kv.ReadLevel) (S
 	if err != nil {
 		return Service{}, err
 	}
-	c, err := read(ctx, s, layout.ServicePrefix(name), level)
+	c, err := read(ctx, s, servicekey.ServicePrefix(name), level)
 	return c.Service(name), err
 }
 
@@ -151,7 +151,7 @@ func (w *watcher) service() Service {
 
 func (w *watcher) follow(ctx context.Context, s kv.Store, level kv.ReadLevel) {
 	defer close(w.changed)
-	prefix := layout.ServicePrefix(w.name)
+	prefix := servicekey.ServicePrefix(w.name)
 	for view, err := range keymirror.Views(ctx, s, prefix, keymirror.Prefix(prefix, level)) {
 		if err != nil {
 			w.err = err

@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,15 +22,15 @@ func Disable(ctx context.Context, s kv.KV, name, id, reason string) error {
 	if err != nil {
 		return err
 	}
-	if len(reason) > layout.MaxReason || !utf8.ValidString(reason) || strings.ContainsFunc(reason, unicode.IsControl) {
-		return invalidf("invalid reason %s: must be one line of text with at most %d bytes", quote(reason), layout.MaxReason)
+	if len(reason) > servicekey.MaxReason || !utf8.ValidString(reason) || strings.ContainsFunc(reason, unicode.IsControl) {
+		return invalidf("invalid reason %s: must be one line of text with at most %d bytes", quote(reason), servicekey.MaxReason)
 	}
 	if err := requireSupport(ctx, s, "disabled instances"); err != nil {
 		return err
 	}
-	m := layout.MaintenanceValue{Reason: reason}
+	m := servicekey.MaintenanceValue{Reason: reason}
 	value, _ := json.Marshal(m) // never fails for this type
-	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health layout.HealthValue) []kv.Op {
+	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health servicekey.HealthValue) []kv.Op {
 		ops := []kv.Op{{Kind: kv.OpPut, Key: ref.MaintenanceKey(), Value: value}, {Kind: kv.OpDelete, Key: ref.RetainedKey()}}
 		if instance != nil {
 			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Value: health.During(m).Value()})
@@ -46,7 +46,7 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	if err != nil {
 		return err
 	}
-	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health layout.HealthValue) []kv.Op {
+	return changeMaintenance(ctx, s, ref, func(instance *kv.KeyValue, health servicekey.HealthValue) []kv.Op {
 		ops := []kv.Op{{Kind: kv.OpDelete, Key: ref.MaintenanceKey()}}
 		switch {
 		case !health.Disabled:
@@ -60,7 +60,7 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 
 // changeMaintenance executes the operations that plan derives from the keys of an instance. It starts again if a key has
 // changed in the meantime. If the instance is not registered, plan receives nil and the zero value.
-func changeMaintenance(ctx context.Context, s kv.KV, ref layout.Ref, plan func(*kv.KeyValue, layout.HealthValue) []kv.Op) error {
+func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan func(*kv.KeyValue, servicekey.HealthValue) []kv.Op) error {
 	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
 	for {
 		found, err := kv.GetKeys(ctx, s, 0, keys...)
@@ -71,9 +71,9 @@ func changeMaintenance(ctx context.Context, s kv.KV, ref layout.Ref, plan func(*
 		if instance == nil && found.KVs[2] == nil && found.KVs[3] == nil {
 			return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 		}
-		var health layout.HealthValue
+		var health servicekey.HealthValue
 		if instance != nil && stored != nil && stored.ModRevision >= instance.CreateRevision {
-			health = layout.ParseHealth(stored.Value)
+			health = servicekey.ParseHealth(stored.Value)
 		}
 		t := kv.Txn{Success: plan(instance, health)}
 		for i, k := range found.KVs[:2] {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/keyclass"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"
 )
@@ -135,7 +135,7 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 
 // hasCheck reports whether the health key of an instance was written for a health check.
 func hasCheck(health, instance kv.KeyValue) bool {
-	if h := layout.ParseHealth(health.Value); h.Disabled {
+	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
 	}
 	return health.Lease == instance.Lease
@@ -165,7 +165,7 @@ func DryRun(ctx context.Context, s kv.Store, in Instance) error {
 	}
 	// This transaction has no comparisons, so the store never executes the branch Failure. But the
 	// store still checks the permissions for the operations in this branch.
-	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, layout.HealthValue{State: string(Unknown)})})
+	_, err = s.Txn(ctx, kv.Txn{Failure: putOps(in, 0, servicekey.HealthValue{State: string(Unknown)})})
 	return explainPermission(in, err)
 }
 
@@ -173,7 +173,7 @@ func explainPermission(in Instance, err error) error {
 	if !errors.Is(err, kv.ErrPermissionDenied) {
 		return err
 	}
-	needed := layout.ServicePrefix(in.Service)
+	needed := servicekey.ServicePrefix(in.Service)
 	if in.Check != nil {
 		needed += ", and for its health check " + CheckPrefix + in.Service + "/"
 	}
@@ -182,7 +182,7 @@ func explainPermission(in Instance, err error) error {
 
 // putOps returns the operations that register a valid instance. lease can be 0. If the instance has a check, the last
 // operation sets its health state. Otherwise clients would see the instance as "up" before its check has run.
-func putOps(in Instance, lease kv.LeaseID, health layout.HealthValue) []kv.Op {
+func putOps(in Instance, lease kv.LeaseID, health servicekey.HealthValue) []kv.Op {
 	r := in.ref()
 	ops := []kv.Op{{Kind: kv.OpPut, Key: r.InstanceKey(), Value: in.Value(), Lease: lease}}
 	if in.Check != nil {
@@ -194,7 +194,7 @@ func putOps(in Instance, lease kv.LeaseID, health layout.HealthValue) []kv.Op {
 
 // write writes the keys of a valid instance, and returns their revision. lease can be 0.
 func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revision, error) {
-	t := kv.Txn{Success: putOps(in, lease, layout.HealthValue{State: string(Unknown)})}
+	t := kv.Txn{Success: putOps(in, lease, servicekey.HealthValue{State: string(Unknown)})}
 	if in.Check != nil {
 		same, err := sameCheck(ctx, s, in)
 		if err != nil {
@@ -290,7 +290,7 @@ func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv
 	return deleteOwn(ctx, s, ref, lease)
 }
 
-func deleteOwn(ctx context.Context, s kv.KV, ref layout.Ref, lease kv.LeaseID) (removed bool, err error) {
+func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseID) (removed bool, err error) {
 	key := ref.InstanceKey()
 	res, err := s.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}}, Success: deleteOps(ref)})
 	if err == nil && !res.Succeeded { // the lease has expired, but a retained copy can exist
@@ -299,7 +299,7 @@ func deleteOwn(ctx context.Context, s kv.KV, ref layout.Ref, lease kv.LeaseID) (
 	return res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted > 0, err
 }
 
-func deleteOps(r layout.Ref) []kv.Op {
+func deleteOps(r servicekey.Ref) []kv.Op {
 	return []kv.Op{
 		{Kind: kv.OpDelete, Key: r.InstanceKey()}, {Kind: kv.OpDelete, Key: r.RetainedKey()}, {Kind: kv.OpDelete, Key: r.HealthKey()},
 	}

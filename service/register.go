@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,13 +41,13 @@ type Registration struct {
 	lease   atomic.Int64 // written while mu is held
 
 	mu        sync.Mutex // held during each change of keys
-	instances map[layout.Ref]*registered
+	instances map[servicekey.Ref]*registered
 	// missing contains the instances that must be written again, because their lease has
 	// expired.
-	missing map[layout.Ref]bool
+	missing map[servicekey.Ref]bool
 	// uncertain contains the instances for which Add returned an error. Their keys may
 	// still have been written to the store.
-	uncertain map[layout.Ref]bool
+	uncertain map[servicekey.Ref]bool
 	closed    bool
 }
 
@@ -58,8 +58,8 @@ var errClosed = &kv.Error{Code: kv.FailedPrecondition, Message: "the registratio
 // instance was removed after [Check.RemoveAfter], or by another process that has used the same ID, but not
 // after [Deregister]. The context limits only this call: the instance exists until [Registration.Close] is called.
 func Register(ctx context.Context, s kv.Store, in Instance, opts ...Option) (*Registration, error) {
-	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[layout.Ref]*registered{}}
-	r.missing, r.uncertain = map[layout.Ref]bool{}, map[layout.Ref]bool{}
+	r := &Registration{store: s, ttl: DefaultTTL, log: slog.Default(), instances: map[servicekey.Ref]*registered{}}
+	r.missing, r.uncertain = map[servicekey.Ref]bool{}, map[servicekey.Ref]bool{}
 	for _, opt := range opts {
 		opt(r)
 	}
@@ -134,7 +134,7 @@ func (r *Registration) add(ctx context.Context, in Instance) error {
 func (r *Registration) Remove(ctx context.Context, name, id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ref := layout.Ref{Service: strings.ToLower(name), ID: id}
+	ref := servicekey.Ref{Service: strings.ToLower(name), ID: id}
 	if _, ok := r.instances[ref]; !ok && !r.uncertain[ref] {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
@@ -148,7 +148,7 @@ func (r *Registration) Remove(ctx context.Context, name, id string) error {
 }
 
 // delete removes the keys of an instance, unless another process has registered the same ID.
-func (r *Registration) delete(ctx context.Context, ref layout.Ref) error {
+func (r *Registration) delete(ctx context.Context, ref servicekey.Ref) error {
 	_, err := deleteOwn(ctx, r.store, ref, r.leaseID())
 	return err
 }

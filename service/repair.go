@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,9 +60,9 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		r.log.Warn("another client has deregistered the service instance", "service", in.Service, "id", in.ID)
 		return nil
 	}
-	health := layout.HealthValue{State: string(Unknown)}
+	health := servicekey.HealthValue{State: string(Unknown)}
 	if in.Check != nil && in.Check.RemoveAfter > 0 { // clients can receive an instance whose state is unknown
-		health = layout.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
+		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}
 	res, err := r.store.Txn(ctx, kv.Txn{
 		Compare: []kv.Compare{{Key: in.ref().InstanceKey(), Target: kv.CompareCreate}},

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -121,7 +121,7 @@ func FuzzValues(f *testing.F) {
 	f.Add("web/a/health", []byte(`{"url":"grpc://[::1]:80/name","interval":1.5,"timeout":"1s","up_after":1}`))
 	f.Add("web/a%2Fb", []byte(`{"url":"https://a/","method":"head","headers":{"host":"a","X":" b\t"},"server_name":"A.","all_tags":["a b"]}`))
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
-		_, ref := layout.Parse(Prefix + key)
+		_, ref := servicekey.Parse(Prefix + key)
 		if in, err := parseInstance(ref, value); err == nil && len(in.Value()) <= MaxValue {
 			if again, err := parseInstance(ref, in.Value()); err != nil || string(again.Value()) != string(in.Value()) {
 				t.Errorf("got %s (%v), want %s", again.Value(), err, in.Value())

@@ -3,8 +3,8 @@ package member
 import (
 	"context"
 
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/events"
-	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,7 +23,7 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 		return res.KVs[0].Value, true
 	}
 	extended := *t
-	extended.Success, extended.Failure = layout.KeepDisabled(t.Success, get), layout.KeepDisabled(t.Failure, get)
+	extended.Success, extended.Failure = servicekey.KeepDisabled(t.Success, get), servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil { // the leader marks the instance a moment later
 		extended = *t

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/events"
-	"github.com/concord-kv/concord/internal/registry/layout"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -132,7 +132,7 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	write := n.writeTxn
 	if size > machine.DirectBytes {
 		write = n.largeTxn
-	} else if layout.Registers(t.Success) || layout.Registers(t.Failure) {
+	} else if servicekey.Registers(t.Success) || servicekey.Registers(t.Failure) {
 		write = n.registerTxn
 	}
 	for { // a member that receives ErrSchemasChanged has applied the new schemas

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/internal/sys/resources"
@@ -35,7 +35,7 @@ const (
 func maxProbes() int { return min(max(resources.DescriptorLimit()/64, 64), 1024) }
 
 // checker runs the health checks that are assigned to this member. While the cluster has health
-// checks, it stores a [layout.Checker] key that announces this member. That key has the same lease
+// checks, it stores a [servicekey.Checker] key that announces this member. That key has the same lease
 // as the keys in which this member stores its check results.
 type checker struct {
 	member           Member
@@ -95,12 +95,12 @@ func (c *checker) runWithLease(ctx context.Context) {
 		c.keepAlive(ctx, lease.ID)
 	})
 	host, _ := json.Marshal(c.ownHost()) // never fails for this type
-	if _, err := kv.Put(ctx, c.member, layout.Checkers+c.id, host, kv.WithLease(lease.ID)); err != nil {
+	if _, err := kv.Put(ctx, c.member, servicekey.Checkers+c.id, host, kv.WithLease(lease.ID)); err != nil {
 		return
 	}
 	c.setActive(true)
 	defer c.setActive(false)
-	running, listed := map[layout.Ref]runningCheck{}, false
+	running, listed := map[servicekey.Ref]runningCheck{}, false
 	for {
 		start, checks, isListed := c.update(running)
 		if checks == 0 || listed && !isListed { // a client can delete the key of this checker
@@ -144,19 +144,19 @@ func (c *checker) setActive(active bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.forChecker = nil; active {
-		m.forChecker = map[layout.Ref]bool{}
+		m.forChecker = map[servicekey.Ref]bool{}
 		m.markAllChecks()
 	}
 }
 
 // update stops the health checks that have changed or were assigned to other members. It returns
 // the checks to start and the number of checks in the cluster. The result listed is true if the
-// [layout.Checker] key of this member exists.
-func (c *checker) update(running map[layout.Ref]runningCheck) (start map[layout.Ref]kv.KeyValue, checks int, listed bool) {
+// [servicekey.Checker] key of this member exists.
+func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[servicekey.Ref]kv.KeyValue, checks int, listed bool) {
 	m := c.mirror
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	start = map[layout.Ref]kv.KeyValue{}
+	start = map[servicekey.Ref]kv.KeyValue{}
 	for ref := range m.forChecker { // the order has no effect
 		var wanted kv.KeyValue
 		if state := m.checks[ref]; state != nil && slices.Contains(m.assigned(ref), c.id) {
@@ -174,13 +174,13 @@ func (c *checker) update(running map[layout.Ref]runningCheck) (start map[layout.
 			start[ref] = wanted
 		}
 	}
-	m.forChecker = map[layout.Ref]bool{}
+	m.forChecker = map[servicekey.Ref]bool{}
 	_, listed = m.checkers[c.id]
 	return start, m.checkCount, listed
 }
 
 // runCheck repeats one health check until ctx ends, and stores each changed result as a vote.
-func (c *checker) runCheck(ctx context.Context, ref layout.Ref, k kv.KeyValue, lease kv.LeaseID) {
+func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
 		check = service.Check{Interval: time.Second, DownAfter: 1}
@@ -207,7 +207,7 @@ func (c *checker) runCheck(ctx context.Context, ref layout.Ref, k kv.KeyValue, l
 	}
 }
 
-func (c *checker) isDisabled(ref layout.Ref) bool {
+func (c *checker) isDisabled(ref servicekey.Ref) bool {
 	c.mirror.mu.RLock()
 	defer c.mirror.mu.RUnlock()
 	state := c.mirror.checks[ref]
@@ -231,7 +231,7 @@ func (c *checker) test(ctx context.Context, check service.Check, failing bool) e
 
 // writeVote stores this member's health check result, unless an equal result is stored. A failed
 // write is repeated after the next run of the health check.
-func (c *checker) writeVote(ctx context.Context, ref layout.Ref, v vote, lease kv.LeaseID) {
+func (c *checker) writeVote(ctx context.Context, ref servicekey.Ref, v vote, lease kv.LeaseID) {
 	var stored kv.KeyValue
 	c.mirror.mu.RLock()
 	if state := c.mirror.checks[ref]; state != nil {

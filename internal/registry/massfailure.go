@@ -3,7 +3,7 @@ package registry
 import (
 	"time"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -32,7 +32,7 @@ type failures struct {
 	queue []*failure          // oldest first; also contains instances that have recovered
 	byID  map[string]*failure // the entries of queue whose instances have not recovered
 
-	retained map[string]bool // the IDs of the keys of the kind layout.Retained
+	retained map[string]bool // the IDs of the keys of the kind servicekey.Retained
 	// deregistered contains the instances that clients have removed. The copies that were stored
 	// for these instances during a mass failure are deleted.
 	deregistered map[string]bool
@@ -97,7 +97,7 @@ func (s *serviceState) isMassFailure() bool {
 
 // isRetained reports whether clients receive a failed instance because of a mass failure, or soon will. Such an instance is
 // not removed after [service.Check.RemoveAfter]. The caller holds m.mu.
-func (m *mirror) isRetained(ref layout.Ref) bool {
+func (m *mirror) isRetained(ref servicekey.Ref) bool {
 	s := m.services[ref.Service]
 	return s != nil && (s.failures.retained[ref.ID] || s.failures.byID[ref.ID] != nil && s.isMassFailure())
 }
@@ -137,7 +137,7 @@ func (m *mirror) planRetention(name string) (r retention) {
 		}
 		for id := range remove { // the order has no effect
 			if f.retained[id] {
-				r.ops = append(r.ops, kv.Op{Kind: kv.OpDelete, Key: layout.Ref{Service: name, ID: id}.RetainedKey()})
+				r.ops = append(r.ops, kv.Op{Kind: kv.OpDelete, Key: servicekey.Ref{Service: name, ID: id}.RetainedKey()})
 			}
 		}
 		return r
@@ -148,7 +148,7 @@ func (m *mirror) planRetention(name string) (r retention) {
 	}
 	r.starts, r.failed, r.total = true, len(f.byID), len(f.byID)+s.up
 	for _, in := range m.lastHealthy(name) {
-		ref := layout.Ref{Service: name, ID: in.ID}
+		ref := servicekey.Ref{Service: name, ID: in.ID}
 		put := kv.Op{Kind: kv.OpPut, Key: ref.RetainedKey(), Value: in.Value(), TTL: retainTTL}
 		r.ops = append(r.ops, conditional(put, unchanged(ref.MaintenanceKey(), 0)))
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -29,7 +29,7 @@ type mirror struct {
 	revision   kv.Revision
 	catalog    service.Catalog
 	services   map[string]*serviceState
-	checks     map[layout.Ref]*checkState
+	checks     map[servicekey.Ref]*checkState
 	checkers   map[string]target.Host // by member ID
 	checkCount int
 	forgotten  time.Time
@@ -39,7 +39,7 @@ type mirror struct {
 	// These maps contain the changed health checks and services that still have to be processed.
 	// forChecker is nil while the checker of this member is not running. forSupervisor and
 	// changedServices are nil on a follower.
-	forChecker, forSupervisor map[layout.Ref]bool
+	forChecker, forSupervisor map[servicekey.Ref]bool
 	changedServices           map[string]bool
 }
 
@@ -71,7 +71,7 @@ func newMirror(m Member, withDNS bool) *mirror {
 func (m *mirror) reset() {
 	m.markAllChecks()
 	m.catalog, m.checkCount = service.Catalog{}, 0
-	m.services, m.checks, m.checkers = map[string]*serviceState{}, map[layout.Ref]*checkState{}, map[string]target.Host{}
+	m.services, m.checks, m.checkers = map[string]*serviceState{}, map[servicekey.Ref]*checkState{}, map[string]target.Host{}
 	clear(m.byAddress)
 }
 
@@ -84,20 +84,20 @@ func (m *mirror) apply(view *keymirror.View, first bool) {
 		m.reset()
 	}
 	m.revision = view.Revision
-	before := map[layout.Ref]service.Instance{}
+	before := map[servicekey.Ref]service.Instance{}
 	for _, name := range view.Changed {
-		key := layout.Root + name
+		key := servicekey.Root + name
 		k := view.Keys[name] // the zero value for a deleted key
-		switch kind, ref := layout.Parse(key); kind {
-		case layout.Instance, layout.Health, layout.Retained, layout.Maintenance:
+		switch kind, ref := servicekey.Parse(key); kind {
+		case servicekey.Instance, servicekey.Health, servicekey.Retained, servicekey.Maintenance:
 			if _, known := before[ref]; !known {
 				before[ref], _ = m.catalog.Instance(ref.Service, ref.ID)
 			}
 			m.setServiceKey(kind, ref, key, k)
-		case layout.Check, layout.Vote:
+		case servicekey.Check, servicekey.Vote:
 			m.setCheckKey(kind, ref, key, k)
-		case layout.Checker:
-			m.setChecker(strings.TrimPrefix(key, layout.Checkers), k)
+		case servicekey.Checker:
+			m.setChecker(strings.TrimPrefix(key, servicekey.Checkers), k)
 		}
 	}
 	for ref, in := range before { // the order has no effect
@@ -115,7 +115,7 @@ func (m *mirror) apply(view *keymirror.View, first bool) {
 	}
 }
 
-func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k kv.KeyValue) {
+func (m *mirror) setServiceKey(kind servicekey.Kind, ref servicekey.Ref, key string, k kv.KeyValue) {
 	exists := k.ModRevision != 0
 	if exists {
 		m.catalog.Put(k)
@@ -128,14 +128,14 @@ func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k k
 		m.services[ref.Service] = s
 	}
 	switch {
-	case kind == layout.Health:
+	case kind == servicekey.Health:
 		m.setCheckKey(kind, ref, key, k)
-	case kind == layout.Maintenance:
+	case kind == servicekey.Maintenance:
 		m.setCheckKey(kind, ref, key, k)
 		if exists {
 			delete(s.failures.byID, ref.ID) // a disabled instance is never retained
 		}
-	case kind == layout.Retained:
+	case kind == servicekey.Retained:
 		s.failures.setRetained(ref.ID, exists)
 	case exists:
 		s.created[ref.ID] = k.CreateRevision
@@ -146,23 +146,23 @@ func (m *mirror) setServiceKey(kind layout.Kind, ref layout.Ref, key string, k k
 			s.failures.setDeregistered(ref.ID)
 		}
 	}
-	if kind != layout.Health && m.checks[ref] != nil {
+	if kind != servicekey.Health && m.checks[ref] != nil {
 		mark(m.forSupervisor, ref)
 	}
 }
 
-func (m *mirror) setCheckKey(kind layout.Kind, ref layout.Ref, key string, k kv.KeyValue) {
+func (m *mirror) setCheckKey(kind servicekey.Kind, ref servicekey.Ref, key string, k kv.KeyValue) {
 	c := m.checks[ref]
 	if c == nil {
 		c = &checkState{votes: map[string]kv.KeyValue{}}
 		m.checks[ref] = c
 	}
 	switch voter := key[strings.LastIndexByte(key, '/')+1:]; {
-	case kind == layout.Health:
+	case kind == servicekey.Health:
 		c.health = k
-	case kind == layout.Maintenance:
+	case kind == servicekey.Maintenance:
 		c.maintenance = k
-	case kind == layout.Check:
+	case kind == servicekey.Check:
 		m.checkCount += count(k.ModRevision != 0) - count(c.check.ModRevision != 0)
 		c.check = k
 		mark(m.forChecker, ref)
@@ -197,7 +197,7 @@ func (m *mirror) markAllChecks() {
 
 // instanceChanged updates the counters and the failure list after a service instance has changed.
 // before is the old instance, or the zero value for a new instance.
-func (m *mirror) instanceChanged(ref layout.Ref, before service.Instance) {
+func (m *mirror) instanceChanged(ref servicekey.Ref, before service.Instance) {
 	s := m.services[ref.Service]
 	after, _ := m.catalog.Instance(ref.Service, ref.ID)
 	wasUp, isUp := before.State == service.Up, after.State == service.Up

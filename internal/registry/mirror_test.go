@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,7 +36,7 @@ func (h *history) RevisionAt(kv.Time) kv.Revision { return h.old }
 // set writes a key at the next revision. An empty value deletes the key.
 func (h *history) set(key []byte, value string) {
 	h.revision++
-	name, keys := string(key[len(layout.Root):]), map[string]kv.KeyValue{}
+	name, keys := string(key[len(servicekey.Root):]), map[string]kv.KeyValue{}
 	if value != "" {
 		keys[name] = kv.KeyValue{Key: key, Value: []byte(value), CreateRevision: h.revision, ModRevision: h.revision}
 	}
@@ -50,7 +50,7 @@ func TestDeregistrationsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistory()
 		for i := range 1000 {
-			crashed, stopped := layout.Ref{Service: "web", ID: fmt.Sprint("a", i)}, layout.Ref{Service: "web", ID: fmt.Sprint("b", i)}
+			crashed, stopped := servicekey.Ref{Service: "web", ID: fmt.Sprint("a", i)}, servicekey.Ref{Service: "web", ID: fmt.Sprint("b", i)}
 			h.set(crashed.InstanceKey(), instanceValue)
 			h.set(stopped.InstanceKey(), instanceValue)
 			h.expiry = h.revision + 1
@@ -66,10 +66,10 @@ func TestDeregistrationsAreForgotten(t *testing.T) {
 
 // TestRemovalComparesInstance checks that a delayed removal cannot delete a later instance with the same ID.
 func TestRemovalComparesInstance(t *testing.T) {
-	h, ref := newHistory(), layout.Ref{Service: "web", ID: "a"}
+	h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "a"}
 	h.set(ref.InstanceKey(), instanceValue)
 	h.set(ref.CheckKey(), `{"url":"tcp://10.0.0.1:80"}`)
-	h.set([]byte(layout.Checkers+"1"), `{}`)
+	h.set([]byte(servicekey.Checkers+"1"), `{}`)
 	h.set(ref.VoteKey("1"), `{"check":2,"state":"down","remove":true}`)
 	ops := h.mirror.planCheck(ref)
 	if len(ops) != 1 || !slices.ContainsFunc(ops[0].Txn.Compare, func(c kv.Compare) bool {
@@ -86,11 +86,11 @@ func TestReplayedFailures(t *testing.T) {
 			h := newHistory()
 			h.old = old
 			for i := range 6 {
-				h.set(layout.Ref{Service: "web", ID: fmt.Sprint(i)}.InstanceKey(), instanceValue)
+				h.set(servicekey.Ref{Service: "web", ID: fmt.Sprint(i)}.InstanceKey(), instanceValue)
 			}
 			for i := range 5 {
 				h.expiry = h.revision + 1
-				h.set(layout.Ref{Service: "web", ID: fmt.Sprint(i)}.InstanceKey(), "")
+				h.set(servicekey.Ref{Service: "web", ID: fmt.Sprint(i)}.InstanceKey(), "")
 			}
 			if got := (dnsSource{h.mirror}).Service("web"); len(got.Endpoints) != want || got.MassFailure != (want > 1) {
 				t.Errorf("with old revisions up to %d: got %+v, want %d endpoints", old, got, want)
@@ -102,20 +102,20 @@ func TestReplayedFailures(t *testing.T) {
 // TestMemberWithoutChecks checks that a member with Config.NoChecks receives no checks, and that its ports are known.
 func TestMemberWithoutChecks(t *testing.T) {
 	h := newHistory()
-	h.set([]byte(layout.Checkers+"1"), `{}`)
-	h.set([]byte(layout.Checkers+"2"), `{"ports":[8600],"no_checks":true}`)
-	if got := h.mirror.assigned(layout.Ref{}); !slices.Equal(got, []string{"1"}) || len(h.mirror.checkers["2"].Ports) != 1 {
+	h.set([]byte(servicekey.Checkers+"1"), `{}`)
+	h.set([]byte(servicekey.Checkers+"2"), `{"ports":[8600],"no_checks":true}`)
+	if got := h.mirror.assigned(servicekey.Ref{}); !slices.Equal(got, []string{"1"}) || len(h.mirror.checkers["2"].Ports) != 1 {
 		t.Errorf("got the assigned members %v and the ports %v, want only member 1 and one port", got, h.mirror.checkers["2"].Ports)
 	}
 }
 
 // TestRemovalWaitsForMassFailure checks that Check.RemoveAfter removes no instance that clients still receive.
 func TestRemovalWaitsForMassFailure(t *testing.T) {
-	h, ref := newHistory(), layout.Ref{Service: "web", ID: "0"}
-	h.set([]byte(layout.Checkers+"1"), `{}`)
+	h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "0"}
+	h.set([]byte(servicekey.Checkers+"1"), `{}`)
 	for _, state := range []string{"up", "down"} {
 		for i := range 6 {
-			one := layout.Ref{Service: "web", ID: fmt.Sprint(i)}
+			one := servicekey.Ref{Service: "web", ID: fmt.Sprint(i)}
 			if state == "up" {
 				h.set(one.InstanceKey(), instanceValue)
 				h.set(one.CheckKey(), `{"url":"tcp://10.0.0.1:80"}`)
@@ -131,7 +131,7 @@ func TestRemovalWaitsForMassFailure(t *testing.T) {
 	if ops := h.mirror.planCheck(ref); len(ops) > 0 {
 		t.Error("the retained instance is removed")
 	}
-	h.mirror.forSupervisor = map[layout.Ref]bool{}
+	h.mirror.forSupervisor = map[servicekey.Ref]bool{}
 	h.set(ref.RetainedKey(), "")
 	if ops := h.mirror.planCheck(ref); len(ops) != 1 || !h.mirror.forSupervisor[ref] {
 		t.Error("the instance is not removed after the mass failure")

@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/dnsapi"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,7 +39,7 @@ type Member interface {
 	LocalMembers() []kv.Member
 	// ListenAddrs returns the addresses on which the member listens for other members.
 	ListenAddrs() []string
-	// HasRegistryKeys reports whether a key with the prefix [layout.Root] exists or has existed. It
+	// HasRegistryKeys reports whether a key with the prefix [servicekey.Root] exists or has existed. It
 	// also returns two channels. When one of them is closed, the result may have changed.
 	HasRegistryKeys() (exists bool, written, replaced <-chan struct{})
 	// IsExpiry reports whether an expired lease or TTL caused the changes of a recent revision.
@@ -187,11 +187,11 @@ const retryPause = 200 * time.Millisecond
 
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
-	keys := keymirror.Prefix(layout.Root, kv.Eventual)
+	keys := keymirror.Prefix(servicekey.Root, kv.Eventual)
 	keys.Watch.Progress = 0 // the watch of the own member is not resumed, so an idle member need not wake up
 	for logged := false; ; logged = true {
 		first := true
-		for view, err := range keymirror.Views(ctx, r.member, layout.Root, keys) {
+		for view, err := range keymirror.Views(ctx, r.member, servicekey.Root, keys) {
 			if err == nil {
 				r.mirror.apply(view, first)
 				first = false

@@ -18,7 +18,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -106,7 +106,7 @@ func TestHealthCheck(t *testing.T) {
 	if got := states(t, s)(); got != "[unknown]" {
 		t.Errorf("got %s for a new instance, want [unknown]", got)
 	}
-	eventually(t, "3 keys", keys(t, s, layout.Votes))
+	eventually(t, "3 keys", keys(t, s, servicekey.Votes))
 	eventually(t, "[up]", states(t, s))
 
 	revision, requests := s.Status().Revision, e.requests.Load()
@@ -123,8 +123,8 @@ func TestHealthCheck(t *testing.T) {
 	eventually(t, "[up]", states(t, s))
 
 	must(t, service.Deregister(t.Context(), s, "web", "a"))
-	eventually(t, "0 keys", keys(t, s, layout.Checks))
-	eventually(t, "0 keys", keys(t, s, layout.Votes))
+	eventually(t, "0 keys", keys(t, s, servicekey.Checks))
+	eventually(t, "0 keys", keys(t, s, servicekey.Votes))
 }
 
 // TestChecksOfOtherClients tests checks that an etcd client writes without validation.
@@ -132,7 +132,7 @@ func TestChecksOfOtherClients(t *testing.T) {
 	t.Parallel()
 	e := startEndpoint(t)
 	s := concordtest.Start(t, 1, concord.ExcludeFromHealthChecks(e.instance.HostPort())).Node(0)
-	ref := layout.Ref{Service: "web", ID: "a"}
+	ref := servicekey.Ref{Service: "web", ID: "a"}
 	_, err := kv.Put(t.Context(), s, ref.InstanceKey(), e.instance.Value())
 	must(t, err)
 	for check, want := range map[string]string{
@@ -149,7 +149,7 @@ func TestChecksOfOtherClients(t *testing.T) {
 	e.instance.Check = nil
 	put(t, s, e.instance, time.Hour)
 	eventually(t, "[up]", states(t, s))
-	eventually(t, "1 keys", keys(t, s, layout.Root))
+	eventually(t, "1 keys", keys(t, s, servicekey.Root))
 }
 
 func TestRemoveAfter(t *testing.T) {
@@ -158,7 +158,7 @@ func TestRemoveAfter(t *testing.T) {
 	e.status.Store(http.StatusNotFound)
 	e.instance.Check.RemoveAfter = 100 * time.Millisecond
 	put(t, s, e.instance, 0)
-	eventually(t, "0 keys", keys(t, s, layout.Root))
+	eventually(t, "0 keys", keys(t, s, servicekey.Root))
 }
 
 func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
@@ -172,7 +172,7 @@ func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
 	eventually(t, "true", func() string { return fmt.Sprint(e.requests.Load() >= enough) })
 	enabled := time.Now()
 	must(t, service.Enable(t.Context(), s, "web", "a"))
-	eventually(t, "0 keys", keys(t, s, layout.Root))
+	eventually(t, "0 keys", keys(t, s, servicekey.Root))
 	if got := time.Since(enabled); got < time.Second/2 {
 		t.Errorf("the instance was removed %v after the maintenance, want about one second", got)
 	}
@@ -228,11 +228,11 @@ func TestMassFailureOfChecks(t *testing.T) {
 	eventually(t, "[up, up, up, up, up]", states(t, s))
 	e.status.Store(http.StatusBadGateway)
 	eventually(t, "["+strings.Repeat("down HTTP status 502, ", 4)+"down", states(t, s))
-	eventually(t, "15 keys", keys(t, s, layout.Services))
+	eventually(t, "15 keys", keys(t, s, servicekey.Services))
 	eventually(t, "NOERROR[10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5]", resolve(t, s, "web.service.concord.", dns.TypeA))
 	eventually(t, `NOERROR["mass failure`, resolve(t, s, "web.service.concord.", dns.TypeTXT))
 	e.status.Store(http.StatusOK)
-	eventually(t, "10 keys", keys(t, s, layout.Services))
+	eventually(t, "10 keys", keys(t, s, servicekey.Services))
 }
 
 func TestDNSPortInUse(t *testing.T) {
@@ -268,9 +268,9 @@ func TestHealthSurvivesNewRegistration(t *testing.T) {
 		t.Helper()
 		e.instance.Tags = append(e.instance.Tags, fmt.Sprint("v", len(e.instance.Tags)))
 		put(t, s, e.instance, time.Hour)
-		instance, err := kv.Get(t.Context(), s, layout.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong)
+		instance, err := kv.Get(t.Context(), s, servicekey.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong)
 		must(t, err)
-		res, err := s.Range(t.Context(), kv.Range{Key: layout.Ref{Service: "web", ID: "a"}.HealthKey(), Revision: instance.ModRevision})
+		res, err := s.Range(t.Context(), kv.Range{Key: servicekey.Ref{Service: "web", ID: "a"}.HealthKey(), Revision: instance.ModRevision})
 		must(t, err)
 		if health := res.KVs[0]; !strings.Contains(string(health.Value), `"state":"`+want) || health.Lease != instance.Lease {
 			t.Errorf("got %s with the lease %v, want the state %s with %v", health.Value, health.Lease, want, instance.Lease)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -30,7 +30,7 @@ func (s *supervisor) followLeadership(ctx context.Context) {
 		if view.Role != kv.LeaderRole {
 			m.forSupervisor, m.changedServices = nil, nil
 		} else if m.forSupervisor == nil {
-			m.forSupervisor, m.changedServices = map[layout.Ref]bool{}, map[string]bool{}
+			m.forSupervisor, m.changedServices = map[servicekey.Ref]bool{}, map[string]bool{}
 			m.markAll()
 		}
 		m.mu.Unlock()
@@ -81,7 +81,7 @@ func (s *supervisor) step(ctx context.Context) error {
 		ops = append(ops, m.planCheck(ref)...)
 	}
 	if m.forSupervisor != nil { // new sets, because an emptied large map is slow to iterate
-		m.forSupervisor, m.changedServices = map[layout.Ref]bool{}, map[string]bool{}
+		m.forSupervisor, m.changedServices = map[servicekey.Ref]bool{}, map[string]bool{}
 	}
 	m.mu.Unlock()
 	if err := s.retain(ctx, retentions); err != nil {

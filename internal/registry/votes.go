@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -16,7 +16,7 @@ import (
 // checkersPerCheck is the maximum number of members that run one health check.
 const checkersPerCheck = 3
 
-// vote is the health check result of one member, stored as JSON in a [layout.Vote] key.
+// vote is the health check result of one member, stored as JSON in a [servicekey.Vote] key.
 type vote struct {
 	// Check is the ModRevision of the health check definition that produced this result.
 	Check  kv.Revision   `json:"check"`
@@ -36,7 +36,7 @@ func parseVote(k kv.KeyValue) (v vote) {
 // assigned returns the IDs of the members that run the check of an instance. If a member joins or leaves, most
 // checks remain on their members. The algorithm is rendezvous hashing (Thaler and Ravishankar).
 // The caller holds m.mu.
-func (m *mirror) assigned(ref layout.Ref) []string {
+func (m *mirror) assigned(ref servicekey.Ref) []string {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(m.checkers)), func(id string) bool { return m.checkers[id].NoChecks })
 	if len(ids) <= checkersPerCheck {
 		return ids
@@ -53,7 +53,7 @@ func (m *mirror) assigned(ref layout.Ref) []string {
 // decide returns the state of an instance on which a majority of the votes agree. The argument
 // checkers is the number of members that run the health check; the majority must be more than half
 // of this number. Without a majority, the current state remains.
-func decide(current layout.HealthValue, votes []vote, checkers int) (next layout.HealthValue, remove bool) {
+func decide(current servicekey.HealthValue, votes []vote, checkers int) (next servicekey.HealthValue, remove bool) {
 	counts, removals, reason := map[service.State]int{}, 0, ""
 	for _, v := range votes {
 		counts[v.State]++
@@ -66,11 +66,11 @@ func decide(current layout.HealthValue, votes []vote, checkers int) (next layout
 	majority := checkers/2 + 1
 	switch {
 	case counts[service.Up] >= majority:
-		next = layout.HealthValue{State: string(service.Up)}
+		next = servicekey.HealthValue{State: string(service.Up)}
 	case counts[service.Down] >= majority:
-		next = layout.HealthValue{State: string(service.Down), Reason: reason}
+		next = servicekey.HealthValue{State: string(service.Down), Reason: reason}
 	case counts[service.Up]+counts[service.Unknown] >= majority && current.State == string(service.Down):
-		next = layout.HealthValue{State: string(service.Unknown), Reason: "the instance is recovering"}
+		next = servicekey.HealthValue{State: string(service.Unknown), Reason: "the instance is recovering"}
 	}
 	if next.State == "" {
 		next = current
@@ -79,7 +79,7 @@ func decide(current layout.HealthValue, votes []vote, checkers int) (next layout
 }
 
 // planCheck returns the operations that update the keys of one health check. m.mu must be held.
-func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
+func (m *mirror) planCheck(ref servicekey.Ref) (ops []kv.Op) {
 	c := m.checks[ref]
 	if c == nil {
 		return nil
@@ -103,7 +103,7 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 	case valid:
 		return append(ops, m.planHealth(ref, created, votes, len(assigned))...)
 	case created != 0 && c.maintenance.ModRevision != 0:
-		return append(appendDelete(ops, c.check), c.putHealth(ref, layout.HealthValue{}, created)...)
+		return append(appendDelete(ops, c.check), c.putHealth(ref, servicekey.HealthValue{}, created)...)
 	}
 	return appendDelete(appendDelete(ops, c.check), c.health)
 }
@@ -111,11 +111,11 @@ func (m *mirror) planCheck(ref layout.Ref) (ops []kv.Op) {
 const noCheckers = "no member runs health checks; start a member without --no-health-checks"
 
 // planHealth returns the operations that apply the votes for an instance with a valid check. m.mu must be held.
-func (m *mirror) planHealth(ref layout.Ref, created kv.Revision, votes []vote, checkers int) []kv.Op {
+func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vote, checkers int) []kv.Op {
 	c := m.checks[ref]
-	current := layout.ParseHealth(c.health.Value).Enabled()
+	current := servicekey.ParseHealth(c.health.Value).Enabled()
 	if c.health.ModRevision < c.check.ModRevision || current.State == "" || current.Reason == noCheckers {
-		current = layout.HealthValue{State: string(service.Unknown)}
+		current = servicekey.HealthValue{State: string(service.Unknown)}
 	}
 	next, remove := decide(current, votes, checkers)
 	if checkers == 0 && len(m.checkers) > 0 && next.State == string(service.Unknown) {
@@ -131,12 +131,12 @@ func (m *mirror) planHealth(ref layout.Ref, created kv.Revision, votes []vote, c
 
 // putHealth returns the operation that stores the result of a check, or nothing if the health key has had this value since
 // the revision since. The zero result stands for a disabled instance without a check.
-func (c *checkState) putHealth(ref layout.Ref, result layout.HealthValue, since kv.Revision) []kv.Op {
+func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {
-		result, put.Lease = result.During(layout.ParseMaintenance(c.maintenance.Value)), 0
+		result, put.Lease = result.During(servicekey.ParseMaintenance(c.maintenance.Value)), 0
 	}
-	if c.health.ModRevision >= since && layout.ParseHealth(c.health.Value) == result {
+	if c.health.ModRevision >= since && servicekey.ParseHealth(c.health.Value) == result {
 		return nil
 	}
 	put.Value = result.Value()

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/service"
 )
@@ -42,7 +42,7 @@ func TestDecide(t *testing.T) {
 		for _, letter := range strings.ReplaceAll(fields[1], ".", "") {
 			votes = append(votes, vote{State: letters[letter]})
 		}
-		next, _ := decide(layout.HealthValue{State: string(letters[rune(c[0])])}, votes, len(fields[1]))
+		next, _ := decide(servicekey.HealthValue{State: string(letters[rune(c[0])])}, votes, len(fields[1]))
 		if want := letters[rune(fields[2][0])]; next.State != string(want) {
 			t.Errorf("%s: got %s, want %s", c, next.State, want)
 		}
@@ -52,9 +52,9 @@ func TestDecide(t *testing.T) {
 // TestAssigned checks that the members share the checks, and that only the checks of a failed member move.
 func TestAssigned(t *testing.T) {
 	m := &mirror{checkers: map[string]target.Host{"a": {}, "b": {}, "c": {}, "d": {}, "e": {}}}
-	before, counts := map[layout.Ref][]string{}, map[string]int{}
+	before, counts := map[servicekey.Ref][]string{}, map[string]int{}
 	for i := range 1000 {
-		ref := layout.Ref{Service: "web", ID: fmt.Sprint(i)}
+		ref := servicekey.Ref{Service: "web", ID: fmt.Sprint(i)}
 		before[ref] = m.assigned(ref)
 		for _, id := range before[ref] {
 			counts[id]++
@@ -84,7 +84,7 @@ func TestReasonIsStable(t *testing.T) {
 			t.Errorf("after %q: got the reason %q, want %q", step[0], got, step[1])
 		}
 	}
-	current := layout.HealthValue{State: string(service.Down), Reason: "b"}
+	current := servicekey.HealthValue{State: string(service.Down), Reason: "b"}
 	if next, _ := decide(current, []vote{{State: service.Down, Reason: "a"}, {State: service.Down, Reason: "b"}}, 3); next != current {
 		t.Errorf("got %v although a member still reports %v", next, current)
 	}

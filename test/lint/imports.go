@@ -53,7 +53,7 @@ var mayImport = map[string]string{
 	// A member.
 	"internal/member/leader": "kv",
 	"internal/member": "kv observe internal/sys/wakeup internal/cluster internal/journal internal/member/leader internal/member " +
-		"internal/registry/layout internal/replica internal/state internal/storage internal/member/testhooks internal/text/textfile",
+		"internal/layout/servicekey internal/replica internal/state internal/storage internal/member/testhooks internal/text/textfile",
 	"internal/member/contacts":         "kv internal/sys/wakeup internal/cluster internal/replica internal/state/machine internal/storage",
 	"internal/member/events":           "kv observe internal/replica internal/state/machine internal/storage",
 	"internal/member/backups":          "kv observe internal/member/events internal/member/stats internal/replica internal/state internal/storage",
@@ -87,17 +87,17 @@ var mayImport = map[string]string{
 		"internal/state/machine internal/storage/vfs",
 	"internal/layout/applyrecord": "kv",
 	"history":                     "kv internal/layout/applyrecord internal/layout/keyclass internal/keys/pager internal/keys/retry internal/keys/schemaplan",
-	"internal/layout/keyclass":    "kv internal/layout/lockkey internal/registry/layout",
+	"internal/layout/keyclass":    "kv internal/layout/lockkey internal/layout/servicekey",
 
 	// Service discovery. These packages access a member only through package kv and one interface.
-	"internal/registry/layout": "kv",
-	"internal/registry/target": "kv",
-	"service": "internal/text/duration kv service internal/keys/keymirror internal/keys/pager internal/registry/layout " +
+	"internal/layout/servicekey": "kv",
+	"internal/registry/target":   "kv",
+	"service": "internal/text/duration kv service internal/keys/keymirror internal/keys/pager internal/layout/servicekey " +
 		"internal/registry/target internal/keys/retry internal/layout/keyclass",
 	"internal/registry": "kv service internal/api/dnsapi internal/sys/resources internal/keys/keymirror internal/registry internal/keys/retry",
 
 	// Templates.
-	"internal/config/render": "kv service internal/config/configfile internal/keys/keymirror internal/registry/layout internal/text/textfile internal/text/strictjson",
+	"internal/config/render": "kv service internal/config/configfile internal/keys/keymirror internal/layout/servicekey internal/text/textfile internal/text/strictjson",
 
 	// APIs. They use a member only through kv, and do not import each other.
 	"api":                    "",
@@ -110,7 +110,7 @@ var mayImport = map[string]string{
 	"internal/api/etcdapi": "kv internal/api/etcdapi internal/api/extension internal/api/gate internal/api/grpcwrap internal/api/wire " +
 		"internal/keys/filter internal/backup/migrate/etcdfile internal/keys/pager internal/server/grpcwire/flat internal/sys/stack",
 	"internal/api/httpapi": "internal/text/duration kv coord service internal/api/httpapi internal/api/wire internal/keys/filter " +
-		"internal/layout/keyclass internal/layout/lockkey internal/registry/layout internal/keys/pager internal/keys/retry " +
+		"internal/layout/keyclass internal/layout/lockkey internal/layout/servicekey internal/keys/pager internal/keys/retry " +
 		"history internal/text/pasttime internal/text/spelling internal/text/textfile internal/text/strictjson",
 	"internal/api/httpapi/authapi": "kv internal/api/httpapi internal/api/wire internal/setup/invitation",
 	"internal/api/httpapi/joinapi": "kv internal/api/httpapi internal/api/wire internal/setup/certs internal/setup/invitation",
@@ -141,7 +141,7 @@ var mayImport = map[string]string{
 		"internal/sys/wakeup internal/api/dnsapi internal/api/wire internal/backup internal/cli/bench " +
 		"internal/cluster/discovery internal/cluster/secret internal/setup/invitation internal/setup/profile internal/setup/rotation internal/setup " +
 		"internal/setup/certs internal/sys/childprocess internal/cli internal/config/lastgood internal/config/configfile internal/keys/keymirror internal/member internal/backup/migrate " +
-		"internal/keys/pager internal/registry/layout internal/registry/target internal/keys/retry " +
+		"internal/keys/pager internal/layout/servicekey internal/registry/target internal/keys/retry " +
 		"internal/layout/keyclass internal/config/render internal/text/spelling internal/telemetry/tracing internal/text/textfile internal/sys/atomicfile internal/config/keyfiles",
 	"cmd/concord": "internal/cli",
 	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -180,7 +180,7 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 			if _, err := service.Lookup(ctx, s, args[0]); err != nil { // fails if no member responds; Watch would wait instead
 				return err
 			}
-			defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(layout.ServicePrefix(strings.ToLower(args[0]))))()
+			defer cmdutil.ReportOutages(ctx, env.Err, s, []byte(servicekey.ServicePrefix(strings.ToLower(args[0]))))()
 			var last service.Service
 			for next, err := range service.Watch(ctx, s, args[0]) {
 				if err != nil {

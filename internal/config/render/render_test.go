@@ -17,7 +17,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/pager"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/service"
@@ -104,7 +104,7 @@ func TestLineEnds(t *testing.T) {
 
 func TestFunctions(t *testing.T) {
 	s := exampleStore(t)
-	ref := layout.Ref{Service: "cache", ID: "host@1"}
+	ref := servicekey.Ref{Service: "cache", ID: "host@1"}
 	put(t, s, string(ref.InstanceKey()), `{"address":"10.0.0.1","port":80}`, string(ref.MaintenanceKey()), "{}")
 	put(t, s, "routes//a", "1", "routes/b", "2", "lines/a", "\ta\nb")
 	for action, want := range map[string]string{
@@ -151,7 +151,7 @@ func TestFunctions(t *testing.T) {
 func TestNodesOfAServiceDiffer(t *testing.T) {
 	s := kvtest.NewModel(kv.Limits{})
 	for _, id := range []string{"a/b", "a@b", "a_b", "a_b_2"} {
-		ref := layout.Ref{Service: "web", ID: id}
+		ref := servicekey.Ref{Service: "web", ID: id}
 		put(t, s, string(ref.InstanceKey()), `{"address":"10.0.0.1","port":80}`)
 	}
 	const want = "a/b=a_b_3 a@b=a_b_4 a_b=a_b a_b_2=a_b_2 "

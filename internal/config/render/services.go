@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/service"
 )
 
@@ -124,7 +124,7 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 	}
 	s, known := e.services[q.name]
 	if !known {
-		if _, err := e.readServices(layout.ServicePrefix(q.name)); err != nil {
+		if _, err := e.readServices(servicekey.ServicePrefix(q.name)); err != nil {
 			return nil, err
 		}
 		s = e.services[q.name]

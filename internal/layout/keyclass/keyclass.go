@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/layout/lockkey"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,7 +20,7 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	}
 	key := string(k.Key)
 	switch {
-	case strings.HasPrefix(key, layout.Services), strings.HasPrefix(key, layout.Checks):
+	case strings.HasPrefix(key, servicekey.Services), strings.HasPrefix(key, servicekey.Checks):
 		return kv.ClassService
 	case strings.HasPrefix(key, kv.ReservedPrefix):
 		return kv.ClassInternal

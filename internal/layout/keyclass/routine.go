@@ -6,7 +6,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -44,8 +44,8 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 
 // People disable instances, and register them without a lease.
 func routineOfService(before, after *kv.KeyValue) Condition {
-	switch kind, _ := layout.Parse(string(cmp.Or(after, before).Key)); {
-	case kind == layout.Health || kind == layout.Retained:
+	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
+	case kind == servicekey.Health || kind == servicekey.Retained:
 		return Always
 	case before != nil && before.Lease == 0 || after != nil && after.Lease == 0:
 		return Never

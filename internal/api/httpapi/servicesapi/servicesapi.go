@@ -13,7 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
-	"github.com/concord-kv/concord/internal/registry/layout"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -217,7 +217,7 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 // back an instance that it has read.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
-		ref := layout.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
+		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
 		if _, err := kv.Get(ctx, s, ref.MaintenanceKey(), kv.Strong); !errors.Is(err, kv.ErrKeyNotFound) {
 			return err
 		}
@@ -239,7 +239,7 @@ func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duratio
 // addStoredState adds the lease and the maintenance state, if the caller may read them. The registration has just brought this
 // member up to date, so local reads are sufficient.
 func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
-	ref := layout.Ref{Service: out.Service, ID: out.ID}
+	ref := servicekey.Ref{Service: out.Service, ID: out.ID}
 	if k, err := kv.Get(ctx, s, ref.InstanceKey(), kv.Eventual); err == nil && k.Lease != 0 {
 		out.Lease = k.Lease.String()
 	}

@@ -1,5 +1,5 @@
-// Package layout defines the keys of the service registry. docs/reference/services.md describes their values.
-package layout
+// Package servicekey defines the keys of the service registry. docs/reference/services.md describes their values.
+package servicekey
 
 import (
 	"strings"
