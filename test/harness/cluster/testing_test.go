@@ -60,7 +60,7 @@ func TestUntilRepeats(t *testing.T) {
 }
 
 func TestRootSkipsNestedModules(t *testing.T) {
-	t.Chdir(filepath.Join("..", "programs", "faults"))
+	t.Chdir(filepath.Join("..", "..", "programs", "faults"))
 	root, err := Root()
 	if _, missing := os.Stat(filepath.Join(root, "cmd", "concord")); err != nil || missing != nil {
 		t.Errorf("Root returned %q and error %v: %v", root, err, missing)
