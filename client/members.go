@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -108,7 +109,7 @@ func (f *memberFinder) run(ctx context.Context) {
 		if complete {
 			next, pause = time.After(membersInterval), membersRetry
 		} else {
-			next, pause = time.After(pause), min(2*pause, membersInterval)
+			next, pause = time.After(pause), backoff.Next(pause, 0, membersInterval)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 // election decides when this member campaigns. It replaces the election timer of raft, because that
@@ -160,7 +161,7 @@ func (c *Core) checkCampaign() {
 // a vote retry in ID order: random delays would often end in the same tick, and split it again.
 func (c *Core) planRetry() {
 	c.election.attempts++
-	wait := int64(c.options.HeartbeatInterval) << min(c.election.attempts, 16)
+	wait := int64(backoff.Doubled(c.options.HeartbeatInterval, int64(c.election.attempts), c.options.ElectionTimeout))
 	if wait < int64(c.options.ElectionTimeout) {
 		c.election.campaignAt = c.now + wait + c.campaignOrder(raft.None)*wait/4
 	}

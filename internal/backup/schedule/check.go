@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 const (
@@ -149,7 +150,7 @@ func (t *term) startBranch(branches series.Branches) {
 // discard removes the times from the status, and requests a full backup.
 func (t *term) discard(cause error) {
 	c := &t.checks
-	if c.pause = min(max(2*c.pause, t.firstPause()), t.maxPause()); time.Since(c.discarded) > t.snapshotAge() {
+	if c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause()); time.Since(c.discarded) > t.snapshotAge() {
 		c.pause = 0
 	}
 	c.discarded = time.Now()

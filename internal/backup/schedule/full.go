@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/observe"
 )
 
@@ -45,7 +46,7 @@ func (t *term) startFull(ctx context.Context) {
 		}
 		t.results <- func() {
 			if err != nil {
-				pause := min(max(2*t.full.pause, t.firstPause()), t.maxPause())
+				pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())
 				t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
 			} else {
 				t.full, t.verified, t.logBytes = fullState{}, o, t.logBytes-logBytes

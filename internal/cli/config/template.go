@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/render"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
@@ -267,7 +268,7 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 
 // nextPause returns the time until a failed write, check or reload is repeated. last is 0 after the first failure.
 func nextPause(last time.Duration) time.Duration {
-	return min(max(2*last, time.Second), 30*time.Second)
+	return backoff.Next(last, time.Second, 30*time.Second)
 }
 
 // follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps

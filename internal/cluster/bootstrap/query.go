@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 const maxTargets = 3 * MaxMembers
@@ -50,7 +52,7 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 		b.mu.Lock()
 		silent := t.err != nil
 		b.mu.Unlock()
-		if pause = min(2*pause, 8*b.cfg.Interval); !silent || t.name != "" {
+		if pause = backoff.Next(pause, 0, 8*b.cfg.Interval); !silent || t.name != "" {
 			pause = b.cfg.Interval
 		}
 		timer.Reset(pause/2 + rand.N(pause))

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 // delegate implements [memberlist.Delegate]. memberlist calls its methods concurrently,
@@ -146,7 +148,7 @@ func (j *joiner) join(addrs []string) {
 		default:
 			return
 		}
-		pause := min(max(2*last.pause, firstRetry), lastRetry)
+		pause := backoff.Next(last.pause, firstRetry, lastRetry)
 		j.retries[addr] = retry{time.Now().Add(jitter(pause)), pause}
 		j.wg.Go(func() {
 			defer func() { <-j.running }()

@@ -27,6 +27,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 // Config configures a Discovery. Cluster and Self are required. Multicast requires
@@ -272,7 +274,7 @@ const (
 )
 
 func (d *Discovery) runSource(ctx context.Context, s source) {
-	for pause := firstRetry; ctx.Err() == nil; pause = min(2*pause, lastRetry) {
+	for pause := firstRetry; ctx.Err() == nil; pause = backoff.Next(pause, firstRetry, lastRetry) {
 		began := time.Now()
 		err := s.run(ctx)
 		if ctx.Err() != nil {

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 var (
@@ -29,7 +31,7 @@ func (t *Transport) accept(ctx context.Context) error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept peer connections: %w", err)
 		case err != nil: // no file descriptors, or the connection was closed immediately
-			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
+			wait = backoff.Next(wait, 5*time.Millisecond, time.Second)
 			t.cfg.Logger.Warn("cannot accept a peer connection", "error", err)
 			sleep(ctx, wait)
 			continue

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 const (
@@ -127,7 +129,7 @@ func (p *peer) waitForRetry(wait time.Duration) time.Duration {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return min(2*wait, lastRetry)
+		return backoff.Next(wait, firstRetry, lastRetry)
 	case <-p.retryNow:
 		return 0
 	case <-p.ctx.Done():

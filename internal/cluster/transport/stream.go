@@ -9,6 +9,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 const (
@@ -80,7 +82,7 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 	reader.Wait()
 	_, rejected := errors.AsType[*RemoteError](responseErr)
 	if rejected {
-		p.streamDelay.Store(int64(min(max(2*delay, firstRetry), maxStreamDelay)))
+		p.streamDelay.Store(int64(backoff.Next(delay, firstRetry, maxStreamDelay)))
 	}
 	if err == nil || rejected {
 		err = responseErr

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -74,7 +75,7 @@ type Backoff struct {
 // Wait pauses for a random time between half of the current limit and the limit, so that clients that
 // failed together do not retry together. It returns false if ctx ends earlier.
 func (b *Backoff) Wait(ctx context.Context) bool {
-	b.limit = min(cmp.Or(2*b.limit, b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
+	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
 	return Sleep(ctx, b.limit/2+rand.N(b.limit/2+1))
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -122,7 +123,7 @@ func (e *Exchange) Run(ctx context.Context) {
 		if ctx.Err() == nil {
 			h.Histories.endRound(began)
 		}
-		if pause = min(2*pause, slowRounds*h.Interval); h.Histories.Conflict() != nil || len(h.Copies()) > 0 {
+		if pause = backoff.Next(pause, 0, slowRounds*h.Interval); h.Histories.Conflict() != nil || len(h.Copies()) > 0 {
 			pause = h.Interval
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -134,7 +135,7 @@ func (s *Service) Fill(ctx context.Context) error {
 			for peers := s.peerJournals(); s.journal.Fill(ctx, peers); {
 				s.journal.Expire(s.machine.Status().Time)
 			}
-			pause = min(2*pause+time.Second, maxFillPause)
+			pause = backoff.Next(pause, time.Second, maxFillPause)
 			missing, next = s.journal.Stats().Missing, time.Now().Add(pause)
 		}
 		var tick <-chan time.Time

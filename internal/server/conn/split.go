@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 // Config configures a Splitter. Only TLS may be nil.
@@ -80,7 +81,7 @@ func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 			s.cfg.Limits.WaitForClosing(ctx)
 		case errors.As(err, &temporary) && temporary.Temporary():
 			// The process probably has no free file descriptors. Retry after a pause, as net/http does.
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+			pause = backoff.Next(pause, 5*time.Millisecond, time.Second)
 			s.cfg.Logger.Warn("cannot accept a connection", "err", err, "retry", pause)
 			retry.Sleep(ctx, pause)
 		default:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -72,7 +73,7 @@ func backOff(count, free int64, least, most time.Duration) time.Duration {
 	if over < 0 {
 		return 0
 	}
-	return min(least<<min(over, 20), most)
+	return backoff.Doubled(least, over, most)
 }
 
 // attempt admits, delays or rejects a login. If the login is admitted, the caller must

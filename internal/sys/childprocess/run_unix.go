@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
 const (
@@ -267,7 +269,7 @@ func (p *process) finished(ctx context.Context) bool {
 		p.OnRemaining = nil
 	}
 	p.poll = time.After(p.delay)
-	p.delay = min(2*p.delay, maxPoll)
+	p.delay = backoff.Next(p.delay, 0, maxPoll)
 	return false
 }
 
