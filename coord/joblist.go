@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -76,11 +77,11 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 		return l.listDead(ctx, yield)
 	}
 	claims := map[string]kv.KeyValue{}
-	err := l.each(ctx, claimKeys, func(entry string, k kv.KeyValue) bool { claims[entry] = k; return true })
+	err := l.each(ctx, queuekey.Claims, func(entry string, k kv.KeyValue) bool { claims[entry] = k; return true })
 	if err != nil {
 		return err
 	}
-	err = l.each(ctx, jobKeys, func(entry string, k kv.KeyValue) bool {
+	err = l.each(ctx, queuekey.Jobs, func(entry string, k kv.KeyValue) bool {
 		if !l.queue.isJob(ctx, &k) {
 			return true
 		}
@@ -101,9 +102,9 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
 	var dead JobInfo // its reason is in the next key
-	err := l.each(ctx, deadKeys, func(entry string, k kv.KeyValue) bool {
-		if !keyclass.IsQueueEntry(entry) {
-			if entry == dead.entry+reasonSuffix {
+	err := l.each(ctx, queuekey.Dead, func(entry string, k kv.KeyValue) bool {
+		if !queuekey.IsEntry(entry) {
+			if entry == dead.entry+queuekey.Reason {
 				dead.Reason = string(k.Value)
 			}
 			return true
@@ -143,17 +144,17 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 }
 
 func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
-	id, earlier := parseEntry(entry)
+	id, earlier := queuekey.ParseEntry(entry)
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
 // FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its Reason and Delay. If there is none, the
 // error is [ErrNotFailed].
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
-	if !keyclass.IsQueueEntry(entry) {
+	if !queuekey.IsEntry(entry) {
 		return JobInfo{}, ErrNotFailed
 	}
-	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+deadKeys+entry), []byte(q.name+jobKeys+entry), []byte(q.name+claimKeys+entry))
+	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+queuekey.Dead+entry), []byte(q.name+queuekey.Jobs+entry), []byte(q.name+queuekey.Claims+entry))
 	if err != nil {
 		return JobInfo{}, err
 	}
@@ -170,13 +171,13 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 // j must come from [Queue.Jobs] or [Queue.FailedJob]. For a job in another state, Retry returns [ErrNotFailed].
 func (q *Queue) Retry(ctx context.Context, j JobInfo) error {
 	var t kv.Txn
-	switch claim := []byte(q.name + claimKeys + j.entry); j.State {
+	switch claim := []byte(q.name + queuekey.Claims + j.entry); j.State {
 	case JobDelayed:
 		t.Compare = []kv.Compare{{Key: claim, Target: kv.CompareCreate, Relation: kv.NotEqual}, {Key: claim, Target: kv.CompareLease}}
 		t.Success = []kv.Op{{Kind: kv.OpDelete, Key: claim}}
 	case JobDead:
 		t = q.deleteDead(j.entry)
-		put := kv.Op{Kind: kv.OpPut, Key: []byte(q.name + jobKeys + newEntry(time.Now(), j.ID, 0)), Value: j.Data}
+		put := kv.Op{Kind: kv.OpPut, Key: []byte(q.name + queuekey.Jobs + queuekey.NewEntry(time.Now(), j.ID, 0)), Value: j.Data}
 		t.Success = slices.Insert(t.Success, 0, put)
 	default:
 		return ErrNotFailed
@@ -194,10 +195,10 @@ func (q *Queue) Discard(ctx context.Context, j JobInfo) error {
 }
 
 func (q *Queue) deleteDead(entry string) kv.Txn {
-	key := q.name + deadKeys + entry
+	key := q.name + queuekey.Dead + entry
 	return kv.Txn{
 		Compare: []kv.Compare{{Key: []byte(key), Target: kv.CompareCreate, Relation: kv.NotEqual}},
-		Success: []kv.Op{{Kind: kv.OpDelete, Key: []byte(key)}, {Kind: kv.OpDelete, Key: []byte(key + reasonSuffix)}},
+		Success: []kv.Op{{Kind: kv.OpDelete, Key: []byte(key)}, {Kind: kv.OpDelete, Key: []byte(key + queuekey.Reason)}},
 	}
 }
 

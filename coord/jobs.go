@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -77,9 +78,9 @@ func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember 
 	if err := cmp.Or(q.opts.check(q.name), checkJobID(id)); err != nil {
 		return false, err
 	}
-	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(q.name + jobKeys + newEntry(time.Now(), id, 0)), Value: data}}}
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte(q.name + queuekey.Jobs + queuekey.NewEntry(time.Now(), id, 0)), Value: data}}}
 	if remember != 0 {
-		key := []byte(q.name + idKeys + escapeID.Replace(id))
+		key := []byte(queuekey.IDKey(q.name, id))
 		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate}}
 		t.Success = append(t.Success, kv.Op{Kind: kv.OpPut, Key: key, TTL: remember})
 	}
@@ -99,7 +100,7 @@ func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
 
 // count counts the jobs until it has found enough.
 func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
-	r := pager.Prefix(q.name + jobKeys)
+	r := pager.Prefix(q.name + queuekey.Jobs)
 	r.KeysOnly = true
 	for page, err := range pager.Pages(ctx, q.store, r) {
 		if err != nil {
@@ -179,7 +180,7 @@ func (q *Queue) next(ctx context.Context) (*Job, error) {
 	}
 	// Idle workers wait for a lock, and only its holder watches the queue. A new job therefore
 	// wakes only one worker. If the holder crashes, the others wait for the TTL of this lock.
-	l, err := Acquire(ctx, q.store, q.name+waiterLock, TTL(min(q.opts.ttl, DefaultTTL)))
+	l, err := Acquire(ctx, q.store, q.name+queuekey.Waiting, TTL(min(q.opts.ttl, DefaultTTL)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota limits the number of waiters
 		return q.waitJob(ctx)
 	} else if err != nil {
@@ -214,7 +215,7 @@ const claimPage, maxClaimPage = 64, 4096
 // claim claims an available job. If no job is available, it returns nil and the revision after
 // which the caller must watch for new jobs.
 func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*Job, error)) (j *Job, at kv.Revision, err error) {
-	jobs, claims := []byte(q.name+jobKeys), []byte(q.name+claimKeys)
+	jobs, claims := []byte(q.name+queuekey.Jobs), []byte(q.name+queuekey.Claims)
 	from, limit := "", int64(claimPage)
 	page := func(prefix []byte) kv.Op {
 		r := kv.Range{Key: slices.Concat(prefix, []byte(from)), End: kv.Prefix(prefix), Limit: limit, KeysOnly: true, NoCount: true}
@@ -251,7 +252,7 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 // unclaimed returns the entries in a page of jobs that have no claim, and the start of the next page, or "" at the end of the
 // queue. The page of claims starts at the same entry.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
-	jobPrefix, claimPrefix := len(q.name)+len(jobKeys), len(q.name)+len(claimKeys)
+	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed, lastClaim := map[string]bool{}, ""
 	for _, k := range claims.KVs {
 		lastClaim = string(k.Key[claimPrefix:])
@@ -285,7 +286,7 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	}
 	o := q.opts
 	o.lease = nil
-	l, err := newLock(ctx, q.store, &o, func(kv.LeaseID) string { return q.name + claimKeys + entry })
+	l, err := newLock(ctx, q.store, &o, func(kv.LeaseID) string { return q.name + queuekey.Claims + entry })
 	if err != nil {
 		return nil, err
 	}
@@ -315,7 +316,7 @@ func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 	return nil, j.moveToDead(ctx, j.Attempt-1, "the worker of the last attempt has crashed, or could not store the result", more...)
 }
 
-func (j *Job) key() []byte { return []byte(j.queue.name + jobKeys + j.entry) }
+func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entry) }
 
 // claim creates the key that assigns the job to this worker, and reads the job. It is safe to call
 // claim again after an error. If another worker has claimed or finished the job,
@@ -359,14 +360,14 @@ func (j *Job) claim(ctx context.Context) error {
 }
 
 func (j *Job) load(k *kv.KeyValue) {
-	id, earlier := parseEntry(j.entry)
+	id, earlier := queuekey.ParseEntry(j.entry)
 	j.ID, j.Data, j.Attempt = id, k.Value, earlier+k.Version-1
 	j.abandoned = k.Version > 2
 }
 
 // waitChange waits until a job is added or becomes available again after the given revision.
 func (q *Queue) waitChange(ctx context.Context, at kv.Revision) error {
-	jobs, claims := q.name+jobKeys, q.name+claimKeys
+	jobs, claims := q.name+queuekey.Jobs, q.name+queuekey.Claims
 	w := kv.WatchRequest{Key: []byte(claims), End: kv.Prefix([]byte(jobs)), Start: at + 1, RequireLeader: true}
 	return waitBatch(retry.WithoutResume(ctx), q.store, w, func(b *kv.WatchBatch) bool {
 		finished := map[string]bool{}

@@ -3,6 +3,7 @@ package coord
 import (
 	"context"
 
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,11 +42,11 @@ func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, erro
 
 // workerKey does not end with the plain lease ID, because it would then be the key of a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
-	return []byte(q.name + workerKeys + "lease-" + p.Lease.String())
+	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
 
 func (p Proxy) newJob(ctx context.Context, q *Queue, entry string) *Job {
-	l := &Lock{place: place{store: p.Store, key: []byte(q.name + claimKeys + entry)}, ctx: ctx}
+	l := &Lock{place: place{store: p.Store, key: []byte(q.name + queuekey.Claims + entry)}, ctx: ctx}
 	l.release.Do(func() {}) // Release has nothing to do: the other process owns the lease
 	return &Job{queue: q, entry: entry, lock: l, lease: p.Lease, workerKey: p.workerKey(q)}
 }

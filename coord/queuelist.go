@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
-	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -48,18 +48,18 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 	key := string(k.Key)
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
-	if start < 1 || !keyclass.IsQueueEntry(key[end+1:]) {
+	if start < 1 || !queuekey.IsEntry(key[end+1:]) {
 		return
 	}
 	name, kind, entry := key[:start], key[start:end+1], key[end+1:]
 	q := c.queues[name]
-	switch lease, claimed := c.claims[name+claimKeys+entry]; {
-	case kind == claimKeys:
+	switch lease, claimed := c.claims[name+queuekey.Claims+entry]; {
+	case kind == queuekey.Claims:
 		c.claims[key] = k.Lease
 		return
-	case kind == deadKeys:
+	case kind == queuekey.Dead:
 		q.Dead++
-	case kind != jobKeys:
+	case kind != queuekey.Jobs:
 		return
 	case !claimed:
 		q.Waiting++

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -79,7 +80,7 @@ func TestIdleWorkersHaveTheirOwnLimit(t *testing.T) {
 		wantError(t, "set the quota", err, nil)
 		lease, err := s.Grant(ctx, kv.Grant{TTL: time.Hour})
 		wantError(t, "grant", err, nil)
-		key := lockKey("q"+waiterLock, lease.ID)
+		key := lockKey("q"+queuekey.Waiting, lease.ID)
 		for extra, want := range []error{nil, kv.ErrQuotaExceeded} {
 			_, err = s.Put(ctx, key, strings.Repeat("x", 128<<10-len(key)+extra), kv.WithLease(lease.ID))
 			wantError(t, "put", err, want)

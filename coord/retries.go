@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -106,19 +107,19 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 // requeue replaces the job with a new entry. During the delay, the entry has a claim with a TTL instead of a lease. The delay
 // therefore depends on no worker's clock, and workers of the first release also wait.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
-	name, entry := j.queue.name, newEntry(time.Now().Add(delay), j.ID, attempts)
+	name, entry := j.queue.name, queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
 	if entry == j.entry { // the clock is coarse
-		entry = newEntry(time.Now().Add(delay+1), j.ID, attempts)
+		entry = queuekey.NewEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
-	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + jobKeys + entry), Value: j.Data}}
+	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
 	if delay == 0 {
 		return j.endMove(ctx, j.replace(ctx, ops), 0, reason)
 	}
-	err := j.replace(ctx, append(ops, delayClaim([]byte(name+claimKeys+entry), delay, reason)))
+	err := j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, reason)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota has room for the delay without its reason
-		err = j.replace(ctx, append(ops, delayClaim([]byte(name+claimKeys+entry), delay, "")))
+		err = j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, "")))
 	}
 	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
 		err = errors.Join(err, j.replace(ctx, ops))
@@ -145,11 +146,11 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 }
 
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
-	key := j.queue.name + deadKeys + newEntry(time.Now(), j.ID, attempts)
+	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
 	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
-	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + reasonSuffix), Value: shortReason(reason)}}, more...))
+	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}}, more...))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // without the reason, the move needs no space
 		err = j.replace(ctx, append([]kv.Op{letter}, more...))
 	}

@@ -3,6 +3,7 @@ package member
 import (
 	"bytes"
 
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -13,7 +14,7 @@ const jobOverhead, jobKeyCopies = 4 << 10, 16
 // jobMemory reports whether t claims, delays or moves an existing job of a coord.Queue, and returns the memory that t needs until
 // the next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
-	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte("/claims/")) || hasPut(&kv.Txn{Success: t.Failure}) {
+	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims)) || hasPut(&kv.Txn{Success: t.Failure}) {
 		return 0, false
 	}
 	overhead := jobOverhead + jobKeyCopies*int64(len(t.Compare[0].Key))
@@ -23,7 +24,7 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	for i := range t.Success {
 		op := &t.Success[i]
 		moves := op.Kind == kv.OpDelete && op.End == nil
-		if !moves && !op.IgnoreValue || !bytes.Contains(op.Key, []byte("/jobs/")) {
+		if !moves && !op.IgnoreValue || !bytes.Contains(op.Key, []byte(queuekey.Jobs)) {
 			continue
 		}
 		view := n.machine.View()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -53,7 +54,7 @@ func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Chec
 
 // storesReason reports whether a worker stores the reason of a failure with op: in the claim of a delay, or beside a dead letter.
 func storesReason(op kv.Op) bool {
-	return op.Kind == kv.OpPut && (op.TTL > 0 && len(op.Value) > 0 || bytes.HasSuffix(op.Key, []byte("/reason")))
+	return op.Kind == kv.OpPut && (op.TTL > 0 && len(op.Value) > 0 || bytes.HasSuffix(op.Key, []byte(queuekey.Reason)))
 }
 
 // shrinks reports whether t writes fewer bytes than its keys have now.

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -161,7 +162,7 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 // isDenied reports whether the caller may not delete jobs. A transaction without conditions never executes its
 // Failure branch, but the store checks the permissions of both branches.
 func (w *worker) isDenied(ctx context.Context) bool {
-	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + "/jobs/")}}})
+	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + queuekey.Jobs)}}})
 	return errors.Is(err, kv.ErrPermissionDenied)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
 )
@@ -71,7 +72,7 @@ func (c *Condition) Store(s kv.Store) (kv.Store, error) {
 				output.Printable([]byte(c.name)), LockVariable),
 			"Start the script with 'concord lock "+output.ShellQuote(c.name)+" -- SCRIPT'.",
 		)
-	case name != c.name && name != c.name+"/claims" || lease == "": // the second form is a job of the queue c.name
+	case name != c.name && name+"/" != c.name+queuekey.Claims || lease == "": // the second form is a job of the queue c.name
 		return nil, clierr.Usage(
 			fmt.Errorf("this process does not hold the lock %s; it holds the lock %s; nothing was written",
 				output.Printable([]byte(c.name)), output.Printable([]byte(name))),

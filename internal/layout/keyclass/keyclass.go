@@ -5,10 +5,10 @@ package keyclass
 import (
 	"cmp"
 	"path"
-	"strconv"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/layout/lockkey"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
@@ -41,31 +41,20 @@ func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	return Of(cmp.Or(after, before))
 }
 
-// inQueue recognizes the layout that coord/jobkeys.go describes.
+// inQueue recognizes the layout of package queuekey.
 func inQueue(key string, k *kv.KeyValue) bool {
 	dir, name := path.Split(key)
 	in := func(folder string) bool { return strings.HasSuffix(dir, folder) }
 	switch {
-	case in("/jobs/"), in("/claims/"), in("/dead/"):
-		return IsQueueEntry(name)
-	case in("/job-ids/"):
+	case in(queuekey.Jobs), in(queuekey.Claims), in(queuekey.Dead):
+		return queuekey.IsEntry(name)
+	case in(queuekey.IDs):
 		return k.Expires != 0
-	case in("/workers/"):
+	case in(queuekey.Workers):
 		return k.Lease != 0 && name == "lease-"+k.Lease.String()
 	case name == "reason":
 		dir, name = path.Split(strings.TrimSuffix(dir, "/"))
-		return in("/dead/") && IsQueueEntry(name)
+		return in(queuekey.Dead) && queuekey.IsEntry(name)
 	}
 	return false
-}
-
-// IsQueueEntry reports whether text has the form TIME-ID-DELIVERIES, with which the key of a job ends.
-func IsQueueEntry(text string) bool {
-	parts := strings.Split(text, "-")
-	if len(parts) != 3 || len(parts[0]) != 16 || strings.Contains(parts[1], "/") {
-		return false
-	}
-	_, badTime := strconv.ParseUint(parts[0], 16, 64)
-	_, badCount := strconv.ParseUint(parts[2], 10, 63)
-	return badTime == nil && badCount == nil
 }

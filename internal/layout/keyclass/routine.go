@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 )
@@ -59,11 +60,11 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 // change of these keys is therefore not routine.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
-	case strings.HasSuffix(dir, "/jobs/") && after == nil:
+	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:
 		return IfBeforeClaim
-	case strings.HasSuffix(dir, "/jobs/"):
+	case strings.HasSuffix(dir, queuekey.Jobs):
 		return IfAfterClaim
-	case strings.HasSuffix(dir, "/dead/"), name == "reason" && before.Expires == 0:
+	case strings.HasSuffix(dir, queuekey.Dead), name == "reason" && before.Expires == 0:
 		return Never
 	}
 	return Always

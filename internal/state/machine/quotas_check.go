@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 )
@@ -23,7 +24,7 @@ const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key belongs to the lock for which the idle workers of a queue wait.
 func isIdleWorker(key []byte, lease kv.LeaseID) bool {
-	return lease != 0 && bytes.HasSuffix(key, strconv.AppendInt([]byte("/waiting/"), int64(lease), 16))
+	return lease != 0 && bytes.HasSuffix(key, strconv.AppendInt([]byte(queuekey.Waiting+"/"), int64(lease), 16))
 }
 
 // growth is a change of the use of a quota.

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/layout/queuekey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,9 +23,9 @@ func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
 		switch parent := k.Key[:bytes.LastIndexByte(k.Key, '/')+1]; {
-		case bytes.HasSuffix(parent, []byte("/claims/")):
+		case bytes.HasSuffix(parent, []byte(queuekey.Claims)):
 			return len(k.Key) + len(k.Value)
-		case !bytes.Equal(parent, last) && (bytes.HasSuffix(parent, []byte("/jobs/")) || bytes.HasSuffix(parent, []byte("/dead/"))):
+		case !bytes.Equal(parent, last) && (bytes.HasSuffix(parent, []byte(queuekey.Jobs)) || bytes.HasSuffix(parent, []byte(queuekey.Dead))):
 			last = append(last[:0], parent...)
 			return len(k.Key)
 		}

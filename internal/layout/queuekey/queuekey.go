@@ -1,0 +1,58 @@
+// Package queuekey defines the keys of a work queue.
+//
+// A job is stored in the key NAME/jobs/ENTRY. ENTRY has the form TIME-ID-DELIVERIES: the time at which the job was added
+// or its delay ends, the job ID, and the number of earlier deliveries.
+package queuekey
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The parts of the keys after the name of the queue.
+const (
+	Jobs    = "/jobs/"
+	Claims  = "/claims/" // a worker claims a job with the leased key NAME/claims/ENTRY
+	Waiting = "/waiting" // the lock for which idle workers wait
+	Dead    = "/dead/"   // a dead letter has the keys NAME/dead/ENTRY and NAME/dead/ENTRY/reason
+	Reason  = "/reason"
+	IDs     = "/job-ids/" // NAME/job-ids/ID has a TTL, and remembers an ID that a caller has chosen
+	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
+)
+
+// An entry cannot contain further dashes or a slash. Workers of version 0.2.0 report and retain the escaped ID.
+var (
+	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
+	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")
+)
+
+// IDKey returns the key that remembers a job ID.
+func IDKey(queue, id string) string { return queue + IDs + escapeID.Replace(id) }
+
+// NewEntry returns the last part of the key of a job.
+func NewEntry(at time.Time, id string, deliveries int64) string {
+	return fmt.Sprintf("%016x-%s-%d", uint64(at.UnixNano()), escapeID.Replace(id), deliveries)
+}
+
+// ParseEntry is the inverse of NewEntry. Another program can have created an entry of any form.
+func ParseEntry(entry string) (id string, deliveries int64) {
+	parts := strings.Split(entry, "-")
+	if len(parts) != 3 {
+		return entry, 0
+	}
+	deliveries, _ = strconv.ParseInt(parts[2], 10, 64)
+	return unescapeID.Replace(parts[1]), deliveries
+}
+
+// IsEntry reports whether text has the form TIME-ID-DELIVERIES, with which the key of a job ends.
+func IsEntry(text string) bool {
+	parts := strings.Split(text, "-")
+	if len(parts) != 3 || len(parts[0]) != 16 || strings.Contains(parts[1], "/") {
+		return false
+	}
+	_, badTime := strconv.ParseUint(parts[0], 16, 64)
+	_, badCount := strconv.ParseUint(parts[2], 10, 63)
+	return badTime == nil && badCount == nil
+}
