@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/registry"
@@ -217,5 +218,5 @@ type Admin interface {
 // "sk_concord_…". If authentication is enabled, these calls have the rights of the token. They return
 // [kv.ErrInvalidAuthToken] if the token is invalid, unknown, revoked or expired.
 func WithToken(ctx context.Context, secret string) context.Context {
-	return member.WithToken(ctx, secret)
+	return access.WithToken(ctx, secret)
 }

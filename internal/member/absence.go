@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
@@ -95,7 +97,7 @@ func (a *absence) askCause(ctx context.Context) removalResponse {
 	}
 	for _, rejected := range a.rejections() {
 		var r removalResponse
-		short, cancel := context.WithTimeout(ctx, peerCallTimeout)
+		short, cancel := context.WithTimeout(ctx, peercall.Timeout)
 		err := n.callPeer(short, rejected.Addr, removalRequest{n.id}, &r)
 		cancel()
 		switch {
@@ -146,5 +148,5 @@ func prepareRejoin(cfg *Config) error {
 	}
 	cfg.Logger.Warn("the cluster removed this member while it was absent; joining with a new member ID", "old-data", renamed)
 	return memberfile.Save(cfg.Hooks.Files, cfg.Dir,
-		memberfile.File{ID: randomID(), Name: old.Name, ClusterName: old.ClusterName, RejoinAt: old.RejoinAt})
+		memberfile.File{ID: membership.RandomID(), Name: old.Name, ClusterName: old.ClusterName, RejoinAt: old.RejoinAt})
 }

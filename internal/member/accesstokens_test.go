@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 )
@@ -52,7 +53,7 @@ func TestAccessTokensOnAllMembers(t *testing.T) {
 		t.Errorf("authentication revision %d after an access token was created, want %d; users must log in again", got, revision)
 	}
 	for i, n := range nodes {
-		ctx := WithToken(t.Context(), secret)
+		ctx := access.WithToken(t.Context(), secret)
 		for name, err := range tokenCalls(ctx, n) {
 			want := error(nil)
 			if name != "put x" && name != "range b" {
@@ -72,10 +73,10 @@ func TestAccessTokensOnAllMembers(t *testing.T) {
 		} else if list[0].LastUsed.IsZero() {
 			t.Errorf("member %d: the access token has no time of last use", i)
 		}
-		for name, err := range tokenCalls(WithToken(t.Context(), secret[1:]), n) {
+		for name, err := range tokenCalls(access.WithToken(t.Context(), secret[1:]), n) {
 			checkErr(t, name+" with a damaged token", err, kv.ErrInvalidAuthToken)
 		}
-		for name, err := range tokenCalls(WithToken(t.Context(), kv.NewSecretToken()), n) {
+		for name, err := range tokenCalls(access.WithToken(t.Context(), kv.NewSecretToken()), n) {
 			checkErr(t, name+" with an unknown token", err, kv.ErrInvalidAuthToken)
 		}
 	}
@@ -83,14 +84,14 @@ func TestAccessTokensOnAllMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {
-		for name, err := range tokenCalls(WithToken(t.Context(), secret), n) {
+		for name, err := range tokenCalls(access.WithToken(t.Context(), secret), n) {
 			checkErr(t, name+" with a revoked token", err, kv.ErrInvalidAuthToken)
 		}
 	}
 	if _, err := nodes[0].DisableAuth(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	_, err := nodes[0].Put(WithToken(t.Context(), secret), "b", "1")
+	_, err := nodes[0].Put(access.WithToken(t.Context(), secret), "b", "1")
 	checkErr(t, "put while authentication is off", err, nil)
 }
 
@@ -115,10 +116,10 @@ func TestTokenCallerWithoutAuth(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &kv.Caller{User: "token:app", Token: id.Mark()}
-	if diff := cmp.Diff(want, n.caller(WithToken(t.Context(), secret))); diff != "" {
+	if diff := cmp.Diff(want, n.Caller(access.WithToken(t.Context(), secret))); diff != "" {
 		t.Errorf("caller (-want +got):\n%s", diff)
 	}
-	_, err := n.Put(WithToken(t.Context(), kv.NewSecretToken()), "a", "1")
+	_, err := n.Put(access.WithToken(t.Context(), kv.NewSecretToken()), "a", "1")
 	checkErr(t, "put with an unknown token while authentication is off", err, nil)
 }
 
@@ -146,7 +147,7 @@ func TestWatchEndsWithToken(t *testing.T) {
 			ended, started := make(chan error, len(nodes)), make(chan bool, len(nodes))
 			for _, n := range nodes {
 				go func() {
-					for batch, err := range n.Watch(WithToken(t.Context(), secret), kv.WatchRequest{Key: []byte("b")}) {
+					for batch, err := range n.Watch(access.WithToken(t.Context(), secret), kv.WatchRequest{Key: []byte("b")}) {
 						if err != nil {
 							ended <- err
 							return
@@ -222,11 +223,11 @@ func TestBootstrapAuth(t *testing.T) {
 		if i == root {
 			want = nil
 		}
-		_, err = n.Put(WithToken(ctx, secrets[i]), "a", "1")
+		_, err = n.Put(access.WithToken(ctx, secrets[i]), "a", "1")
 		checkErr(t, fmt.Sprintf("put with the token of member %d", i), err, want)
 	}
 	n := nodes[0]
-	_, err := n.RevokeAccessToken(WithToken(ctx, secrets[root]), ids[root])
+	_, err := n.RevokeAccessToken(access.WithToken(ctx, secrets[root]), ids[root])
 	checkErr(t, "revoke the only root token", err, kv.ErrLastRoot)
 	second, id := newSecretToken(t)
 	for range 2 { // the second call has no effect
@@ -234,12 +235,12 @@ func TestBootstrapAuth(t *testing.T) {
 	}
 	_, err = n.RevokeAccessToken(anonymous, id)
 	checkErr(t, "revoke without a user", err, kv.ErrUserEmpty)
-	_, err = n.Get(ctx, RevokedTokenKey(id), kv.Strong)
+	_, err = n.Get(ctx, access.RevokedTokenKey(id), kv.Strong)
 	checkErr(t, "read the record of a denied revocation", err, kv.ErrKeyNotFound)
-	_, err = n.RevokeAccessToken(WithToken(ctx, second), ids[root])
+	_, err = n.RevokeAccessToken(access.WithToken(ctx, second), ids[root])
 	checkErr(t, "revoke the first root token", err, nil)
-	checkValue(t, n, RevokedTokenKey(ids[root]), "")
-	list, _, err := n.AccessTokens(WithToken(ctx, second))
+	checkValue(t, n, access.RevokedTokenKey(ids[root]), "")
+	list, _, err := n.AccessTokens(access.WithToken(ctx, second))
 	checkErr(t, "list the access tokens", err, nil)
 	if len(list) != 1 || list[0].ID != id {
 		t.Errorf("access tokens %+v, want only %v", list, id)
@@ -269,7 +270,7 @@ func TestAccessQueriesAfterRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = open(t, dir)
-	ctx := WithToken(t.Context(), secret)
+	ctx := access.WithToken(t.Context(), secret)
 	for _, c := range []struct {
 		key, end string
 		reason   kv.AccessReason

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -38,9 +40,9 @@ func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr 
 	if err := n.initSecurity(); err != nil {
 		return PeerUnknown, err
 	}
-	n.transport = n.newTransport(memberfile.File{ID: randomID()}, nil, nil) // for calls only
-	var response statusResponse
-	err := n.callPeer(ctx, addr, statusRequest{true}, &response)
+	n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
+	var response reports.StatusResponse
+	err := n.callPeer(ctx, addr, reports.StatusRequest{Status: true}, &response)
 	_, starting := errors.AsType[*transport.RemoteError](err)
 	switch s := response.Status; {
 	case !connected.Load() || starting || s != nil && s.Report.Cluster != cluster:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
@@ -253,4 +254,15 @@ func (c *Config) validatePeers() error {
 		return kv.Errorf(kv.InvalidArgument, "a list of peers is set, but no peer address for this member")
 	}
 	return nil
+}
+
+func validatePlacement(c *Config) error {
+	switch {
+	case !c.NeverVote:
+	case !c.hasPeers():
+		return kv.Errorf(kv.InvalidArgument, "%s needs other members: set a cluster name or a list of peers", membership.NeverVoteFeature)
+	case c.OperatorManaged:
+		return kv.Errorf(kv.InvalidArgument, "%s needs the autopilot: with manual member management, add it as a learner", membership.NeverVoteFeature)
+	}
+	return kv.CheckZone(c.Zone)
 }

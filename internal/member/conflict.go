@@ -13,6 +13,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -135,7 +137,9 @@ func (n *Node) endConflict(m kv.Member) {
 		return
 	}
 	c.change(func() {
-		maps.DeleteFunc(c.others, func(_ uint64, d foreignCluster) bool { return sharesAddr(kv.Member{PeerAddrs: d.OtherAddrs}, m) })
+		maps.DeleteFunc(c.others, func(_ uint64, d foreignCluster) bool {
+			return membership.SharesAddr(kv.Member{PeerAddrs: d.OtherAddrs}, m)
+		})
 		c.recorded = c.recorded && len(c.others) > 0
 	})
 }
@@ -143,7 +147,7 @@ func (n *Node) endConflict(m kv.Member) {
 // conflict describes the other clusters and the other histories of this cluster, or returns "" if there are none. The
 // boolean result is true if this member must reject writes because of them.
 func (n *Node) conflict() (reason string, reject bool) {
-	reason, reject, _ = duplicates(n)
+	reason, reject, _ = n.duplicates()
 	switch h := n.histories.Conflict(); {
 	case h == nil:
 		return reason, reject
@@ -156,7 +160,7 @@ func (n *Node) conflict() (reason string, reject bool) {
 
 // duplicates describes the other clusters that have the same name and secret, and the copies of this member. reject is
 // true if n is the only voter, and no operator has chosen to keep its data. onlyCopy is true if there is no other cluster.
-func duplicates(n *Node) (reason string, reject, onlyCopy bool) {
+func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
 		return "", false, false
@@ -214,7 +218,7 @@ func (n *Node) conflictCondition() kv.Condition {
 		c.Reason += "; writes are rejected"
 	} else if n.histories.Conflict() != nil && n.replica.Status().Leaderless {
 		c.Minor = false // the other voters may never return
-	} else if _, _, onlyCopy := duplicates(n); onlyCopy {
+	} else if _, _, onlyCopy := n.duplicates(); onlyCopy {
 		c.Reason, c.Next = "two processes have the ID of this member: "+reason, resolveCopy
 	}
 	return c
@@ -264,7 +268,7 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 // A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
 // restart with the same configuration would discard the data because of the conflict.
 func (n *Node) saveMismatch() error {
-	reason, reject, _ := duplicates(n)
+	reason, reject, _ := n.duplicates()
 	conflict := reject || reason != "" && !n.cfg.KeepData
 	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
 	if n.savedMemberFile().DataMismatch == mismatch {
@@ -297,7 +301,7 @@ func (n *Node) searchConflict(ctx context.Context) error {
 // an announcement that has this member's ID. That can also be an old announcement of this member,
 // so checkCopy records a conflict only if another process responds with this ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
-	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout)
 	defer cancel()
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)

@@ -20,7 +20,7 @@ type contactMessage struct {
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
 
 // openContacts sets the addresses and the histories of n. The state of n must be open.
-func openContacts(n *Node, id memberfile.File) error {
+func (n *Node) openContacts(id memberfile.File) error {
 	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
 		return memberFileError(err)
@@ -43,12 +43,12 @@ func openContacts(n *Node, id memberfile.File) error {
 	}, saved)
 	if n.transport != nil && !n.cfg.OperatorManaged {
 		n.addPeers(n.machine.Members())
-		n.contacts = contacts.New(contactHost(n, kv.ClusterID(id.ClusterID)))
+		n.contacts = contacts.New(n.contactHost(kv.ClusterID(id.ClusterID)))
 	}
 	return nil
 }
 
-func contactHost(n *Node, cluster kv.ClusterID) contacts.Host {
+func (n *Node) contactHost(cluster kv.ClusterID) contacts.Host {
 	return contacts.Host{
 		Cluster: cluster, Member: n.id, Name: n.cfg.Name, Interval: n.cfg.ElectionTimeout,
 		Machine: n.machine, Transport: n.transport, Raft: n.replica.Status, Addresses: n.addresses, Histories: n.histories,
@@ -68,7 +68,7 @@ func contactHost(n *Node, cluster kv.ClusterID) contacts.Host {
 	}
 }
 
-func serveContact(n *Node, _ context.Context, r contactMessage) (contactMessage, error) {
+func (n *Node) serveContact(_ context.Context, r contactMessage) (contactMessage, error) {
 	if n.contacts == nil {
 		return contactMessage{}, kv.ErrUnsupported
 	}
@@ -76,7 +76,7 @@ func serveContact(n *Node, _ context.Context, r contactMessage) (contactMessage,
 }
 
 // contactLoop returns the loop that contacts other processes.
-func contactLoop(n *Node) func(context.Context) error {
+func (n *Node) contactLoop() func(context.Context) error {
 	return func(ctx context.Context) error {
 		if n.contacts != nil {
 			n.contacts.Run(ctx)
@@ -89,7 +89,7 @@ func contactLoop(n *Node) func(context.Context) error {
 const firstContactTimeout = 2 * time.Second
 
 // searchHistories keeps a recovered member from accepting a write next to a reachable original.
-func searchHistories(ctx context.Context, n *Node) {
+func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)
 		defer cancel()

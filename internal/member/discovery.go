@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/discovery"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -241,7 +242,7 @@ func Discover(ctx context.Context, d time.Duration, cfg Config) (DiscoveryResult
 	if err := errors.Join(n.cfg.validateCluster(), n.initSecurity()); err != nil {
 		return DiscoveryResult{}, err
 	}
-	n.transport = n.newTransport(memberfile.File{ID: randomID()}, nil, nil) // for calls only
+	n.transport = n.newTransport(memberfile.File{ID: membership.RandomID()}, nil, nil) // for calls only
 	found, err := discovery.Scan(ctx, n.discoveryConfig(), d)
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		return DiscoveryResult{}, kv.Errorf(kv.InvalidArgument, "%w", err)

@@ -13,7 +13,7 @@ func (n *Node) heapBytes() int64 {
 	if n.cfg.Hooks.Heap != nil {
 		return n.cfg.Hooks.Heap()
 	}
-	temporary := func() int64 { return n.loadServerStats().ReservedBytes + n.machine.UploadBytes() }
+	temporary := func() int64 { return n.ServerStats().ReservedBytes + n.machine.UploadBytes() }
 	// The difference can be negative, because the heap size is measured at garbage collections. The
 	// last one can have run before the ballast or the memory of the requests was allocated.
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)

@@ -2,12 +2,11 @@ package member
 
 import (
 	"cmp"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,7 +20,7 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 		if err := n.checkNoData(); err != nil {
 			return f, err
 		}
-		f = memberfile.File{ID: randomID()}
+		f = memberfile.File{ID: membership.RandomID()}
 	case err != nil:
 		return f, memberFileError(err)
 	case n.cfg.Rejoin && (f.DataMismatch || hasDiscardableHistory(&n.cfg)):
@@ -117,14 +116,4 @@ func (n *Node) savedMemberFile() memberfile.File {
 	n.memberFile.mu.Lock()
 	defer n.memberFile.mu.Unlock()
 	return n.memberFile.file
-}
-
-func randomID() uint64 {
-	var b [8]byte
-	for {
-		_, _ = rand.Read(b[:]) // never returns an error
-		if id := binary.LittleEndian.Uint64(b[:]); id != 0 {
-			return id
-		}
-	}
 }

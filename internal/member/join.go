@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -24,7 +26,7 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	var response joinResponse
 	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported)
 	if self.NeverVote && kv.CodeOf(err) == kv.Unsupported {
-		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", neverVoteFeature, err, kv.ErrLevelTooLow)
+		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", membership.NeverVoteFeature, err, kv.ErrLevelTooLow)
 	}
 	if err == nil && len(response.Recoveries) > 0 {
 		err = memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, memberfile.Branches{Recoveries: response.Recoveries})
@@ -82,7 +84,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
 		return membersResponse{}, err
 	}
-	m, err := placement{n}.admit(m)
+	m, err := n.NewEntry(m)
 	if err != nil {
 		return membersResponse{}, err
 	}
@@ -91,15 +93,15 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		switch {
 		case other.ID == m.ID:
 			changes = nil // the response to an earlier request was lost
-		case !sharesAddr(other, m):
+		case !membership.SharesAddr(other, m):
 		case other.Name == "", other.Name == m.Name && other.Learner:
 			changes = append([]machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}}}, changes...)
-		case other.Learner && (placement{n}).isDead(other.ID):
+		case other.Learner && n.IsDead(other.ID):
 			changes = append([]machine.MemberChange{n.machine.AbsentRemoval(other.ID)}, changes...)
 		}
 	}
 	if len(changes) > 0 {
-		if err := n.changeMembers(ctx, changes...); err != nil {
+		if err := n.ChangeMembers(ctx, changes...); err != nil {
 			return membersResponse{}, err
 		}
 	}
@@ -107,10 +109,6 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		return membersResponse{}, err
 	}
 	return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
-}
-
-func sharesAddr(a, b kv.Member) bool {
-	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
 }
 
 // claimMembership asks the cluster for the ID of the member that an operator has added with the
@@ -154,12 +152,12 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 	hasID := func(other kv.Member) bool { return other.ID == m.ID }
 	majority := false
 	if slices.ContainsFunc(n.machine.Members(), hasID) {
-		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peerCallTimeout/2))
+		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peercall.Timeout/2))
 		majority = n.barrier(short, kv.Strong) == nil
 		cancel()
 	}
 	members := n.machine.Members()
-	if !slices.ContainsFunc(members, func(other kv.Member) bool { return sharesAddr(other, m) }) {
+	if !slices.ContainsFunc(members, func(other kv.Member) bool { return membership.SharesAddr(other, m) }) {
 		// This member may have an outdated member list.
 		if err := n.barrier(ctx, kv.Strong); err != nil {
 			return membersResponse{}, err
@@ -168,7 +166,7 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 	}
 	for _, other := range members {
 		switch {
-		case !sharesAddr(other, m):
+		case !membership.SharesAddr(other, m):
 			continue
 		case hasID(other) && other.Name == "" && majority:
 			if err := n.UpdateMember(ctx, kv.Member{ID: m.ID, Name: m.Name}); err != nil {
@@ -213,7 +211,7 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 }
 
 // serveJoin admits a member, and tells it the recoveries that have led to this history.
-func serveJoin(n *Node, ctx context.Context, r joinRequest) (joinResponse, error) {
+func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
 	return joinResponse{members, n.histories.Recoveries()}, err
 }

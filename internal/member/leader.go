@@ -60,7 +60,7 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 		compare := consistency.New(consistency.Config{Cluster: comparedCluster{n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
 		loops = append(loops, compare.Run)
 		if !n.cfg.OperatorManaged {
-			loops = append(loops, n.autopilot.Run)
+			loops = append(loops, n.RunAutopilot)
 		}
 	}
 	return loops

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -28,7 +29,7 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	}
 	for {
 		if random {
-			g.ID = kv.LeaseID(max(1, randomID()>>1))
+			g.ID = kv.LeaseID(max(1, membership.RandomID()>>1))
 		}
 		res, err := n.leaseCall(ctx, observe.OpLeaseGrant, 0, func(dst []byte) []byte { return machine.EncodeGrant(dst, g.ID, g.TTL) })
 		if random && errors.Is(err, kv.ErrLeaseExists) {

@@ -11,15 +11,17 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
-	"github.com/concord-kv/concord/internal/member/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
 	"github.com/concord-kv/concord/internal/member/peertls"
+	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/member/watch"
@@ -34,6 +36,11 @@ import (
 // Node is one member. It implements [kv.Store] and [kv.Cluster]. All methods are safe for concurrent use.
 // After Close, or after the member has failed, methods return [kv.ErrClosed].
 type Node struct {
+	// The parts with public methods. No part holds the Node; parts.go gives each one what it needs.
+	*access.Access
+	*membership.Membership
+	*reports.Reporter
+
 	// Set by Open, then read only.
 	cfg       Config
 	log       *slog.Logger
@@ -51,7 +58,6 @@ type Node struct {
 	addresses *contacts.Addresses
 	histories *contacts.Histories
 	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
-	autopilot *autopilot.Autopilot
 	watches   *watch.Set
 	rules     *rules.Host
 	Backups   *backups.Host
@@ -62,22 +68,15 @@ type Node struct {
 	memoryScarce chan struct{}
 	events       *events.Events
 	counters     *stats.Counters
-	history      *stats.History
 	passwords    *password.Hasher
 
 	memberFile struct { // member.json
 		mu   sync.Mutex
 		file memberfile.File
 	}
-	conflicts   conflicts
-	unfit       unfitLearners
-	secretFile  atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
-	service     service
-	serverStats atomic.Pointer[func() kv.ServerStats] // set by the server in front of this member
-	// serverCallers is set by [kv.Capabilities.ReportCallers].
-	serverCallers  atomic.Pointer[func() []kv.CallerUsage]
-	equalSettings  atomic.Pointer[map[string]string] // see kv.MemberReport.Settings
-	renewingTokens sync.Map                          // IDs of login tokens that a call is renewing
+	conflicts  conflicts
+	secretFile atomic.Pointer[string] // replaces Config.Cluster.SecretFile after a replacement of the keys
+	service    service
 
 	closers       []closer           // run by Close in reverse order
 	stopLoops     context.CancelFunc // nil until the loops run
@@ -96,6 +95,7 @@ type Node struct {
 var (
 	_ kv.Store           = (*Node)(nil)
 	_ kv.Cluster         = (*Node)(nil)
+	_ kv.ClusterAdmin    = (*Node)(nil)
 	_ kv.CallbackWatcher = (*Node)(nil)
 )
 
@@ -103,7 +103,7 @@ func newNode(cfg Config) *Node {
 	return &Node{
 		cfg: cfg, log: cfg.Logger, done: make(chan struct{}), events: events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		memoryScarce: make(chan struct{}, 1),
-		counters:     new(stats.Counters), history: new(stats.History), passwords: password.NewHasher(),
+		counters:     new(stats.Counters), passwords: password.NewHasher(),
 		conflicts: conflicts{changed: make(chan struct{}, 1), others: map[uint64]foreignCluster{}},
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/journaling"
-	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/member/watch"
@@ -119,9 +118,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
-	loops := append(n.leaderTasks(), n.runReplica, n.sampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, placement{n}.publish, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.reportStatus, n.watches.Run, contactLoop(n))
+	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
+		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
+		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop())
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
 		if err != nil {
@@ -132,7 +131,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill)
 	}
 	n.start(loops...)
-	searchHistories(ctx, n)
+	n.searchHistories(ctx)
 	if n.transport != nil && !cfg.ServeConflict {
 		if err := n.searchConflict(ctx); err != nil {
 			return nil, err
@@ -248,12 +247,12 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.onClose("machine", func() error { n.machine.Close(); return nil })
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
-	n.autopilot = autopilot.New(autopilot.Config{Cluster: managedCluster{n}, Interval: n.cfg.ElectionTimeout, Logger: n.log})
+	n.Access = n.newAccess()
 	var m replica.Machine = n.machine
 	if n.cfg.Hooks.WrapMachine != nil {
 		m = n.cfg.Hooks.WrapMachine(m)
 	}
-	n.journal = journaling.New(journalHost(n), n.machine)
+	n.journal = journaling.New(n.journalHost(), n.machine)
 	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
@@ -270,21 +269,23 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		cfg.Transport = n.transport
 	}
 	if n.transport != nil && !n.cfg.OperatorManaged {
-		cfg.Rank = managedCluster{n}.rank
+		cfg.Rank = func(voter uint64) int { return n.Rank(voter) } // the membership needs the replica, so it does not exist yet
 	}
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
 	}
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
-	n.Backups = newBackupHost(n)
-	n.rules = newRulesHost(n)
-	n.Keys = newKeyHost(n)
+	n.Reporter = n.newReporter(kv.ClusterID(id.ClusterID))
+	n.Membership = n.newMembership()
+	n.Backups = n.newBackupHost()
+	n.rules = n.newRulesHost()
+	n.Keys = n.newKeyHost()
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)
 	}
-	return openContacts(n, id)
+	return n.openContacts(id)
 }
 
 // checkComplete returns an error if the log or the snapshots are missing. A member without its log

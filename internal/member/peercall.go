@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
-	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -60,29 +59,6 @@ type (
 		Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
 	}
 
-	statusRequest struct {
-		Status bool `json:"figures"`
-	}
-	statusResponse struct {
-		Status *memberStatus `json:"figures,omitempty"`
-	}
-
-	autopilotRequest struct {
-		Autopilot bool `json:"judgement"`
-	}
-	autopilotResponse struct {
-		Report *autopilot.Report `json:"judgement,omitempty"`
-	}
-
-	// leadRequest asks whether the receiver can take over the leadership.
-	leadRequest struct {
-		Lead bool `json:"lead"`
-	}
-	leadResponse struct {
-		Member  kv.MemberID `json:"member,string"`
-		CanLead bool        `json:"can_lead"`
-	}
-
 	// removalRequest asks why a member was removed.
 	removalRequest struct {
 		Member kv.MemberID `json:"removal,string"`
@@ -109,14 +85,6 @@ type (
 		Hashes *consistency.Hashes `json:"hashes,omitempty"`
 	}
 
-	// changeMembersRequest requests a change of the member list from the leader. Caller is nil for a change that the
-	// member itself requests.
-	changeMembersRequest struct {
-		Changes []machine.MemberChange `json:"change"`
-		Caller  *kv.Caller             `json:"caller,omitempty"`
-		Author  *kv.Author             `json:"author,omitempty"`
-	}
-
 	emptyResponse struct{}
 )
 
@@ -132,46 +100,31 @@ var peerMethods = []struct {
 	name   string
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
 }{
-	{"join", handler(serveJoin)},
+	{"join", handler((*Node).serveJoin)},
 	{"join-never-vote", handler(func(n *Node, ctx context.Context, r neverVoteRequest) (joinResponse, error) {
-		return serveJoin(n, ctx, joinRequest(r))
+		return n.serveJoin(ctx, joinRequest(r))
 	})},
-	{"lead", handler(func(n *Node, _ context.Context, _ leadRequest) (leadResponse, error) {
-		return leadResponse{n.id, managedCluster{n}.canLead()}, nil
-	})},
+	{"lead", handler((*Node).ServeLead)},
 	{"removal", handler(func(n *Node, _ context.Context, r removalRequest) (removalResponse, error) {
 		return removalResponse{n.machine.RemovalOf(r.Member), n.machine.Settings().DeadAfter}, nil
 	})},
-	{"contact", handler(serveContact)},
+	{"contact", handler((*Node).serveContact)},
 	{"claim", handler((*Node).confirmClaim)},
 	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
 		return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
 	})},
-	{"figures", handler(func(n *Node, _ context.Context, _ statusRequest) (statusResponse, error) {
-		return statusResponse{n.memberStatus()}, nil
-	})},
-	{"judgement", handler(func(n *Node, _ context.Context, _ autopilotRequest) (autopilotResponse, error) {
-		report := n.autopilot.Report()
-		return autopilotResponse{&report}, nil
-	})},
+	{"figures", handler((*Node).ServeStatus)},
+	{"judgement", handler((*Node).ServeAutopilot)},
 	{"journal", handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {
 		return n.journal.Serve(ctx, r)
 	})},
 	{"keys", handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
-	{"callers", handler(func(n *Node, _ context.Context, _ callersRequest) (*callersResponse, error) {
-		return localCallers(n), nil
-	})},
+	{"callers", handler((*Node).ServeCallers)},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
 		return hashesResponse{n.stateHashes(r.Indexes)}, nil
 	})},
-	{"change", handler(func(n *Node, ctx context.Context, r changeMembersRequest) (emptyResponse, error) {
-		if r.Caller != nil {
-			ctx = kv.WithCaller(ctx, *r.Caller)
-		}
-		ctx = kv.WithAuthor(ctx, *cmp.Or(r.Author, &kv.Author{Interface: kv.InterfaceEmbedded}))
-		return emptyResponse{}, n.changeAsLeader(ctx, 0, r.Changes)
-	})},
+	{"change", handler((*Node).ServeChange)},
 }
 
 func handler[Request, Response any](
@@ -186,8 +139,6 @@ func handler[Request, Response any](
 	}
 }
 
-const peerCallTimeout = 5 * time.Second
-
 func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(data, &fields); err != nil {
@@ -195,10 +146,10 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	}
 	// A recovered member keeps its ID, so its old cluster would accept its status, hashes and journal.
 	var sender contacts.Sender
-	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, knownMembers(n)) {
+	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, n.knownMembers()) {
 		return encodeError(errOtherHistory)
 	}
-	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peerCallTimeout)
+	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peercall.Timeout)
 	defer cancel()
 	for _, m := range peerMethods {
 		if value := fields[m.name]; value == nil || string(value) == "null" {
@@ -250,50 +201,10 @@ func (c bootstrapClient) Call(ctx context.Context, addr string, payload []byte) 
 	return c.Transport.Call(ctx, addr, append([]byte{callBootstrap}, payload...))
 }
 
-const statusTimeout = time.Second
-
-var errNoAddr = errors.New("the member has no known address")
-
-// callMember sends a request to all addresses of the member m at the same time, because some
-// addresses can be outdated. It returns the first response that comes from m. To check this, it
-// calls the callback, which returns the member ID in a response.
-func callMember[Response any](
-	ctx context.Context, n *Node, m kv.Member, request any, member func(*Response) kv.MemberID,
-) (*Response, error) {
-	addrs := n.peerAddrs(m)
-	if len(addrs) == 0 || n.transport == nil {
-		return nil, errNoAddr
+func (n *Node) peerClient() peercall.Client {
+	c := peercall.Client{Addrs: n.peerAddrs}
+	if n.transport != nil {
+		c.Call = n.callPeer
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	type result struct {
-		response *Response
-		err      error
-	}
-	results := make(chan result, len(addrs))
-	for _, addr := range addrs {
-		go func() {
-			response := new(Response)
-			err := n.callPeer(ctx, addr, request, response)
-			switch from := member(response); {
-			case errors.Is(err, context.DeadlineExceeded):
-				err = fmt.Errorf("no response from %s within %v", addr, statusTimeout)
-			case err != nil:
-			case from == 0:
-				err = kv.Errorf(kv.Unsupported, "the member runs a version that does not support this request; run the same version on all members")
-			case from != m.ID:
-				err = kv.Errorf(kv.FailedPrecondition, "address %s belongs to member %v", addr, from)
-			}
-			results <- result{response, err}
-		}()
-	}
-	var errs []error
-	for range addrs {
-		r := <-results
-		if r.err == nil {
-			return r.response, nil
-		}
-		errs = append(errs, r.err)
-	}
-	return nil, errors.Join(errs...)
+	return c
 }

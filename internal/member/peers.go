@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -51,7 +52,7 @@ func (h *peerHandler) ReceiveStream(from uint64, header []byte, body io.Reader) 
 	select {
 	case <-h.serving:
 		return h.node.Load().replica.ReceiveStream(from, header, body)
-	case <-time.After(peerCallTimeout):
+	case <-time.After(peercall.Timeout):
 		return errStarting
 	}
 }
@@ -91,7 +92,7 @@ func (h *peerHandler) PeerDown(id uint64) {
 // inOtherHistory reports whether a member of another history of this cluster responds at one of addrs. It first waits
 // until this member is ready.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), peerCallTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout)
 	defer cancel()
 	select {
 	case <-h.serving:
@@ -112,7 +113,7 @@ func (h *peerHandler) addBootstrapAddrs(addrs ...string) {
 func (n *Node) updatePeers(ctx context.Context) error {
 	for {
 		changed, found, announced := n.machine.ConfigChanged(), n.discovery.nextFound(), n.addresses.Changed()
-		n.addPeers(knownMembers(n))
+		n.addPeers(n.knownMembers())
 		// A member that was removed before this process started is no peer, but must also learn of its removal.
 		for _, id := range n.machine.RemovedIDs() {
 			n.transport.RemovePeer(uint64(id))
@@ -129,7 +130,7 @@ func (n *Node) updatePeers(ctx context.Context) error {
 
 // knownMembers returns the member list, and the members that only a newer list of another member contains. The
 // leader can be one of them.
-func knownMembers(n *Node) []kv.Member {
+func (n *Node) knownMembers() []kv.Member {
 	applied, _ := n.machine.Hash()
 	members := n.machine.Members()
 	for id := range n.addresses.Listed(applied) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -25,7 +26,7 @@ func (c comparedCluster) Hashes(ctx context.Context, m kv.Member, at []kv.Index)
 	if m.ID == c.id {
 		return *c.stateHashes(at), nil
 	}
-	response, err := callMember(ctx, c.Node, m, hashesRequest{at}, func(r *hashesResponse) kv.MemberID {
+	response, err := peercall.Member(ctx, c.peerClient(), m, hashesRequest{at}, func(r *hashesResponse) kv.MemberID {
 		if r.Hashes == nil {
 			return 0
 		}

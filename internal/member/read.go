@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/concord-kv/concord/internal/member/events"
@@ -16,11 +17,11 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	}
 	switch {
 	case level == kv.Eventual:
-		return checkHasData(n)
+		return n.checkHasData()
 	case level == kv.Leader && n.replica.LeaderRead():
 		return nil
 	}
-	if err := checkBlocked(n); err != nil {
+	if err := n.checkBlocked(); err != nil {
 		return err
 	}
 	err := n.replica.ReadIndex(ctx)
@@ -47,7 +48,7 @@ func (n *Node) readRange(ctx context.Context, r *kv.Range) (kv.RangeResult, erro
 	if err := n.barrier(ctx, r.Level); err != nil {
 		return kv.RangeResult{}, err
 	}
-	view := n.machine.ViewAs(n.caller(ctx))
+	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()
 	return view.Range(r)
 }
@@ -89,7 +90,7 @@ func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
 	if err := n.barrier(ctx, txnLevel(t)); err != nil {
 		return kv.TxnResult{}, err
 	}
-	view := n.machine.ViewAs(n.caller(ctx))
+	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()
 	return view.Txn(t)
 }
@@ -120,5 +121,14 @@ func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return machine.View{}, err
 	}
-	return n.machine.ViewAs(n.caller(ctx)), nil
+	return n.machine.ViewAs(n.Caller(ctx)), nil
+}
+
+// checkHasData returns an error until n has the data of its cluster. An empty state would report all keys as missing.
+func (n *Node) checkHasData() error {
+	if n.machine.Cluster() != 0 {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "this member has no data yet: it is %v", cmp.Or(n.CopyProgress(), new(kv.CopyProgress))),
+		"use another member, or wait until the copy is complete")
 }

@@ -11,21 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-func newRulesHost(n *Node) *rules.Host {
-	return &rules.Host{
-		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Barrier: n.barrier, Caller: n.caller, Authorize: n.Authorize,
-		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
-			if err := n.conflictError(); err != nil {
-				return nil, err
-			}
-			return n.propose(ctx, nil, encode)
-		},
-	}
-}
-
 // checkRules returns the verdict with which n proposes t. size is the size of t in bytes. It delays a prefix with a
 // quota whose writes are too fast.
-func checkRules(ctx context.Context, n *Node, t *kv.Txn, size int64) (rules.Check, error) {
+func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
 	check, prefix := n.rules.Check(ctx, t), n.machine.QuotaOf(t)
 	if prefix == "" {
 		return check, nil

@@ -45,9 +45,9 @@ func (n *Node) initSecurity() (err error) {
 	return nil
 }
 
-func newKeyHost(n *Node) *keyhost.Host {
+func (n *Node) newKeyHost() *keyhost.Host {
 	return &keyhost.Host{
-		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.caller, CallAddr: n.callPeer,
+		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
 		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
 		Secrets: func() (ids []string, outdated int) {
 			if n.keys == nil {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -38,35 +39,17 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	if err := validateHistory(s.Retention, s.HistoryBytes); err != nil {
 		return err
 	}
-	if err := validateAutopilot(s.Voters, &s.DeadAfter); err != nil {
+	if err := membership.ValidateAutopilot(s.Voters, &s.DeadAfter); err != nil {
 		return err
 	}
 	change := machine.SettingsChange{
 		LeaderReads: &s.LeaderReads, Retention: &s.Retention, HistoryBytes: &s.HistoryBytes,
 		Autopilot: &s.Autopilot, Voters: &s.Voters, DeadAfter: &s.DeadAfter,
 	}
-	if err := addPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone); err != nil {
+	if err := membership.AddPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone); err != nil {
 		return err
 	}
 	return n.changeSettings(ctx, change)
-}
-
-// addPlacement checks the settings of the autopilot that need feature level 3, and adds them to c.
-func addPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
-	if removeAfter != 0 && (removeAfter < time.Second || removeAfter > kv.MaxTTL) {
-		return kv.Errorf(kv.InvalidArgument, "invalid setting RemoveAfter %v: must be 1s to %v", removeAfter, kv.MaxTTL)
-	}
-	switch err := kv.CheckZone(leaderZone); {
-	case err != nil:
-		return err
-	case m.ClusterLevel() >= machine.Level3:
-		c.RemoveAfter, c.LeaderZone = &removeAfter, &leaderZone
-	case leaderZone != "":
-		return m.RequireLevel(machine.Level3, "a leader zone")
-	case removeAfter != 0:
-		return m.RequireLevel(machine.Level3, "a separate time for the removal of members")
-	}
-	return nil
 }
 
 // changeSettings changes only the settings in c, so that concurrent changes of other settings are not lost.
@@ -114,19 +97,6 @@ func validateHistory(age time.Duration, bytes int64) error {
 	}
 	if bytes < 0 {
 		return kv.Errorf(kv.InvalidArgument, "invalid size of retained history %d bytes: must not be negative", bytes)
-	}
-	return nil
-}
-
-// validateAutopilot checks the autopilot settings and replaces a deadAfter of 0 by the default.
-func validateAutopilot(voters int, deadAfter *time.Duration) error {
-	if voters < 0 || voters > machine.MaxVoters || voters%2 == 0 && voters != 0 {
-		return kv.Errorf(kv.InvalidArgument, "invalid number of voters %d: must be odd and at most %d, or 0 for the default; "+
-			"3 or 5 are recommended, because 4 voters tolerate no more failures than 3", voters, machine.MaxVoters)
-	}
-	*deadAfter = cmp.Or(*deadAfter, machine.DefaultSettings().DeadAfter)
-	if *deadAfter < time.Second || *deadAfter > kv.MaxTTL {
-		return kv.Errorf(kv.InvalidArgument, "invalid setting DeadAfter %v: must be 1s to %v", *deadAfter, kv.MaxTTL)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 
 // checkBlocked fails on a follower that cannot append to its Raft log because its disk is full. Writes and linearizable
 // reads would wait there until they time out. The error wraps [kv.ErrNoLeader], so clients try another member.
-func checkBlocked(n *Node) error {
+func (n *Node) checkBlocked() error {
 	if n.wal.DiskFull() && n.Status().Blocked {
 		return &kv.Error{
 			Code: kv.Unavailable, Err: kv.ErrNoLeader,

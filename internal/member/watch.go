@@ -79,13 +79,13 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 	if err := n.checkServing(); err != nil {
 		return nil, err
 	}
-	if r.Start == 0 || checkHasData(n) != nil {
+	if r.Start == 0 || n.checkHasData() != nil {
 		// The watch must start after all acknowledged changes. Wait until this member has applied them.
 		if err := n.barrier(ctx, kv.Strong); err != nil {
 			return nil, err
 		}
 	}
-	caller := n.caller(ctx)
+	caller := n.Caller(ctx)
 	view := n.machine.ViewAs(caller)
 	defer view.Close()
 	return caller, view.AuthorizeRange(r.Key, r.End)

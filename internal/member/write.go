@@ -46,7 +46,7 @@ func (n *Node) proposeDelayed(ctx context.Context, c *events.Call, delay time.Du
 
 // appendTrailers adds the caller, the author and the trace context to a command.
 func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) []byte {
-	cmd = machine.AppendCaller(cmd, 0, n.caller(ctx))
+	cmd = machine.AppendCaller(cmd, 0, n.Caller(ctx))
 	if n.machine.ClusterLevel() >= machine.HistoryLevel {
 		cmd = n.machine.AppendAuthor(cmd, kv.AuthorOf(ctx))
 	}
@@ -58,7 +58,7 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	if n.service.quarantined.Load() {
 		return nil, kv.ErrQuarantined
 	}
-	if err := cmp.Or(n.machine.CheckProposable(cmd), checkBlocked(n)); err != nil {
+	if err := cmp.Or(n.machine.CheckProposable(cmd), n.checkBlocked()); err != nil {
 		return nil, err
 	}
 	result, timing, err := n.replica.ProposeTimed(ctx, cmd, delay)
@@ -162,7 +162,7 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 
 // writeTxn replicates a transaction as one command.
 func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	check, err := checkRules(ctx, n, t, size)
+	check, err := n.checkRules(ctx, t, size)
 	if err != nil {
 		return kv.TxnResult{}, err
 	}
@@ -193,7 +193,7 @@ func txnResult(result any) (kv.TxnResult, error) {
 // authorizeTxn returns an error if the caller lacks a permission for t in the current state of this member.
 // The state machine checks this again when it executes t.
 func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
-	view := n.machine.ViewAs(n.caller(ctx))
+	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()
 	return view.AuthorizeTxn(t)
 }

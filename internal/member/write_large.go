@@ -27,7 +27,7 @@ func (n *Node) largeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int
 	if err := cmp.Or(n.authorizeTxn(ctx, t), n.machine.CheckUpload(t)); err != nil {
 		return kv.TxnResult{}, err
 	}
-	check, err := checkRules(ctx, n, t, size)
+	check, err := n.checkRules(ctx, t, size)
 	if err != nil {
 		return kv.TxnResult{}, err
 	}

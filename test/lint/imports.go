@@ -69,7 +69,7 @@ var mayImport = map[string]string{
 		"internal/member/keyhost internal/storage/...",
 	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +
 		"internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
-		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +
+		"internal/member internal/member/access internal/member/backups internal/member/keyhost internal/member/memlimit " +
 		"internal/registry/target internal/server/pages internal/telemetry/tracing",
 	"cmd/concord": "internal/cli",
 }

@@ -1,22 +1,43 @@
-package member
+package reports
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
 
-var _ kv.ClusterAdmin = (*Node)(nil)
+// StatusRequest asks another member for its report.
+type StatusRequest struct {
+	Status bool `json:"figures"`
+}
+
+// StatusResponse is the response to a [StatusRequest].
+type StatusResponse struct {
+	Status *memberStatus `json:"figures,omitempty"`
+}
+
+// ServeStatus responds to another member.
+func (rep *Reporter) ServeStatus(context.Context, StatusRequest) (StatusResponse, error) {
+	return StatusResponse{rep.memberStatus()}, nil
+}
+
+// ReportOf returns the report of a member, or nil if it does not respond.
+func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport {
+	if s := rep.requestStatus(ctx, m).status; s != nil {
+		return &s.Report
+	}
+	return nil
+}
 
 type memberStatus struct {
 	Report  kv.MemberReport      `json:"report"`
@@ -28,23 +49,23 @@ type memberStatus struct {
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
 }
 
-// acknowledging returns n and the connected members that acknowledge its log, or nil unless n is a working leader.
-func acknowledging(n *Node) []kv.MemberID {
-	s := n.replica.Status()
+// acknowledging returns this member and the connected members that acknowledge its log, or nil unless it is a working leader.
+func (rep *Reporter) acknowledging() []kv.MemberID {
+	s := rep.host.Replica.Status()
 	if s.Role != replica.Leader {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout/2)
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.StatusTimeout/2)
 	defer cancel()
-	peers, err := n.replica.Peers(ctx)
+	peers, err := rep.host.Replica.Peers(ctx)
 	if (err != nil || peers.Term == 0) && (len(s.Voters) > 1 || s.DiskStalled) { // the only voter needs no acknowledgements
 		return nil
 	}
-	ids := []kv.MemberID{n.id}
-	if n.transport == nil {
+	ids := []kv.MemberID{rep.host.ID}
+	if rep.host.Transport == nil {
 		return ids
 	}
-	for _, link := range n.transport.Peers() {
+	for _, link := range rep.host.Transport.Peers() {
 		if link.Connected && slices.ContainsFunc(peers.List, func(p replica.Peer) bool { return p.ID == link.ID && p.Acknowledges }) {
 			ids = append(ids, kv.MemberID(link.ID))
 		}
@@ -66,32 +87,32 @@ func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
 	return id == s.Report.Member || p != nil && p.Connected
 }
 
-func (n *Node) memberStatus() *memberStatus {
+func (rep *Reporter) memberStatus() *memberStatus {
 	now := time.Now()
-	writes := n.history.RecentWrites(&n.counters.LogWrites, stats.LastMinute)
+	writes := rep.history.RecentWrites(&rep.host.Counters.LogWrites, stats.LastMinute)
 	r := kv.MemberReport{
-		Status: n.Status(), Zone: n.cfg.Zone, UpTime: n.history.Uptime(now), LogWrite: writes.Quantile(0.99),
-		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(n.cfg.Dir),
-		DiskFull: n.wal.DiskFull(), DiskStalled: n.replica.Status().DiskStalled,
-		Processor: stats.CPUTime(), Figures: n.Figures(), Served: n.loadServerStats(), Copy: copyProgress(n),
-		KeyIDs: n.Keys.Report(), Backups: n.Backups.Report(),
+		Status: rep.Status(), Zone: rep.host.Zone, UpTime: rep.history.Uptime(now), LogWrite: writes.Quantile(0.99),
+		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(rep.host.Dir),
+		DiskFull: rep.host.WAL.DiskFull(), DiskStalled: rep.host.Replica.Status().DiskStalled,
+		Processor: stats.CPUTime(), Figures: rep.Figures(), Served: rep.ServerStats(), Copy: rep.CopyProgress(),
 	}
+	rep.host.AddReport(&r)
 	r.Figures.Quotas = nil
-	if settings := n.equalSettings.Load(); settings != nil {
+	if settings := rep.equalSettings.Load(); settings != nil {
 		r.Settings = *settings
 	}
-	for _, c := range n.Conditions() {
+	for _, c := range rep.Conditions() {
 		if c.Reason != "" {
 			r.Wrong = append(r.Wrong, c)
 		}
 	}
-	r.MemoryLimit, r.MemoryUsed, r.MemoryFull = n.memory.Usage()
-	if n.transport != nil {
-		for _, p := range n.transport.Peers() {
+	r.MemoryLimit, r.MemoryUsed, r.MemoryFull = rep.host.Memory.Usage()
+	if rep.host.Transport != nil {
+		for _, p := range rep.host.Transport.Peers() {
 			r.Peers = append(r.Peers, kv.PeerReport{Member: kv.MemberID(p.ID), Connected: p.Connected, RoundTrip: p.RoundTrip, Silent: p.Silent})
 		}
 	}
-	return &memberStatus{Report: r, Commits: n.history.Commits(now), Members: n.machine.Members(), Acknowledging: acknowledging(n)}
+	return &memberStatus{Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Acknowledging: rep.acknowledging()}
 }
 
 type statusResult struct {
@@ -99,38 +120,38 @@ type statusResult struct {
 	err    error
 }
 
-func (n *Node) Overview(ctx context.Context) (kv.Overview, error) {
-	if err := n.Authorize(ctx, kv.AnyUser); err != nil {
+func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
+	if err := rep.host.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.Overview{}, err
 	}
 	select {
-	case <-n.done:
+	case <-rep.host.Done:
 		return kv.Overview{}, kv.ErrClosed
 	default:
 	}
 	// Wait for the current member list. Without a majority, use the local list, which can be old.
-	short, cancel := context.WithTimeout(ctx, statusTimeout/2)
-	_ = n.barrier(short, kv.Strong)
+	short, cancel := context.WithTimeout(ctx, peercall.StatusTimeout/2)
+	_ = rep.host.Barrier(short, kv.Strong)
 	cancel()
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err
 	}
-	members, results := collectStatus(ctx, n)
+	members, results := rep.collectStatus(ctx)
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err
 	}
 	o := newOverview(members, results)
-	o.Cluster, o.Asked, o.Alarms = kv.ClusterID(n.savedMemberFile().ClusterID), n.id, n.Alarms()
+	o.Cluster, o.Asked, o.Alarms = rep.host.Cluster, rep.host.ID, rep.host.Machine.Alarms()
 	return o, nil
 }
 
 // collectStatus returns the newest member list of all members that respond, and the status of each member in it.
-func collectStatus(ctx context.Context, n *Node) (members []kv.Member, results []statusResult) {
-	members = n.machine.Members()
-	newest := n.machine.Status().Applied
-	if len(members) == 0 && n.transport != nil { // the member has no data yet
-		members = []kv.Member{{ID: n.id, Name: n.cfg.Name, Learner: true}}
-		for _, p := range n.transport.Peers() {
+func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, results []statusResult) {
+	members = rep.host.Machine.Members()
+	newest := rep.host.Machine.Status().Applied
+	if len(members) == 0 && rep.host.Transport != nil { // the member has no data yet
+		members = []kv.Member{{ID: rep.host.ID, Name: rep.host.Name, Learner: true}}
+		for _, p := range rep.host.Transport.Peers() {
 			members = append(members, kv.Member{ID: kv.MemberID(p.ID), PeerAddrs: []string{p.Addr}})
 		}
 	}
@@ -139,7 +160,7 @@ func collectStatus(ctx context.Context, n *Node) (members []kv.Member, results [
 		var group sync.WaitGroup
 		for i, m := range members {
 			if results[i] == (statusResult{}) {
-				group.Go(func() { results[i] = requestStatus(ctx, n, m) })
+				group.Go(func() { results[i] = rep.requestStatus(ctx, m) })
 			}
 		}
 		group.Wait()
@@ -150,7 +171,7 @@ func collectStatus(ctx context.Context, n *Node) (members []kv.Member, results [
 		known[m.ID] = results[i]
 	}
 	for _, r := range results {
-		if s := r.status; s != nil && s.Report.Member != n.id && s.Report.Applied > newest && len(s.Members) > 0 {
+		if s := r.status; s != nil && s.Report.Member != rep.host.ID && s.Report.Applied > newest && len(s.Members) > 0 {
 			members, newest = s.Members, s.Report.Applied
 		}
 	}
@@ -162,11 +183,11 @@ func collectStatus(ctx context.Context, n *Node) (members []kv.Member, results [
 	return members, results
 }
 
-func requestStatus(ctx context.Context, n *Node, m kv.Member) statusResult {
-	if m.ID == n.id {
-		return statusResult{status: n.memberStatus()}
+func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResult {
+	if m.ID == rep.host.ID {
+		return statusResult{status: rep.memberStatus()}
 	}
-	response, err := callMember(ctx, n, m, statusRequest{true}, func(r *statusResponse) kv.MemberID {
+	response, err := peercall.Member(ctx, rep.host.Peers, m, StatusRequest{true}, func(r *StatusResponse) kv.MemberID {
 		if r.Status == nil {
 			return 0
 		}
@@ -236,44 +257,4 @@ func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest tim
 		}
 	}
 	return shortest
-}
-
-// Follow implements [kv.ClusterAdmin]. The sequence is empty if the caller has no permission to
-// list the members.
-func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
-	return func(yield func(kv.MembershipView) bool) {
-		if n.Authorize(ctx, kv.AnyUser) != nil {
-			return
-		}
-		var last *kv.MembershipView
-		for {
-			// Get the notification channels before reading the status, so that no change is missed.
-			raftChanged, configChanged := n.replica.Changed(), n.machine.ConfigChanged()
-			s := n.Status()
-			v := kv.MembershipView{Leader: s.Leader, Term: s.Term, Role: s.Role, Members: n.machine.Members()}
-			if last == nil || !equalViews(last, &v) {
-				if !yield(v) {
-					return
-				}
-				last = &v
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case <-n.done:
-				return
-			case <-raftChanged:
-			case <-configChanged:
-			}
-		}
-	}
-}
-
-func equalViews(a, b *kv.MembershipView) bool {
-	return a.Leader == b.Leader && a.Term == b.Term && a.Role == b.Role &&
-		slices.EqualFunc(a.Members, b.Members, func(a, b kv.Member) bool {
-			return a.ID == b.ID && a.Name == b.Name && a.Learner == b.Learner &&
-				a.Zone == b.Zone && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted &&
-				slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs)
-		})
 }

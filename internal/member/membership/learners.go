@@ -1,4 +1,4 @@
-package member
+package membership
 
 import (
 	"context"
@@ -48,11 +48,11 @@ func (u *unfitLearners) reason(id kv.MemberID) string {
 const statusAttempts = 5
 
 // learnerStatus returns nil if the learner does not respond.
-func learnerStatus(ctx context.Context, n *Node, m kv.Member) *memberStatus {
+func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.MemberReport {
 	connected := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID && p.Connected }
 	for attempt := 1; ; attempt++ {
-		s := requestStatus(ctx, n, m).status
-		if s != nil || attempt == statusAttempts || n.transport == nil || !slices.ContainsFunc(n.transport.Peers(), connected) {
+		s := ms.host.Reports.ReportOf(ctx, m)
+		if s != nil || attempt == statusAttempts || ms.host.Transport == nil || !slices.ContainsFunc(ms.host.Transport.Peers(), connected) {
 			return s
 		}
 	}
@@ -60,25 +60,25 @@ func learnerStatus(ctx context.Context, n *Node, m kv.Member) *memberStatus {
 
 // checkPromotions returns an error if changes promote a learner that reports a full disk or memory. As a voter, it
 // could stop the writes of the cluster.
-func checkPromotions(ctx context.Context, n *Node, changes []machine.MemberChange) error {
-	if n.cfg.OperatorManaged {
+func (ms *Membership) checkPromotions(ctx context.Context, changes []machine.MemberChange) error {
+	if ms.host.OperatorManaged {
 		return nil
 	}
-	for _, m := range n.machine.Members() {
+	for _, m := range ms.host.Machine.Members() {
 		promoted := func(c machine.MemberChange) bool { return c.Op == machine.PromoteMember && c.Member.ID == m.ID }
 		if !m.Learner || !slices.ContainsFunc(changes, promoted) {
 			continue
 		}
 		reason := ""
-		switch s := learnerStatus(ctx, n, m); {
+		switch s := ms.learnerStatus(ctx, m); {
 		case s == nil: // the replica refuses a learner that is not in contact
-		case s.Report.DiskFull:
+		case s.DiskFull:
 			reason = "its disk is full"
-		case s.Report.MemoryFull:
+		case s.MemoryFull:
 			reason = "it has reached its memory limit"
 		}
 		if reason != "" {
-			n.unfit.add(m.ID, unfitReason{reason, time.Now().Add(unfitExpiry * n.cfg.ElectionTimeout)})
+			ms.unfit.add(m.ID, unfitReason{reason, time.Now().Add(unfitExpiry * ms.host.ElectionTimeout)})
 			return kv.Errorf(kv.FailedPrecondition, "learner %s cannot become a voter, because %s: %w", m.Name, reason, kv.ErrLearnerNotReady)
 		}
 	}

@@ -1,4 +1,4 @@
-package member
+package reports
 
 import (
 	"cmp"
@@ -11,82 +11,73 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-var _ kv.HealthReporter = (*Node)(nil)
+var _ kv.HealthReporter = (*Reporter)(nil)
 
-func (n *Node) Conditions() []kv.Condition {
-	now, s := time.Now(), n.replica.Status()
+func (rep *Reporter) Conditions() []kv.Condition {
+	now, s := time.Now(), rep.host.Replica.Status()
 	diskWrites := kv.Condition{Name: "disk_writes", Next: "check the disk of the data directory, or move the member to another disk"}
 	if s.DiskStalled {
-		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", n.cfg.ElectionTimeout)
+		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", rep.host.ElectionTimeout)
 	}
 	diskSpace := kv.Condition{
 		Name: "disk_space", Minor: true,
 		Next: "free space on the disk of the data directory; deletes and compaction continue",
 	}
-	if n.wal.DiskFull() {
+	if rep.host.WAL.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
-	memory, caughtUp := n.memory.Condition(), lagCondition(n.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	if slices.Contains(s.Learners, uint64(n.id)) { // the cluster continues to write, so clients must use other members
-		_, _, full := n.memory.Usage()
+	memory, caughtUp := rep.host.Memory.Condition(), lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
+	if slices.Contains(s.Learners, uint64(rep.host.ID)) { // the cluster continues to write, so clients must use other members
+		_, _, full := rep.host.Memory.Usage()
 		memory.Minor, diskSpace.Minor = !full, diskSpace.Reason == ""
 	}
-	if c := copyProgress(n); c != nil {
+	if c := rep.CopyProgress(); c != nil {
 		caughtUp.Reason, caughtUp.Next = c.String(), "the member serves requests when the copy is complete"
 	}
 	return []kv.Condition{
-		n.leaderCondition(now),
+		rep.leaderCondition(now),
 		caughtUp,
 		diskWrites,
 		diskSpace,
 		memory,
-		n.conflictCondition(),
-		diskLatencyCondition(n.history.RecentWrites(&n.counters.LogWrites, stats.LastTwentySeconds)),
+		rep.host.Conflict(),
+		diskLatencyCondition(rep.history.RecentWrites(&rep.host.Counters.LogWrites, stats.LastTwentySeconds)),
 	}
 }
 
-// copyProgress returns nil unless n receives a snapshot, or waits for its first one.
-func copyProgress(n *Node) *kv.CopyProgress {
-	if received, size, active := n.replica.Receiving(); active || n.machine.Cluster() == 0 {
+// CopyProgress returns nil unless this member receives a snapshot, or waits for its first one.
+func (rep *Reporter) CopyProgress() *kv.CopyProgress {
+	if received, size, active := rep.host.Replica.Receiving(); active || rep.host.Machine.Cluster() == 0 {
 		return &kv.CopyProgress{Received: received, Size: size}
 	}
 	return nil
 }
 
-// checkHasData returns an error until n has the data of its cluster. An empty state would report all keys as missing.
-func checkHasData(n *Node) error {
-	if n.machine.Cluster() != 0 {
-		return nil
-	}
-	return kv.WithNextStep(kv.Errorf(kv.Unavailable, "this member has no data yet: it is %v", cmp.Or(copyProgress(n), new(kv.CopyProgress))),
-		"use another member, or wait until the copy is complete")
-}
-
-func (n *Node) leaderCondition(now time.Time) kv.Condition {
+func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 	c := kv.Condition{
 		Name: "leader",
 		Next: "a majority of the voters must run and be connected; the status of the cluster shows the missing members",
 	}
-	s := n.replica.Status()
+	s := rep.host.Replica.Status()
 	if s.Leader != 0 {
 		return c
 	}
 	c.Reason = "no leader is known"
-	if d := n.history.LeaderlessFor(now); d > 0 {
+	if d := rep.history.LeaderlessFor(now); d > 0 {
 		c.Reason = "no leader for " + kv.FormatDuration(d)
 	}
-	if n.transport == nil || len(s.Voters) < 2 {
+	if rep.host.Transport == nil || len(s.Voters) < 2 {
 		return c
 	}
 	others, connected, missing := 0, map[kv.MemberID]bool{}, []string(nil)
-	for _, p := range n.transport.Peers() {
+	for _, p := range rep.host.Transport.Peers() {
 		others++
 		if p.Connected {
 			connected[kv.MemberID(p.ID)] = true
 		}
 	}
-	for _, m := range n.machine.Members() {
-		if m.ID != n.id && !m.Learner && !connected[m.ID] {
+	for _, m := range rep.host.Machine.Members() {
+		if m.ID != rep.host.ID && !m.Learner && !connected[m.ID] {
 			missing = append(missing, cmp.Or(m.Name, m.ID.String()))
 		}
 	}

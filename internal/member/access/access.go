@@ -1,0 +1,129 @@
+// Package access identifies the callers of a member, checks their rights, and manages users, roles and tokens.
+package access
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/password"
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+// Host contains the parts of a member that [Access] needs.
+type Host struct {
+	Machine         *machine.Machine
+	Events          *events.Events
+	Log             *slog.Logger
+	Passwords       *password.Hasher
+	ElectionTimeout time.Duration
+
+	// Barrier waits until the state is recent enough for a read.
+	Barrier func(context.Context, kv.ReadLevel) error
+	// Propose appends a command to the log, and waits until it is applied. The call can be nil.
+	Propose func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
+	// ProposeInConflict is like Propose, but also works while a conflict of clusters stops the writes.
+	ProposeInConflict func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (any, error)
+	// ProposeObserved is like Propose, and reports the operation to the observers.
+	ProposeObserved func(_ context.Context, _ observe.Op, encode func([]byte) []byte) (kv.Header, error)
+	Put             func(ctx context.Context, key, value string, opts ...kv.PutOption) (kv.PutResult, error)
+}
+
+// Access implements [kv.AuthStore] and [kv.AccessTokenStore]. It is safe for concurrent use.
+type Access struct {
+	host           Host
+	renewingTokens sync.Map // IDs of login tokens that a call is renewing
+}
+
+// New returns the access control of a member.
+func New(h Host) *Access { return &Access{host: h} }
+
+// WithToken returns a context for calls that are authenticated by an access token.
+func WithToken(ctx context.Context, secret string) context.Context {
+	id, err := kv.ParseSecretToken(secret)
+	if err != nil {
+		id = kv.TokenID{} // no token has this ID
+	}
+	return kv.WithTokenID(ctx, id)
+}
+
+// Caller returns the client that makes the request in ctx. It returns nil if the request comes from
+// the program that embeds this member. An access token in ctx is looked up even if authentication
+// is off on this member, because another member may already have enabled authentication.
+func (a *Access) Caller(ctx context.Context) *kv.Caller {
+	c := kv.CallerOf(ctx)
+	if c == nil || c.Token != kv.NoTokenMark {
+		return c
+	}
+	return a.tokenCaller(ctx, c)
+}
+
+// tokenCaller returns the owner of the access token in ctx. If the token is invalid, it returns c,
+// a caller without permissions.
+func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
+	if id := kv.TokenIDOf(ctx); id != nil {
+		if found, err := a.TokenCaller(ctx, *id); err == nil {
+			return &found
+		}
+	}
+	return c
+}
+
+// Authorize implements [kv.Authorizer]. For the rights to manage the cluster and to create backups,
+// Authorize first waits until this member has applied all acknowledged changes. It waits at most
+// one election timeout, and then uses the permissions that this member knows. Backups therefore
+// remain possible when no majority is reachable.
+func (a *Access) Authorize(ctx context.Context, r kv.Right) error {
+	err := a.CheckRight(ctx, r)
+	if err != nil {
+		a.host.Events.Failed(ctx, 0, err)
+	}
+	return err
+}
+
+// CheckRight is like [Access.Authorize], but does not report errors to observers. The caller must
+// report them with [events.Events.End].
+func (a *Access) CheckRight(ctx context.Context, r kv.Right) error {
+	if kv.CallerOf(ctx) == nil {
+		return nil
+	}
+	if r != kv.AnyUser && r != kv.ReadTelemetry {
+		short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
+		_ = a.host.Barrier(short, kv.Strong)
+		cancel()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	s := a.host.Machine.Subject(a.Caller(ctx))
+	return s.CheckRight(r)
+}
+
+// readAuth returns the users and roles after a linearizable read. The function check returns an error if the
+// caller may not read them.
+func (a *Access) readAuth(ctx context.Context, check func(auth.Subject) error) (*auth.Tables, kv.Header, error) {
+	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+		return nil, kv.Header{}, err
+	}
+	// Read the users and roles first, and check the permission afterwards. A caller whose
+	// permission is revoked in the meantime then gets no data.
+	t := a.host.Machine.AuthTables()
+	return t, a.header(), check(a.host.Machine.Subject(a.Caller(ctx)))
+}
+
+func (a *Access) header() kv.Header {
+	view := a.host.Machine.View()
+	defer view.Close()
+	return view.Header()
+}
+
+// CallerPermissions implements [kv.Capabilities.CallerPermissions].
+func (a *Access) CallerPermissions(ctx context.Context) (roles []string, permissions []kv.Permission, err error) {
+	s := a.host.Machine.Subject(a.Caller(ctx))
+	return s.Permissions()
+}

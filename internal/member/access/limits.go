@@ -1,0 +1,49 @@
+package access
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// admitChange checks the right of the caller and the feature level. feature is the subject of the message.
+func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string) error {
+	if err := a.Authorize(ctx, right); err != nil {
+		return err
+	}
+	return a.host.Machine.RequireLevel(machine.Level3, feature)
+}
+
+func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
+	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
+		return t, h, err
+	}
+	if h, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) }); err != nil {
+		return t, h, err
+	}
+	t, ok := a.host.Machine.AuthTables().AccessToken(id)
+	if !ok {
+		return t, h, kv.ErrTokenNotFound // it was revoked immediately
+	}
+	return t, h, nil
+}
+
+func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
+	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+		return kv.LeaseRules{}, err
+	}
+	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
+		return kv.LeaseRules{}, err
+	}
+	return kv.LeaseRules{Protect: a.host.Machine.Settings().ProtectLeases}, nil
+}
+
+func (a *Access) SetLeaseRules(ctx context.Context, r kv.LeaseRules) error {
+	if err := a.admitChange(ctx, kv.ManageCluster, "the protection of leases"); err != nil {
+		return err
+	}
+	change := machine.SettingsChange{ProtectLeases: &r.Protect}
+	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeSettings(dst, change) })
+	return err
+}

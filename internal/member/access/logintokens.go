@@ -1,0 +1,93 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+func (a *Access) CheckPassword(ctx context.Context, user, password string) (authRevision uint64, err error) {
+	c := a.host.Events.Begin(ctx, new(events.Call), observe.OpAuthenticate)
+	authRevision, err = a.checkPassword(ctx, user, password)
+	if c != nil {
+		a.host.Events.Login(ctx, user, err)
+		a.host.Events.End(ctx, c, err)
+	}
+	return authRevision, err
+}
+
+func (a *Access) checkPassword(ctx context.Context, user, password string) (authRevision uint64, err error) {
+	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+		return 0, err
+	}
+	t := a.host.Machine.AuthTables()
+	hash, err := t.Password(user)
+	if errors.Is(err, kv.ErrAuthNotEnabled) {
+		return 0, err
+	}
+	// Compute the password hash even if the user does not exist. Otherwise a fast response would
+	// reveal that the user does not exist.
+	match, checkErr := a.host.Passwords.Check(ctx, hash, password)
+	switch {
+	case checkErr != nil:
+		return 0, checkErr
+	case err != nil:
+		return 0, err
+	case !match:
+		return 0, kv.ErrAuthFailed
+	}
+	return t.Revision(), nil
+}
+
+func (a *Access) AddToken(ctx context.Context, t kv.LoginToken) (kv.Header, error) {
+	if t.TTL <= 0 {
+		return kv.Header{}, kv.ErrInvalidTTL
+	}
+	if t.TTL > kv.MaxTTL {
+		return kv.Header{}, kv.ErrTTLTooLarge
+	}
+	return a.host.Propose(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeAddLoginToken(dst, &t) })
+}
+
+func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, error) {
+	hour := auth.Hour(time.Now())
+	c, renew, ok := a.host.Machine.TokenCaller(id, hour)
+	if !ok {
+		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
+			return kv.Caller{}, err
+		}
+		if c, renew, ok = a.host.Machine.TokenCaller(id, hour); !ok {
+			return kv.Caller{}, kv.ErrInvalidAuthToken
+		}
+	}
+	if renew {
+		a.renewToken(ctx, id)
+	}
+	return c, nil
+}
+
+// renewToken extends a login token to its full TTL, unless another call is already renewing this
+// token. A failed renewal is only logged, because the token is still valid.
+func (a *Access) renewToken(ctx context.Context, id kv.TokenID) {
+	if _, busy := a.renewingTokens.LoadOrStore(id, true); busy {
+		return
+	}
+	defer a.renewingTokens.Delete(id)
+	// Use a short timeout, because the client waits until the token is renewed.
+	ctx, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
+	defer cancel()
+	_, err := a.host.ProposeInConflict(kv.WithoutCaller(ctx), nil, func(dst []byte) []byte { return machine.EncodeRenewLoginToken(dst, id) })
+	if err != nil {
+		a.host.Log.Debug("login token not renewed", "error", err)
+	}
+}
+
+func (a *Access) RevokeToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
+	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeLoginToken(dst, id) })
+}

@@ -1,0 +1,211 @@
+package membership
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+func (ms *Membership) Members(ctx context.Context) ([]kv.Member, error) {
+	// Apply all committed entries before the permission check, because one of them may enable
+	// authentication.
+	if err := ms.host.Barrier(ctx, kv.Strong); err != nil {
+		return nil, err
+	}
+	if err := ms.host.Access.Authorize(ctx, kv.AnyUser); err != nil {
+		return nil, err
+	}
+	return ms.host.Machine.Members(), nil
+}
+
+func (ms *Membership) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
+	if err := kv.CheckZone(m.Zone); err != nil {
+		return m, err
+	}
+	m.Learner = m.Learner || m.NeverVote || m.Demoted
+	if m.ID == 0 {
+		m.ID = kv.MemberID(RandomID())
+	}
+	return m, ms.ChangeMembers(ctx, machine.MemberChange{Op: machine.AddMember, Member: m})
+}
+
+// PromoteMember implements [kv.Cluster]. If the member replaces a voter with the same name that has lost its
+// data, PromoteMember also removes that voter.
+func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
+	var changes []machine.MemberChange
+	members := ms.host.Machine.Members()
+	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == id && m.Learner && m.Name != "" })
+	for _, old := range members {
+		if i >= 0 && !old.Learner && old.Name == members[i].Name && SharesAddr(old, members[i]) {
+			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: old.ID}})
+		}
+	}
+	promoted := kv.Member{ID: id, Demoted: slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id && m.Demoted })}
+	return ms.ChangeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: promoted})...)
+}
+
+func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
+	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
+	if ms.host.Access.CheckRight(ctx, kv.ManageCluster) == nil { // a denial is reported below
+		if err := ms.host.AwaitHandover(ctx, id); err != nil {
+			return err
+		}
+	}
+	if id != ms.host.ID {
+		return ms.ChangeMembers(ctx, change)
+	}
+	// The member removes itself, and may never receive the log entry of its own removal. A follower
+	// therefore cannot wait for that entry. It sends the change to the leader and waits for the
+	// leader's response.
+	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
+		return err
+	}
+	return ms.changeOnLeader(ctx, []machine.MemberChange{change}, func() bool { return ms.host.Replica.Status().Role == replica.Leader })
+}
+
+func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
+	m.Zone, m.NeverVote, m.Demoted = "", false, false // an update ignores them, and older programs cannot decode them
+	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
+	return err
+}
+
+func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
+	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
+		return err
+	}
+	return ms.host.MapError(ms.host.Replica.TransferLeader(ctx, uint64(to)))
+}
+
+// ChangeMembers checks the right of the caller, and makes all changes in one step.
+func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.MemberChange) error {
+	c := ms.host.Events.Begin(ctx, new(events.Call), observe.OpMember)
+	err := ms.host.Access.CheckRight(ctx, kv.ManageCluster)
+	if err == nil {
+		err = ms.changeOnLeader(ctx, changes, func() bool { return true })
+	}
+	if c != nil {
+		ms.host.Events.End(ctx, c, err)
+	}
+	return err
+}
+
+// changeOnLeader makes the leader change the membership. If the callback tryHere returns true and
+// this member is the leader, this member makes the change. Otherwise it sends the change to the
+// leader. If the error is ErrNoLeader, nothing was changed.
+func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
+	for {
+		if tryHere() {
+			if err := ms.changeAsLeader(ctx, 0, changes); !errors.Is(err, kv.ErrNotLeader) {
+				return err
+			}
+		}
+		if addr := ms.leaderAddr(); addr != "" {
+			err := ms.host.Peers.Call(ctx, addr, changeMembersRequest{changes, ms.host.Access.Caller(ctx), kv.AuthorOf(ctx)}, new(struct{}))
+			if err == nil || kv.CodeOf(err) != kv.FailedPrecondition || ms.leaderAddr() == addr {
+				return err
+			}
+		}
+		// There is no leader, or the leader has changed. Try again after a pause.
+		select {
+		case <-ctx.Done():
+			return kv.ErrNoLeader
+		case <-ms.host.Done:
+			return kv.ErrClosed
+		case <-time.After(ms.host.Heartbeat):
+		}
+	}
+}
+
+func (ms *Membership) leaderAddr() string {
+	leader := kv.MemberID(ms.host.Replica.Status().Leader)
+	if leader == 0 || ms.host.Transport == nil {
+		return ""
+	}
+	for _, m := range ms.host.Machine.Members() {
+		if m.ID == leader {
+			return ms.host.PeerAddr(m)
+		}
+	}
+	return ""
+}
+
+// changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader of the
+// given term. The term 0 means any term.
+func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes []machine.MemberChange) error {
+	encoded := ms.host.Machine.AppendMembersAuthor(machine.EncodeMembers(nil, changes...), ms.host.Access.Caller(ctx), kv.AuthorOf(ctx))
+	conf := replica.ConfChange{Term: uint64(term), Context: encoded}
+	for _, c := range changes {
+		if err := ms.host.Machine.RequireLevel(c.Level(), "this change of a member"); err != nil {
+			return err
+		}
+		kind := replica.AddVoter
+		switch {
+		case c.Op == machine.RemoveMember, c.Op == machine.RemoveAbsentMember:
+			kind = replica.RemoveMember
+		case c.Op == machine.AddMember && c.Member.Learner, c.Op == machine.DemoteMember:
+			kind = replica.AddLearner
+		case c.Op != machine.AddMember && c.Op != machine.PromoteMember:
+			return kv.Errorf(kv.InvalidArgument, "invalid kind %d for a change of the Raft configuration", c.Op)
+		}
+		conf.Members = append(conf.Members, replica.MemberChange{Kind: kind, ID: uint64(c.Member.ID)})
+	}
+	if err := ms.checkPromotions(ctx, changes); err != nil {
+		return err
+	}
+	result, err := ms.proposeConfChange(ctx, conf)
+	if err != nil {
+		return ms.host.MapError(err)
+	}
+	if err, ok := result.(error); ok {
+		return err
+	}
+	return nil
+}
+
+// proposeConfChange proposes a Raft configuration change. It retries while another change or an
+// election is in progress, which usually takes milliseconds. It does not retry a change that the
+// autopilot has requested, because such a change is valid in only one term. The autopilot retries
+// it itself.
+func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
+	timeout := time.After(peercall.Timeout)
+	for {
+		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
+		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)
+		if !temporary || conf.Term != 0 {
+			return result, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-timeout:
+			return nil, err
+		case <-time.After(ms.host.Heartbeat):
+		}
+	}
+}
+
+// SharesAddr reports whether two members have a peer address in common.
+func SharesAddr(a, b kv.Member) bool {
+	return slices.ContainsFunc(a.PeerAddrs, func(addr string) bool { return slices.Contains(b.PeerAddrs, addr) })
+}
+
+// RandomID returns an ID for a new member or cluster. It is never 0.
+func RandomID() uint64 {
+	var b [8]byte
+	for {
+		_, _ = rand.Read(b[:]) // never returns an error
+		if id := binary.LittleEndian.Uint64(b[:]); id != 0 {
+			return id
+		}
+	}
+}

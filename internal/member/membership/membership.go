@@ -1,0 +1,66 @@
+// Package membership adds, promotes, demotes and removes members, for operators and for the autopilot.
+package membership
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/access"
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host contains the parts of a member that [Membership] needs.
+type Host struct {
+	ID                         kv.MemberID
+	Zone                       string
+	NeverVote, OperatorManaged bool
+	Heartbeat, ElectionTimeout time.Duration
+	Done                       <-chan struct{} // closed when the member has ended
+
+	Machine   *machine.Machine
+	Replica   *replica.Replica
+	Transport *transport.Transport // nil without peers
+	Events    *events.Events
+	Log       *slog.Logger
+	Access    *access.Access
+	Reports   *reports.Reporter
+	Peers     peercall.Client
+
+	Barrier        func(context.Context, kv.ReadLevel) error
+	Propose        func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
+	ChangeSettings func(context.Context, machine.SettingsChange) error
+	// MapError converts an error of the replica to one of package kv.
+	MapError func(error) error
+	// PeerAddr returns the best address of another member.
+	PeerAddr func(kv.Member) string
+	// AwaitHandover waits until the history can do without a member.
+	AwaitHandover func(context.Context, kv.MemberID) error
+	// Conflict returns an error while a conflict of clusters stops the writes.
+	Conflict    func() error
+	Quarantined func() bool
+}
+
+// Membership changes the member list. It is safe for concurrent use.
+type Membership struct {
+	host      Host
+	autopilot *autopilot.Autopilot
+	unfit     unfitLearners
+}
+
+// New returns the membership of a member. The caller runs PublishPlacement and RunAutopilot.
+func New(h Host) *Membership {
+	ms := &Membership{host: h}
+	ms.autopilot = autopilot.New(autopilot.Config{Cluster: ms, Interval: h.ElectionTimeout, Logger: h.Log})
+	return ms
+}
+
+// RunAutopilot manages the members while this member is the leader, until ctx ends.
+func (ms *Membership) RunAutopilot(ctx context.Context) error { return ms.autopilot.Run(ctx) }

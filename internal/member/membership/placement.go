@@ -1,0 +1,132 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// NeverVoteFeature is the subject of messages.
+const NeverVoteFeature = "a member that never votes"
+
+// PublishPlacement writes the zone of this member, and whether it may vote, to the member list. Below feature level 3,
+// it waits until the level is raised, or ends a member that must never vote.
+func (ms *Membership) PublishPlacement(ctx context.Context) error {
+	warned := false
+	for {
+		changed := ms.host.Machine.ConfigChanged()
+		var retry <-chan time.Time
+		switch err := ms.publishOnce(ctx); {
+		case err == nil:
+		case kv.CodeOf(err) != kv.FailedPrecondition || ms.host.Machine.ClusterLevel() >= machine.Level3 || ms.host.Conflict() != nil:
+			retry = time.After(ms.host.ElectionTimeout)
+		case ms.host.NeverVote:
+			return err
+		case !warned:
+			warned = true
+			ms.host.Log.Warn("the autopilot ignores zones until the feature level of the cluster is raised to 3", "zone", ms.host.Zone)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-retry:
+		}
+	}
+}
+
+func (ms *Membership) publishOnce(ctx context.Context) error {
+	outdated := func(m kv.Member) bool {
+		return m.ID == ms.host.ID && (m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote)
+	}
+	if !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
+	defer cancel()
+	// The member may be replaying its log, or the level may have risen while the member was stopped.
+	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
+		return err
+	}
+	if err := ms.host.Machine.RequireLevel(machine.Level3, NeverVoteFeature); err != nil {
+		return err
+	}
+	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte {
+		return machine.EncodePlaceMember(dst, ms.host.ID, ms.host.Zone, ms.host.NeverVote)
+	})
+	return err
+}
+
+// NewEntry returns the entry of a new member for the member list, at the current feature level.
+func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
+	m.Learner = true
+	if ms.host.Machine.ClusterLevel() < machine.Level3 {
+		if m.Zone = ""; m.NeverVote { // the code makes the new member stop its attempts
+			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
+		}
+	}
+	// A demotion also applies to a member that has lost its data.
+	m.Demoted = slices.ContainsFunc(ms.host.Machine.Members(), func(old kv.Member) bool { return old.Demoted && old.Name == m.Name })
+	return m, nil
+}
+
+// IsDead reports whether the member has not responded to this member for the time DeadAfter.
+func (ms *Membership) IsDead(id kv.MemberID) bool {
+	return slices.ContainsFunc(ms.host.Transport.Peers(), func(s transport.PeerStatus) bool {
+		return s.ID == uint64(id) && !s.Connected && s.Silent >= ms.host.Machine.Settings().DeadAfter
+	})
+}
+
+// DemoteMember implements [kv.Capabilities.DemoteMember].
+func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
+	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
+		return err
+	}
+	if ms.host.OperatorManaged {
+		return kv.Errorf(kv.FailedPrecondition, "members of this cluster are managed as in etcd, which cannot demote a voter: "+
+			"remove it, and add it as a learner")
+	}
+	o, err := ms.host.Reports.Overview(ctx)
+	if err != nil {
+		return err
+	}
+	if err := ms.host.Machine.RequireLevel(machine.Level3, "a demotion"); err != nil {
+		return err
+	}
+	if err := o.MayDemote(id); err != nil {
+		return err
+	}
+	if o.Leader == id {
+		if err := ms.MoveLeader(ctx, 0); err != nil {
+			return fmt.Errorf("transfer leadership: %w", err)
+		}
+	}
+	return ms.ChangeMembers(ctx, machine.MemberChange{Op: machine.DemoteMember, Member: kv.Member{ID: id, Demoted: true}})
+}
+
+// RemoveIfAbsent removes the members if all of them are learners that do not respond.
+func (ms *Membership) RemoveIfAbsent(ctx context.Context, members []kv.Member) error {
+	if ms.host.OperatorManaged || slices.ContainsFunc(members, func(m kv.Member) bool { return !m.Learner }) {
+		return nil
+	}
+	o, err := ms.host.Reports.Overview(ctx)
+	if err != nil {
+		return err
+	}
+	var changes []machine.MemberChange
+	for _, m := range members {
+		if !slices.ContainsFunc(o.Members, func(now kv.MemberOverview) bool {
+			return now.ID == m.ID && now.Learner && now.Report == nil && !now.Connected
+		}) {
+			return nil
+		}
+		changes = append(changes, ms.host.Machine.AbsentRemoval(m.ID))
+	}
+	return ms.ChangeMembers(ctx, changes...)
+}

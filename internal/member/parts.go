@@ -1,0 +1,110 @@
+package member
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/member/access"
+	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/levels"
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/member/rules"
+	"github.com/concord-kv/concord/kv"
+)
+
+func (n *Node) newAccess() *access.Access {
+	return access.New(access.Host{
+		Machine: n.machine, Events: n.events, Log: n.log, Passwords: n.passwords, ElectionTimeout: n.cfg.ElectionTimeout,
+		Barrier: n.barrier, Propose: n.proposeHeader, ProposeInConflict: n.propose, ProposeObserved: n.headerCall, Put: n.Put,
+	})
+}
+
+func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
+	return reports.New(reports.Host{
+		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: Version,
+		OperatorManaged: n.cfg.OperatorManaged, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
+		Machine: n.machine, Replica: n.replica, Transport: n.transport, WAL: n.wal, Memory: n.memory,
+		Events: n.events, Counters: n.counters, Peers: n.peerClient(),
+		Authorize: n.Authorize, Barrier: n.barrier, Conflict: n.conflictCondition, AddStats: n.addStats, AddReport: n.addReport,
+	})
+}
+
+func (n *Node) addStats(s *kv.Stats) {
+	s.Watches, s.Journal, s.Backups, s.Access.Checking = n.watches.Stats(), n.journal.Stats(), n.Backups.Stats(), n.passwords.Pending()
+	s.SchemaRejections, s.SchemaWarnings = n.rules.Rejections.Load(), n.rules.Warnings.Load()
+	if d, m := n.discovery, &s.Members; d != nil {
+		m.Known, m.Strangers, m.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
+	}
+}
+
+func (n *Node) addReport(r *kv.MemberReport) {
+	r.KeyIDs, r.Backups = n.Keys.Report(), n.Backups.Report()
+}
+
+func (n *Node) newMembership() *membership.Membership {
+	return membership.New(membership.Host{
+		ID: n.id, Zone: n.cfg.Zone, NeverVote: n.cfg.NeverVote, OperatorManaged: n.cfg.OperatorManaged,
+		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
+		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
+		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
+		Barrier: n.barrier, Propose: n.proposeHeader, ChangeSettings: n.changeSettings, MapError: mapError, PeerAddr: n.peerAddr,
+		AwaitHandover: n.journal.AwaitHandover, Conflict: n.conflictError, Quarantined: n.service.quarantined.Load,
+	})
+}
+
+func (n *Node) levelAdmin() *levels.Admin {
+	return &levels.Admin{
+		Machine: n.machine, Barrier: n.barrier, Authorize: n.Authorize, RemoveIfAbsent: n.RemoveIfAbsent,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
+			return n.proposeHeader(ctx, nil, encode)
+		},
+	}
+}
+
+func (n *Node) newRulesHost() *rules.Host {
+	return &rules.Host{
+		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
+			if err := n.conflictError(); err != nil {
+				return nil, err
+			}
+			return n.propose(ctx, nil, encode)
+		},
+	}
+}
+
+func (n *Node) newBackupHost() *backups.Host {
+	return &backups.Host{
+		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
+		Authorize: n.CheckRight, Barrier: n.barrier, MapError: mapError, Overview: n.Overview,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) error {
+			_, err := n.proposeHeader(ctx, nil, encode)
+			return err
+		},
+		DiskReserve: func() int64 { return max(0, n.maxDiskUse()-n.diskUse()) },
+	}
+}
+
+// journalHost returns the parts of n that its journal uses. The replica and the timeline need not exist yet.
+func (n *Node) journalHost() journaling.Host {
+	return journaling.Host{
+		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
+		Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
+		RaiseLevel:  func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
+		Quarantined: n.service.quarantined.Load,
+		CaughtUp:    func() bool { return n.timeline.caughtUp.Load() },
+		Leader:      func() kv.MemberID { return kv.MemberID(n.replica.Status().Leader) },
+		Failed:      func(ctx context.Context, err error) { n.events.Failed(ctx, 0, err) },
+		Propose: func(ctx context.Context, encode func([]byte) []byte) (kv.Header, error) {
+			return n.proposeHeader(ctx, nil, encode)
+		},
+		CallMember: func(ctx context.Context, m kv.Member, r journaling.Request) (*journaling.Response, error) {
+			return peercall.Member(ctx, n.peerClient(), m, r, func(r *journaling.Response) kv.MemberID { return r.Member })
+		},
+	}
+}
+
+// History returns the access to the journal.
+func (n *Node) History() kv.History { return n.journal }

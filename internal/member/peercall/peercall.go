@@ -1,0 +1,71 @@
+// Package peercall lets the parts of a member send requests to other members.
+package peercall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Timeout limits a request that waits for the log, and StatusTimeout one that a member answers from its memory.
+const (
+	Timeout       = 5 * time.Second
+	StatusTimeout = time.Second
+)
+
+// Client sends requests. A request is a JSON object, and the name of its first field identifies its type.
+type Client struct {
+	// Addrs returns the addresses at which a member may be reachable.
+	Addrs func(kv.Member) []string
+	// Call sends a request to one address. It is nil for a member without peers.
+	Call func(ctx context.Context, addr string, request, response any) error
+}
+
+var errNoAddr = errors.New("the member has no known address")
+
+// Member sends a request to all addresses of the member m at the same time, because some
+// addresses can be outdated. It returns the first response that comes from m. To check this, it
+// calls the callback, which returns the member ID in a response.
+func Member[Response any](
+	ctx context.Context, c Client, m kv.Member, request any, member func(*Response) kv.MemberID,
+) (*Response, error) {
+	addrs := c.Addrs(m)
+	if len(addrs) == 0 || c.Call == nil {
+		return nil, errNoAddr
+	}
+	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
+	defer cancel()
+	type result struct {
+		response *Response
+		err      error
+	}
+	results := make(chan result, len(addrs))
+	for _, addr := range addrs {
+		go func() {
+			response := new(Response)
+			err := c.Call(ctx, addr, request, response)
+			switch from := member(response); {
+			case errors.Is(err, context.DeadlineExceeded):
+				err = fmt.Errorf("no response from %s within %v", addr, StatusTimeout)
+			case err != nil:
+			case from == 0:
+				err = kv.Errorf(kv.Unsupported, "the member runs a version that does not support this request; run the same version on all members")
+			case from != m.ID:
+				err = kv.Errorf(kv.FailedPrecondition, "address %s belongs to member %v", addr, from)
+			}
+			results <- result{response, err}
+		}()
+	}
+	var errs []error
+	for range addrs {
+		r := <-results
+		if r.err == nil {
+			return r.response, nil
+		}
+		errs = append(errs, r.err)
+	}
+	return nil, errors.Join(errs...)
+}

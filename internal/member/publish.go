@@ -1,0 +1,101 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// publishMember updates the name, the addresses and the version of this member in the member list once
+// there is a leader, and after each change of an address.
+func (n *Node) publishMember(ctx context.Context) error {
+	var logged sync.Once
+	for failed := ""; ctx.Err() == nil; {
+		moved := n.addresses.Changed()
+		if n.Ready(ctx) != nil {
+			select { // the member may be quarantined
+			case <-ctx.Done():
+			case <-time.After(n.cfg.ElectionTimeout):
+			}
+			continue
+		}
+		logged.Do(func() {
+			s := n.Status()
+			n.log.Info("member is ready", "name", n.cfg.Name, "leader", s.Leader, "term", s.Term, "revision", s.Revision, "keys", s.Keys)
+		})
+		retry := n.machine.ConfigChanged()
+		switch err := n.publishEntry(ctx); {
+		case err == nil:
+			retry = nil
+		case kv.CodeOf(err) == kv.Unavailable:
+			continue
+		case err.Error() != failed:
+			failed = err.Error()
+			n.log.Warn("cannot update the member list", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-moved:
+		case <-retry:
+		}
+	}
+	return nil
+}
+
+// publishEntry updates the entry of n in the member list. Two members cannot have the same address. If members have
+// exchanged their addresses, it therefore updates their entries in the same command.
+func (n *Node) publishEntry(ctx context.Context) error {
+	entry := n.memberEntry()
+	entry.PeerAddrs, entry.ClientAddrs = n.addresses.Own()
+	if n.isPublished(entry) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	err := n.UpdateMember(ctx, entry)
+	if !errors.Is(err, kv.ErrMemberExists) {
+		return err
+	}
+	entries := []kv.Member{entry}
+	for _, m := range n.machine.Members() {
+		if addrs := n.addresses.Announced(m.ID); addrs != nil && !slices.Equal(addrs, m.PeerAddrs) {
+			m.PeerAddrs = addrs
+			entries = append(entries, m)
+		}
+	}
+	if len(entries) > 1 {
+		_, err = n.proposeHeader(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, entries...) })
+	}
+	return err
+}
+
+// memberEntry returns the entry of this member for the member list. Its peer address is the one that the
+// other members use, which can differ from the listen address.
+func (n *Node) memberEntry() kv.Member {
+	m := kv.Member{ID: n.id, Name: n.cfg.Name, ClientAddrs: n.cfg.ClientAddrs, Version: Version, Level: n.cfg.level()}
+	if addr := cmp.Or(n.cfg.Peers[n.cfg.Name], n.cfg.PeerAddr); addr != "" {
+		m.PeerAddrs = []string{addr}
+	} else {
+		m.PeerAddrs = n.cfg.Cluster.Advertise
+	}
+	return m
+}
+
+// isPublished reports whether the member list already contains the data of the given entry. It also
+// returns true if this member was removed from the list.
+func (n *Node) isPublished(entry kv.Member) bool {
+	for _, m := range n.machine.Members() {
+		if m.ID == entry.ID {
+			return m.Name == entry.Name && m.Version == entry.Version && m.Level == entry.Level &&
+				(len(entry.PeerAddrs) == 0 || slices.Equal(m.PeerAddrs, entry.PeerAddrs)) &&
+				(len(entry.ClientAddrs) == 0 || slices.Equal(m.ClientAddrs, entry.ClientAddrs))
+		}
+	}
+	return true
+}

@@ -1,0 +1,94 @@
+package reports
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/kv"
+)
+
+type callersRequest struct {
+	Callers bool `json:"callers"`
+}
+
+type callersResponse struct {
+	Member    kv.MemberID      `json:"member,string"`
+	Callers   []kv.CallerUsage `json:"callers"`
+	Truncated bool             `json:"truncated"`
+}
+
+func (rep *Reporter) localCallers() *callersResponse {
+	r := &callersResponse{Member: rep.host.ID}
+	if source := rep.serverCallers.Load(); source != nil {
+		r.Callers, r.Truncated = busiestCallers((*source)())
+	}
+	return r
+}
+
+// ServeCallers responds to another member.
+func (rep *Reporter) ServeCallers(context.Context, callersRequest) (*callersResponse, error) {
+	return rep.localCallers(), nil
+}
+
+// busiestCallers sorts all, and returns its first [kv.MaxCallers] elements.
+func busiestCallers(all []kv.CallerUsage) (_ []kv.CallerUsage, truncated bool) {
+	load := func(c *kv.CallerUsage) float64 { return c.RequestRate + float64(c.Streams+c.Watches+c.Leases) }
+	slices.SortFunc(all, func(a, b kv.CallerUsage) int {
+		return cmp.Or(cmp.Compare(load(&b), load(&a)), cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Name, b.Name))
+	})
+	return all[:min(len(all), kv.MaxCallers)], len(all) > kv.MaxCallers
+}
+
+// collectCallers returns the response of each member, or nil for a member that does not respond.
+func (rep *Reporter) collectCallers(ctx context.Context, members []kv.Member) []*callersResponse {
+	responses := make([]*callersResponse, len(members))
+	var group sync.WaitGroup
+	for i, m := range members {
+		if m.ID == rep.host.ID {
+			responses[i] = rep.localCallers()
+			continue
+		}
+		group.Go(func() {
+			responses[i], _ = peercall.Member(ctx, rep.host.Peers, m, callersRequest{true}, func(r *callersResponse) kv.MemberID { return r.Member })
+		})
+	}
+	group.Wait()
+	return responses
+}
+
+func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err error) {
+	if err := rep.host.Authorize(ctx, kv.ReadTelemetry); err != nil {
+		return report, err
+	}
+	sums := map[string]kv.CallerUsage{}
+	for name, limits := range rep.host.Machine.AuthTables().LimitedTokens() {
+		sums[name] = kv.CallerUsage{Name: name, Limits: limits}
+	}
+	for name, leases := range rep.host.Machine.LeaseCreators() {
+		sums[name] = kv.CallerUsage{Name: name, Limits: sums[name].Limits, Leases: leases}
+	}
+	members, truncated := rep.host.Machine.Members(), false
+	for i, r := range rep.collectCallers(ctx, members) {
+		if r == nil {
+			report.Missing = append(report.Missing, cmp.Or(members[i].Name, members[i].ID.String()))
+			continue
+		}
+		truncated = truncated || r.Truncated
+		for _, c := range r.Callers {
+			s := sums[c.Name]
+			sums[c.Name] = kv.CallerUsage{
+				Name: c.Name, Limits: s.Limits, Leases: s.Leases, Streams: s.Streams + c.Streams, Watches: s.Watches + c.Watches,
+				Requests: s.Requests + c.Requests, RequestRate: s.RequestRate + c.RequestRate,
+				Rejected: s.Rejected + c.Rejected, RejectedRate: s.RejectedRate + c.RejectedRate,
+			}
+		}
+	}
+	slices.Sort(report.Missing)
+	report.Callers, report.Truncated = busiestCallers(slices.Collect(maps.Values(sums)))
+	report.Truncated = report.Truncated || truncated
+	return report, ctx.Err()
+}

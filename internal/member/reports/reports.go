@@ -1,0 +1,92 @@
+// Package reports describes a member and its cluster: status, statistics, conditions, callers and events.
+package reports
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host contains the parts of a member that a [Reporter] reads.
+type Host struct {
+	ID                       kv.MemberID
+	Cluster                  kv.ClusterID
+	Name, Zone, Dir, Version string
+	OperatorManaged          bool
+	ElectionTimeout          time.Duration
+	Done                     <-chan struct{} // closed when the member has ended
+
+	Machine   *machine.Machine
+	Replica   *replica.Replica
+	Transport *transport.Transport // nil without peers
+	WAL       *wal.Log
+	Memory    *memlimit.Monitor
+	Events    *events.Events
+	Counters  *stats.Counters
+	Peers     peercall.Client
+
+	Authorize func(context.Context, kv.Right) error
+	Barrier   func(context.Context, kv.ReadLevel) error
+	// Conflict describes a conflict with another cluster.
+	Conflict func() kv.Condition
+	// AddStats and AddReport set the fields that belong to the other parts of the member.
+	AddStats  func(*kv.Stats)
+	AddReport func(*kv.MemberReport)
+}
+
+// Reporter creates the reports. It changes no replicated state, and is safe for concurrent use.
+type Reporter struct {
+	host    Host
+	history stats.History
+
+	// Set by the server or the program around the member.
+	serverStats   atomic.Pointer[func() kv.ServerStats]
+	serverCallers atomic.Pointer[func() []kv.CallerUsage]
+	equalSettings atomic.Pointer[map[string]string]
+}
+
+// New returns the reporter of a member. The caller runs SampleStats and ReportStatus.
+func New(h Host) *Reporter { return &Reporter{host: h} }
+
+// ReportCallers implements [kv.Capabilities.ReportCallers].
+func (rep *Reporter) ReportCallers(source func() []kv.CallerUsage) { rep.serverCallers.Store(&source) }
+
+// ReportSettings implements [kv.Capabilities.ReportSettings].
+func (rep *Reporter) ReportSettings(s map[string]string) { rep.equalSettings.Store(&s) }
+
+func (rep *Reporter) Status() kv.Status {
+	s := rep.host.Machine.Status()
+	r := rep.host.Replica.Status()
+	s.Member = rep.host.ID
+	s.Leader = kv.MemberID(r.Leader)
+	s.Term = kv.Term(r.Term)
+	s.Committed = max(kv.Index(r.Commit), s.Applied)
+	s.Logged = max(kv.Index(r.LastIndex), s.Applied)
+	s.Role = events.RoleOf(r.Role)
+	if slices.Contains(r.Learners, uint64(rep.host.ID)) {
+		s.Role = kv.LearnerRole
+	} else if !rep.host.OperatorManaged && len(r.Voters) == 0 { // the member has joined, and waits for its data
+		s.Role = kv.LearnerRole
+	}
+	s.Version, s.Blocked = rep.host.Version, r.DiskStalled && r.Role != replica.Leader
+	return s
+}
+
+// Name returns the member's name.
+func (rep *Reporter) Name() string { return rep.host.Name }
+
+// Identity returns the cluster ID, the member ID and the term for the header of responses.
+func (rep *Reporter) Identity() (kv.ClusterID, kv.MemberID, kv.Term) {
+	return rep.host.Machine.Cluster(), rep.host.ID, kv.Term(rep.host.Replica.Term())
+}
