@@ -6,6 +6,7 @@ import (
 	"io"
 	"iter"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
@@ -121,6 +122,11 @@ func (n *Node) Delete(ctx context.Context, key string) (kv.DeleteResult, error) 
 
 // Range returns the keys in a range, at the latest or at an earlier revision. See [kv.KV].
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	if p := wiring.ProbeOf(ctx); p != nil {
+		if res, ok := p.Respond(wiring.Member{Capabilities: n.Capabilities()}, r.Key); ok {
+			return res, nil
+		}
+	}
 	return n.member.Range(ctx, r)
 }
 
@@ -168,8 +174,21 @@ func (n *Node) Status() kv.Status { return n.member.Status() }
 // Settings returns the cluster settings that this member has applied.
 func (n *Node) Settings() Settings { return Settings(n.member.Settings()) }
 
-// SetSettings replaces the cluster settings.
+// ChangeSettings calls change with the current cluster settings, and stores the fields that it has changed. Concurrent
+// changes of other fields are not lost.
+func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error {
+	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
+}
+
+// SetSettings replaces all cluster settings, so an omitted field does not keep its value. It refuses to turn off the
+// autopilot and the retention in one call, which is the effect of omitting both.
+//
+// Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {
+	if old := n.Settings(); old.Autopilot && old.Retention > 0 && !s.Autopilot && s.Retention == 0 && s.HistoryBytes == 0 {
+		return kv.Errorf(kv.InvalidArgument, "SetSettings replaces all settings, and would turn off the autopilot and the retention "+
+			"of old revisions; nothing was changed; use ChangeSettings")
+	}
 	return n.member.SetSettings(ctx, member.Settings(s))
 }
 
@@ -179,7 +198,7 @@ func (n *Node) History() kv.History { return n.member.History() }
 
 // Subscribe returns a subscription to the member's events with these names, or to all
 // events if there are no names. The subscription ends when ctx ends. [observe.Names]
-// lists the names. An unknown name is an error.
+// lists the names. An unknown name is an error. With [WithToken], the token needs the right to read telemetry.
 func (n *Node) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
 	return n.member.Subscribe(ctx, names...)
 }
@@ -216,7 +235,9 @@ type Admin interface {
 
 // WithToken returns a context for calls that are authenticated by an access token, such as
 // "sk_concord_…". If authentication is enabled, these calls have the rights of the token. They return
-// [kv.ErrInvalidAuthToken] if the token is invalid, unknown, revoked or expired.
+// [kv.ErrInvalidAuthToken] if the token is invalid, unknown, revoked or expired. The methods that a server needs
+// before it knows a caller ignore the token: Ready, Responds, AuthStatus, CheckPassword, TokenCaller, AddToken, Bootstrap and
+// EnsureRootToken.
 func WithToken(ctx context.Context, secret string) context.Context {
 	return access.WithToken(ctx, secret)
 }

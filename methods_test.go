@@ -1,13 +1,16 @@
 package concord_test
 
 import (
+	"errors"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -15,7 +18,7 @@ import (
 func TestNodeMethods(t *testing.T) {
 	want := strings.Fields(`
 		AccessTokens AddMember AddRole AddToken AddUser Admin Alarms Auth AuthRole AuthRoles AuthStatus Authorize
-		Autopilot Backup Bootstrap Can Capabilities ChangeReadRules CheckPassword Close Compact Conditions CreateToken
+		Autopilot Backup Bootstrap Can Capabilities ChangeReadRules ChangeSettings CheckPassword Close Compact Conditions CreateToken
 		DNSAddr Delete DeleteRole DeleteUser DisableAuth Done Downgrade EnableAuth EnsureRootToken Err Feed Figures
 		Follow Get Grant GrantPermission GrantRole History Identity Image KeepAlive Leases Leave Listen Members MemoryUsage
 		MoveLeader Name Overview PeerScheme PromoteMember Put Range ReadRules Ready RemoveMember Responds Revoke
@@ -32,23 +35,53 @@ func TestNodeMethods(t *testing.T) {
 	}
 }
 
-// A wrapper of a Node has only the capabilities that package kv finds by their methods. This list is final.
-func TestCapabilitiesOfWrapper(t *testing.T) {
-	node, err := concord.Open(t.Context(), t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer node.Close()
-	wrapper := struct{ *concord.Node }{node}
-	var got []string
+func openReady(t *testing.T) *concord.Node {
+	t.Helper()
+	c := concordtest.Start(t, 1)
+	c.WaitReady()
+	return c.Node(0)
+}
+
+func TestWrapperInheritsCapabilities(t *testing.T) {
+	wrapper := struct{ *concord.Node }{openReady(t)}
+	var missing []string
 	for field, value := range reflect.ValueOf(kv.CapabilitiesOf(wrapper, wrapper)).Fields() {
-		if !value.IsZero() {
-			got = append(got, field.Name)
+		if value.IsZero() {
+			missing = append(missing, field.Name)
 		}
 	}
-	want := strings.Fields(`Auth AccessTokens ClusterAdmin Autopilot ReadSettings Alarms Health Stats ServerStats
-		Observe ReportLimit Identity PeerScheme Backup Image`)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("capabilities of a wrapper (-want +got):\n%s", diff)
+	if diff := cmp.Diff(strings.Fields("Owner CallbackWatcher KeepAliveMany MemberRules"), missing); diff != "" {
+		t.Errorf("missing capabilities of a wrapper (-want +got):\n%s", diff)
+	}
+}
+
+func TestOneSettingChangesNoOther(t *testing.T) {
+	n, ctx := openReady(t), t.Context()
+	want := n.Settings()
+	if err := n.SetSettings(ctx, concord.Settings{DeadAfter: time.Minute}); kv.CodeOf(err) != kv.InvalidArgument {
+		t.Errorf("SetSettings with one field: got %v, want a refusal", err)
+	}
+	var concurrent error
+	err := n.ChangeSettings(ctx, func(s *concord.Settings) {
+		s.DeadAfter = time.Hour
+		concurrent = n.ChangeSettings(ctx, func(s *concord.Settings) { s.Retention = 0 })
+	})
+	want.DeadAfter, want.Retention = time.Hour, 0
+	if got := n.Settings(); got != want || err != nil || concurrent != nil {
+		t.Errorf("got %+v, %v, %v; want %+v", got, err, concurrent, want)
+	}
+}
+
+func TestMethodsCheckTheToken(t *testing.T) {
+	n := openReady(t)
+	if _, err := n.Bootstrap(t.Context(), kv.TokenID{1}); err != nil {
+		t.Fatal(err)
+	}
+	ctx := concord.WithToken(t.Context(), "unknown")
+	_, subscribe := n.Subscribe(ctx)
+	for name, err := range map[string]error{"Subscribe": subscribe, "ChangeSettings": n.ChangeSettings(ctx, func(*concord.Settings) {})} {
+		if !errors.Is(err, kv.ErrInvalidAuthToken) {
+			t.Errorf("%s: got %v, want %v", name, err, kv.ErrInvalidAuthToken)
+		}
 	}
 }

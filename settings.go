@@ -2,7 +2,8 @@ package concord
 
 import "time"
 
-// Settings apply to the whole cluster. They are replicated.
+// Settings apply to the whole cluster. They are replicated. The defaults are the values of a new cluster; see
+// [Node.ChangeSettings].
 type Settings struct {
 	// LeaderReads allows the leader to serve reads of level [kv.Leader] from its lease, without
 	// contacting a majority. These reads are linearizable if the clock rates of the members differ

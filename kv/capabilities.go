@@ -13,8 +13,7 @@ import (
 // it starts; see [CapabilitiesOf].
 type Capabilities struct {
 	// Owner is the store or cluster that returned these capabilities. [CapabilitiesOf] uses it to
-	// detect a wrapper type that embeds a member and only inherits the method Capabilities. For
-	// such a wrapper, CapabilitiesOf checks which interfaces the wrapper itself implements.
+	// detect a wrapper type that embeds a member and only inherits the method Capabilities.
 	Owner any
 
 	// Auth stores users and roles, and checks the permissions of clients. If Auth is nil,
@@ -105,7 +104,8 @@ type Capabilities struct {
 // store and cluster. It calls the method Capabilities of both. If a type does not have
 // this method, it supports a capability if it implements the interface of the
 // capability, or has a method with the name of the field. This applies only to the fields
-// up to Image. To support a later field, a type needs its own method Capabilities.
+// up to Image. A type that embeds a member has the capabilities of the member, and
+// replaces these fields with its methods.
 //
 // Both arguments may be wrappers that hide the other methods of the member. Therefore,
 // if store does not support Auth or AccessTokens, those of cluster are used.
@@ -128,16 +128,21 @@ func capabilitiesOf(v any) Capabilities {
 	if !ok {
 		return implementedBy(v)
 	}
-	if c := member.Capabilities(); c.Owner != nil && reflect.TypeOf(c.Owner).Comparable() && c.Owner == v {
-		return c
+	declared := member.Capabilities()
+	if declared.Owner != nil && reflect.TypeOf(declared.Owner).Comparable() && declared.Owner == v {
+		return declared
 	}
 	c := implementedBy(v)
-	c.CallbackWatcher = nil // it may be that of the embedded member
+	for field, value := range reflect.ValueOf(&c).Elem().Fields() {
+		if value.IsNil() {
+			value.Set(reflect.ValueOf(declared).FieldByIndex(field.Index))
+		}
+	}
+	c.Owner, c.CallbackWatcher, c.KeepAliveMany = nil, nil, nil // they would bypass the wrapper
 	return c
 }
 
-// implementedBy finds capabilities by their methods. Its list is final: a new capability is only a field of
-// [Capabilities], so that the member does not need a public method for it.
+// implementedBy finds capabilities by their methods. Its list is final.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

@@ -93,6 +93,8 @@ type MemberReport struct {
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
+	// NoValidator is true if the member has no validator for schemas, so that it rejects all writes below an enforced schema.
+	NoValidator bool
 	// KeyIDs is nil if the member has no cluster secret, or if its program does not report keys.
 	KeyIDs *KeyReport
 	// Figures contains the statistics of the member. Served contains the statistics of the server

@@ -31,6 +31,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
 	"github.com/concord-kv/concord/internal/server/limits"
@@ -67,9 +68,12 @@ type Server struct {
 // can also pass a wrapper of a Node. The wrapper needs only the methods of [kv.Store] and
 // [kv.Cluster], see [kv.CapabilitiesOf]. Even with such a wrapper, the member rejects clients
 // without credentials if authentication is on.
+//
+// New reads one key through a wrapped store. If the wrapper changes the key or its value, the server refuses
+// history, undo, quotas and schemas, which would bypass the wrapper. New logs the functions that a wrapper costs.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
-	m := pages.Member{Store: store, Cluster: cluster, Caps: kv.CapabilitiesOf(store, cluster)}
+	m := findMember(store, cluster, cfg.Logger)
 	s := &Server{cfg: cfg, member: m, ready: pages.NewReadiness(m), listeners: append([]net.Listener(nil), cfg.Listeners...)}
 	defer func() {
 		if err != nil {
@@ -135,6 +139,15 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 		m.Caps.ReportCallers(s.limits.Callers)
 	}
 	return s, nil
+}
+
+func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Member {
+	found := wiring.Find(store, cluster)
+	if len(found.Hidden) > 0 {
+		log.Warn("the server refuses some functions, because a wrapper of the member hides them or changes keys or values",
+			"functions", found.Hidden)
+	}
+	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities}
 }
 
 func (s *Server) newHTTPServer() *http.Server {

@@ -69,12 +69,6 @@ type advertising struct {
 	addrs map[kv.MemberID]string
 }
 
-func (a *advertising) Capabilities() kv.Capabilities {
-	c := a.Node.Capabilities()
-	c.Owner = a
-	return c
-}
-
 func (a *advertising) Members(ctx context.Context) ([]kv.Member, error) {
 	all, err := a.Node.Members(ctx)
 	for i := range all {

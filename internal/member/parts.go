@@ -40,7 +40,7 @@ func (n *Node) addStats(s *kv.Stats) {
 }
 
 func (n *Node) addReport(r *kv.MemberReport) {
-	r.KeyIDs, r.Backups = n.Keys.Report(), n.Backups.Report()
+	r.KeyIDs, r.Backups, r.NoValidator = n.Keys.Report(), n.Backups.Report(), n.cfg.CompileSchema == nil
 }
 
 func (n *Node) newMembership() *membership.Membership {

@@ -36,20 +36,55 @@ func (n *Node) Settings() Settings {
 
 // SetSettings replaces all settings.
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {
-	if err := validateHistory(s.Retention, s.HistoryBytes); err != nil {
+	c, err := n.settingsChange(s)
+	if err != nil {
 		return err
+	}
+	return n.changeSettings(ctx, c)
+}
+
+// ChangeSettings stores the settings that edit changes.
+func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
+	if err := n.barrier(ctx, kv.Strong); err != nil {
+		return err
+	}
+	old := n.Settings()
+	s := old
+	edit(&s)
+	c, err := n.settingsChange(s)
+	if err != nil {
+		return err
+	}
+	return n.changeSettings(ctx, machine.SettingsChange{
+		LeaderReads: unless(c.LeaderReads, old.LeaderReads), Retention: unless(c.Retention, old.Retention),
+		HistoryBytes: unless(c.HistoryBytes, old.HistoryBytes), Autopilot: unless(c.Autopilot, old.Autopilot),
+		Voters: unless(c.Voters, old.Voters), DeadAfter: unless(c.DeadAfter, old.DeadAfter),
+		RemoveAfter: unless(c.RemoveAfter, old.RemoveAfter), LeaderZone: unless(c.LeaderZone, old.LeaderZone),
+	})
+}
+
+// unless returns p, or nil if it points to the value old.
+func unless[T comparable](p *T, old T) *T {
+	if p != nil && *p == old {
+		return nil
+	}
+	return p
+}
+
+// settingsChange checks s, and returns a change of all settings.
+func (n *Node) settingsChange(s Settings) (change machine.SettingsChange, err error) {
+	if err := validateHistory(s.Retention, s.HistoryBytes); err != nil {
+		return change, err
 	}
 	if err := membership.ValidateAutopilot(s.Voters, &s.DeadAfter); err != nil {
-		return err
+		return change, err
 	}
-	change := machine.SettingsChange{
+	change = machine.SettingsChange{
 		LeaderReads: &s.LeaderReads, Retention: &s.Retention, HistoryBytes: &s.HistoryBytes,
 		Autopilot: &s.Autopilot, Voters: &s.Voters, DeadAfter: &s.DeadAfter,
 	}
-	if err := membership.AddPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone); err != nil {
-		return err
-	}
-	return n.changeSettings(ctx, change)
+	err = membership.AddPlacement(n.machine, &change, s.RemoveAfter, s.LeaderZone)
+	return change, err
 }
 
 // changeSettings changes only the settings in c, so that concurrent changes of other settings are not lost.

@@ -35,7 +35,7 @@ var mayImport = map[string]string{
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/machine " +
 		"internal/storage/...",
-	"internal/member": helpers + "kv observe internal/layout/... internal/keys/wiring internal/member/... internal/cluster/... " +
+	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/state/machine",
 
@@ -62,7 +62,8 @@ var mayImport = map[string]string{
 	"server":             anyStore + "internal/api/... internal/server/... internal/telemetry/metrics",
 
 	// Packages that connect both sides. Commands use the HTTP API only through package client.
-	".":           "kv observe internal/api/dnsapi internal/cluster/secret internal/layout/... internal/member/... internal/registry",
+	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
+		"internal/member/... internal/registry",
 	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +

@@ -79,6 +79,7 @@ type Report struct {
 	Load         Load      `json:"load"`
 	Copy         *Copy     `json:"copy,omitempty" doc:"Missing unless the member copies the data from the leader."`
 	Wrong        []Problem `json:"wrong" doc:"The conditions that affect the member; see /readyz."`
+	NoValidator  bool      `json:"no_validator,omitempty" doc:"Whether the member cannot check schemas, and rejects the writes below them."`
 }
 
 // Copy is the progress of a snapshot that a member receives.
@@ -150,7 +151,7 @@ func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 			Memory: Memory{
 				StateBytes: r.MemoryBytes, ResidentBytes: r.Resident, LimitBytes: r.MemoryLimit, UsedBytes: r.MemoryUsed, Full: r.MemoryFull,
 			},
-			Load: fromReport(r), Copy: (*Copy)(r.Copy), Wrong: fromConditions(r.Wrong),
+			Load: fromReport(r), Copy: (*Copy)(r.Copy), Wrong: fromConditions(r.Wrong), NoValidator: r.NoValidator,
 		}
 	}
 	return f

@@ -14,6 +14,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member/backups"
@@ -36,7 +37,7 @@ func TestRestoreBeforeDeletion(t *testing.T) {
 		must(t, err)
 		settings := node.Settings()
 		settings.LeaderReads = !settings.LeaderReads
-		must(t, node.SetSettings(ctx, settings))
+		must(t, node.ChangeSettings(ctx, func(s *concord.Settings) { *s = settings }))
 		before := f.await()
 		_, err = node.Revoke(ctx, lease.ID)
 		must(t, err)

@@ -91,6 +91,16 @@ func readSchema(std cmdutil.Streams, path string) (string, error) {
 	return text, nil
 }
 
+func withoutValidator(ctx context.Context, c *client.Client) (names []string) {
+	status, _ := c.ClusterStatus(ctx) // the names are only advice
+	for _, m := range status.Members {
+		if m.Report != nil && m.NoValidator {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 // setSchema checks the keys after it has stored the schema, so that no wrong write falls between the two steps.
 func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compiledSchema, dryRun bool) error {
 	result := "nothing was changed"
@@ -99,6 +109,10 @@ func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compi
 			return err
 		}
 		result = "OK"
+	}
+	if names := withoutValidator(ctx, c); len(names) > 0 && !s.Warn {
+		fmt.Fprintf(env.Err, "warning: these members have no validator, and reject all writes below the schema: %s\n"+
+			"Open them with the option concord.Schemas(schema.Compile).\n", cmdutil.NameList(names))
 	}
 	var violations []kv.Violation
 	values, err := s.readKeys(ctx, c)

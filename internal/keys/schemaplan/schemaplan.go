@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -91,6 +92,8 @@ func schemasOf(s kv.Store) kv.SchemaAdmin {
 	if schemas, ok := s.(kv.SchemaAdmin); ok {
 		return schemas
 	}
-	member, _ := s.(kv.Cluster)
-	return kv.CapabilitiesOf(s, member).Schemas
+	if member, ok := s.(kv.Cluster); ok {
+		return wiring.Find(s, member).Schemas
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -53,6 +54,14 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	scheduler := h.scheduler.Load()
 	if scheduler == nil {
 		return kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member creates no scheduled backups")
+	}
+	o, err := h.Overview(ctx)
+	if err != nil {
+		return err
+	}
+	mayUpload := func(m kv.MemberOverview) bool { return !m.Learner && (m.Report == nil || m.Report.Backups.Own != nil) }
+	if !slices.ContainsFunc(o.Members, mayUpload) {
+		return kv.WithNextStep(kv.ErrUnsupported, "the leader creates scheduled backups, but the programs of all voters create none")
 	}
 	next, err := (*scheduler).Prepare(ctx, old, c)
 	if err != nil {

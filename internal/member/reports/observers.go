@@ -14,6 +14,9 @@ import (
 
 // Subscribe returns the events with these names, or all events if there are no names, until ctx ends.
 func (rep *Reporter) Subscribe(ctx context.Context, names ...string) (*observe.Subscription, error) {
+	if err := rep.host.Authorize(ctx, kv.ReadTelemetry); err != nil {
+		return nil, err
+	}
 	s, err := rep.host.Events.Hub.Subscribe(names...)
 	if err != nil {
 		return nil, kv.Errorf(kv.InvalidArgument, "%w; observe.Names lists the valid event names", err)

@@ -63,7 +63,7 @@ func Routes(c kv.Cluster, caps kv.Capabilities) []httpapi.Route {
 	}
 }
 
-var errNoCapability = kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support it")
+var errNoCapability = kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support it; see its log")
 
 func supported[T any](capability T) (T, error) {
 	if any(capability) == nil {

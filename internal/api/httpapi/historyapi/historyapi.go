@@ -42,7 +42,7 @@ func Routes(journal kv.History, schemas kv.SchemaAdmin, limits kv.Limits) []http
 func bind[Q, A any](a *api, e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A, error)) httpapi.Route {
 	return httpapi.BindRequest(e, func(r *httpapi.Request, body *Q) (none A, _ error) {
 		if a.journal == nil {
-			return none, kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support the history")
+			return none, kv.WithNextStep(kv.ErrUnsupported, "the program that runs this member does not support the history; see its log")
 		}
 		return handle(r, body)
 	})

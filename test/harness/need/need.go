@@ -1,0 +1,40 @@
+// Package need skips the tests that cannot run, with the reason. It is the only way to skip a test. The script .ci/run
+// repeats the skipped tests with the tag long and as root, and fails if one of them has run in no way.
+package need
+
+import (
+	"os"
+	"testing"
+)
+
+// That skips the test unless ok is true. what completes the sentence "needs ...".
+func That(t testing.TB, ok bool, what string) {
+	t.Helper()
+	if !ok {
+		t.Skip("needs " + what)
+	}
+}
+
+// Long skips a test that takes seconds, unless the build tag long is set.
+func Long(t testing.TB) {
+	t.Helper()
+	That(t, IsLong, "the tag long: go test -tags long")
+}
+
+// Root skips the test for all other users.
+func Root(t testing.TB) {
+	t.Helper()
+	That(t, os.Geteuid() == 0, "root")
+}
+
+// EachUser runs a test whose result differs between root and other users as two subtests, of which one is skipped.
+func EachUser(t *testing.T, test func(t *testing.T, root bool)) {
+	t.Run("user", func(t *testing.T) {
+		That(t, os.Geteuid() != 0, "a user other than root")
+		test(t, false)
+	})
+	t.Run("root", func(t *testing.T) {
+		Root(t)
+		test(t, true)
+	})
+}
