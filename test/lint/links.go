@@ -75,6 +75,11 @@ func checkMakeTargets(t *tree) []finding {
 	if err != nil {
 		return []finding{{"Makefile", 1, err.Error()}}
 	}
+	included, _ := fs.Glob(t.fsys, "tools/make/*.mk") // the pattern is valid
+	for _, name := range included {
+		more, _ := fs.ReadFile(t.fsys, name) // the targets of an unreadable file are reported
+		makefile = append(makefile, more...)
+	}
 	var out []finding
 	for _, file := range t.texts {
 		if path.Ext(file.path) != ".md" {

@@ -1,0 +1,54 @@
+### Further checks and generators
+
+proto: ## generate the Go code and descriptors from api/*.proto
+	go -C tools generate ./protogen
+
+# Fuzz tests of the decoders that process unauthenticated input; see docs/reference/security.md.
+UNAUTHENTICATED = ./server:FuzzMethods ./server:FuzzHTTP ./server:FuzzConnection ./internal/api/gate:FuzzJWT ./internal/api/etcdapi:FuzzExtensions \
+	./internal/setup/invitation:FuzzParse ./kv:FuzzParseSecretToken ./internal/api/httpapi/adminapi:FuzzRead ./internal/api/httpapi/adminapi:FuzzToken ./internal/member:FuzzPeerRequest ./internal/cluster/transport:FuzzFrames ./internal/cluster/transport:FuzzHandshake ./internal/cluster/transport:FuzzEndpoint \
+	./internal/api/httpapi/keysapi:FuzzMergeJSON ./internal/api/httpapi/keysapi:FuzzETags ./internal/api/dnsapi:FuzzRespond ./internal/api/etcdapi/kvstream:FuzzPlainPut \
+	./internal/cluster/bootstrap:FuzzMessage ./internal/replica:FuzzReceive ./internal/replica:FuzzPayload ./internal/storage/snapshot:FuzzVerify \
+	./internal/cluster/discovery:FuzzGossip ./internal/cluster/discovery:FuzzState ./internal/cluster/discovery:FuzzAnnouncement ./internal/cluster/discovery:FuzzBeacon ./internal/cluster/discovery:FuzzSeeds
+LONG ?= 10m
+
+fuzz-long: ## fuzz all decoders of unauthenticated input, for LONG (10m) each
+	for target in $(UNAUTHENTICATED); do \
+		echo "$$target"; go test $${target%%:*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(LONG) -fuzzminimizetime 300x -parallel 1 -timeout 0 || exit 1; \
+	done
+
+secrets: ## search the output and the files of one member and of three members for secrets
+	go test -tags long ./cmd/concord -run '^(TestScannerFindsLeaks|TestSecrets)' -count=1 -v -timeout 30m
+
+rights: ## run each client command with each kind of caller, in a new cluster, with a new leader and after a restart
+	go test -tags long ./cmd/concord -run '^TestRights$$' -count=1 -timeout 30m
+
+security: ## run govulncheck and gosec (downloads both); .ci/gosec.txt lists the reviewed findings
+	.ci/security
+
+sdk: ## check, test and install the libraries for Python and TypeScript, and run the short form of 'make clients' (needs Node.js 20)
+	.ci/sdk
+
+browser: ## test event streams with Chromium while the leader is killed (as root, it installs Chromium)
+	go -C test/programs run ./browser
+
+console: browser-tools ## test the web console in Chromium, with axe-core, nginx and killed members; SCREENSHOTS=DIR saves pictures (needs Node.js 20)
+	node --test --test-concurrency=1 test/browser/*.test.js
+
+browser-tools: console-bundle
+	$(MAKE) build
+	command -v chromium >/dev/null && PATH="$$PATH:/usr/sbin" command -v nginx >/dev/null || apt-get install -y --no-install-recommends chromium nginx
+	npm --prefix test/browser ci --no-audit --no-fund
+
+console-bundle: ## bundle the web console after a change in internal/server/console/ui or tools/console (needs Node.js 20)
+	npm --prefix tools/console ci --no-audit --no-fund
+	npm --prefix tools/console run bundle
+
+telemetry: ## check and test the alert rules (installs Debian's prometheus, which needs root)
+	command -v promtool >/dev/null || apt-get install -y --no-install-recommends prometheus
+	promtool check rules deploy/prometheus/alerts.yaml
+	promtool test rules deploy/prometheus/alerts_test.yaml
+	go test ./internal/telemetry/metrics ./internal/telemetry/docgen -count=1
+
+packages-test: packages ## run the packages and the image on new Debian systems with systemd (needs root; debootstrap downloads Debian)
+	apt-get install -y --no-install-recommends debootstrap
+	.ci/packages --fresh

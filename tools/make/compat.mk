@@ -1,0 +1,71 @@
+### Comparisons with etcd, and other programs
+
+consul: ## copy keys from a real Consul (installs it from conda-forge, which needs micromamba)
+	go -C test/programs run ./consul
+
+compat: compat-differential compat-common compat-rights compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway compat-npm compat-coredns ## run etcd's clients with Concord, and compare the responses of etcd and Concord (downloads etcd); see docs/reference/compatibility.md
+
+compat-differential: ## compare the responses to OPERATIONS (60000) random operations with seed SEED, and all errors
+	go -C test/compat test ./differential -count=1 -v -timeout 60m -args -operations $(OPERATIONS) -seed $(SEED)
+
+openapi: ## validate requests and responses against api/openapi.yaml (downloads a validator)
+	go -C test/compat/openapi test -count=1 .
+
+compat-common: ## run the cases of etcd's API tests on etcd and on clusters of one and three members, with and without TLS
+	go -C test/compat test ./commonapi -count=1 -timeout 60m
+
+compat-rights: ## call every method and route with every kind of credentials, on etcd and on three members
+	go -C test/compat test ./rights -count=1 -v -timeout 60m
+
+compat-gateway: ## compare the JSON gateway, the HTTP pages, Lock and Election of etcd and Concord
+	go -C test/compat test ./gateway -count=1 -v -timeout 15m
+
+compat-prod: ## run etcdctl and curl with three members of concord serve --env prod, with TLS, certificates, passwords and tokens (needs curl)
+	go -C test/compat test ./etcdctl -run '^TestProd$$' -count=1 -v -timeout 15m
+
+compat-etcdctl: ## run etcdctl on etcd and on three members of concord dev, and the tests of compat-prod
+	go -C test/compat test ./etcdctl -count=1 -timeout 20m
+
+compat-clientv3: ## run etcd's Go client with its packages concurrency, leasing, mirror, namespace, naming and ordering
+	go -C test/compat test ./clientv3 -count=1 -v -timeout 10m
+
+compat-coord: ## check that package coord, etcd's package concurrency, its service Lock and etcdctl exclude each other, on etcd and Concord
+	go -C test/compat test ./coord -count=1 -timeout 15m
+
+compat-locks: ## use the same lock from concord lock, HTTP and etcd's Go client, while the leader is killed and a holder is suspended (needs flock)
+	go -C test/compat test ./locks -count=1 -v -timeout 15m
+
+compat-migrate: ## copy 100,000 keys from Concord to etcd with etcdutl, and from etcd to Concord with concord import
+	go -C test/compat test ./migrate -count=1 -v -timeout 30m
+
+compat-shim: ## run concord as a replacement of the program etcd, with etcd's flags, with and without TLS
+	go -C test/compat test ./shim -count=1 -timeout 15m
+
+compat-kubernetes: ## run the storage tests of k8s.io/apiserver on etcd and on clusters of one and three members (downloads both)
+	go -C test/compat/kubernetes test . -count=1 -v -timeout 30m
+
+FOREIGN = go -C test/compat test ./foreign -count=1 -v -timeout 30m -run
+
+compat-npm: ## run the npm client etcd3 on etcd and on clusters of one and three members (needs npm and Node 20.14)
+	$(FOREIGN) TestNpm
+
+PYTHON_PACKAGES = python3-etcd3 python3-etcd3gw
+
+compat-python: ## run Debian's python3-etcd3 and python3-etcd3gw on the same clusters (installs them with apt-get, which needs root)
+	dpkg -s $(PYTHON_PACKAGES) >/dev/null 2>&1 || apt-get install -y --no-install-recommends $(PYTHON_PACKAGES)
+	$(FOREIGN) TestPython
+
+compat-coredns: ## run CoreDNS with its etcd plugin on the same clusters (downloads CoreDNS)
+	$(FOREIGN) TestCoreDNS
+
+compat-kube-apiserver: ## run kube-apiserver on the same clusters, and three kube-apiservers on one store, also with TLS (the first build takes long)
+	$(FOREIGN) TestKubeAPI -timeout 90m
+
+PATRONI_PACKAGES = patroni python3-psycopg2 postgresql procps
+
+compat-patroni: ## run Debian's Patroni with three PostgreSQL servers on the same clusters (installs them with apt-get, which needs root)
+	dpkg -s $(PATRONI_PACKAGES) >/dev/null 2>&1 || apt-get install -y --no-install-recommends $(PATRONI_PACKAGES)
+	$(FOREIGN) TestPatroni
+
+compat-collector: ## send traces and metrics of three members to OpenTelemetry's Collector (the first build takes long)
+	go -C test/compat test ./otlp -count=1 -v -timeout 30m

@@ -1,0 +1,86 @@
+### Simulations, and failures of real processes
+
+rotation: ## change the cluster secret of three members twice while clients write; no write may fail
+	go test -tags long ./cmd/concord -run '^TestRotation$$' -count=1 -v -timeout 30m
+
+upgrade: ## upgrade a cluster from each released commit member by member while clients write
+	go -C test/programs run ./upgrade
+
+limits: ## test a member with clients that use many connections, watches and large results (needs ulimit -n 20000)
+	go -C test/programs run ./limits -only '^(idle|watches that|slow|incomplete|end)'
+	go -C test/programs run ./limits -memory-limit 256MiB -only 'large|leases|one stream|unread'
+	go -C test/programs run ./limits -nofile 1024 -idle 3000 -only '^idle'
+
+disks: ## fill the disk of a member, restart it and free space, on ext3, ext4, xfs, btrfs and tmpfs (needs root; skips what this machine lacks)
+	go -C test/programs run ./disks
+
+SIM = go test ./test/simulator -run '^TestSeeds$$' -count=1 -v -timeout 0 -sim.start=$(START)
+
+sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, from seed START (1)
+	$(SIM) -sim.seeds=$(SEEDS) -sim.time=24h
+
+FORMS ?= 1000
+
+shape: ## check that SEEDS (1000) simulated clusters return to their planned shape after outages, from seed START (1)
+	go test ./test/simulator -run '^TestShape$$' -count=1 -timeout 0 -sim.start=$(START) -sim.seeds=$(SEEDS)
+
+formation: ## simulate the formation of FORMS (1000) clusters of each kind, from seed START (1)
+	go test ./test/simulator -run '^TestFormation$$' -count=1 -v -timeout 0 -sim.start=$(START) -form.seeds=$(FORMS)
+
+sim-long: ## simulate clusters for HOURS (8) hours
+	$(SIM) -sim.seeds=0 -sim.time=$(HOURS)h
+
+kills: ## kill processes KILLS (1000) times under load, with seed SEED (1)
+	go -C test/programs run ./faults -kinds leader,member,all -faults $(KILLS) -seed $(SEED)
+
+powercut: ## cut the power of disks CUTS (100) times under load, with seed SEED (1); needs root
+	go -C test/programs run ./faults -kinds power -faults $(CUTS) -seed $(SEED)
+
+rolls: ## run ROLLS (50) rolling restarts and ROLLS leadership transfers with 1,000 requests per second, with seed SEED (1)
+	go -C test/programs run ./faults -kinds roll -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
+	go -C test/programs run ./faults -kinds move -clients 20 -rate 50 -faults $(ROLLS) -seed $(SEED)
+
+services: ## test service discovery with faults, real DNS clients and proxies, and measure it, with seed SEED (1); needs root, iproute2 and Debian
+	go -C test/programs run ./services -seed $(SEED)
+
+templates: ## send requests through nginx and HAProxy, which follow a service with concord template, and measure its delay; needs root, iproute2 and Debian
+	go -C test/programs run ./services -parts templates,bench-template
+
+locks: ## kill, suspend and disconnect processes that use locks for LOCKS_TIME (2m), with seed SEED (1); no two may hold a lock at the same time
+	go -C test/programs run ./locks -duration $(LOCKS_TIME) -seed $(SEED)
+
+clients: ## run Go, Python, TypeScript and shell clients together during FAULTS (30) faults of members, with seed SEED (1)
+	FAULTS=$(or $(FAULTS),30) SEED=$(SEED) .ci/sdk scenario
+
+formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2
+	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
+	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
+
+soak: ## check that seven members in zones return to their planned shape after FAULTS (30) failures, with seed SEED (1); needs root, iproute2 and nftables
+	go -C test/programs run ./soak -faults $(or $(FAULTS),30) -seed $(SEED)
+
+silences: ## pause or disconnect the leader SILENCES (200) times under load, with seed SEED (1), and print the outages in election timeouts
+	go -C test/programs run ./faults -kinds pause,cut -round 25 -faults $(SILENCES) -seed $(SEED)
+
+discovery-netns: ## test discovery between processes in network namespaces; needs root and iproute2
+	go test -tags netns ./internal/cluster/discovery -run '^TestNetns' -count=1 -v
+
+backups: ## destroy a cluster and restore its scheduled backups, and test the credentials for S3; needs root and iproute2
+	go test -tags netns ./internal/backup/destination -run '^TestNetns' -count=1 -v
+	go test -tags netns ./test/backups -run 'TestDisaster|TestSharedDisk' -count=1 -v
+
+WEED ?= $(CURDIR)/bin/seaweedfs/bin/weed
+backups-seaweedfs: ## test scheduled backups with SeaweedFS, which micromamba installs unless WEED exists; needs root and iproute2
+	test -x $(WEED) || micromamba create -y -p bin/seaweedfs -c conda-forge seaweedfs
+	go test -tags netns ./test/backups -run TestSeaweedFS -count=1 -v -weed $(WEED)
+
+chaos-short: ## kill, pause and disconnect members 12 times, as .ci/run does
+	.ci/run chaos
+
+telemetry-faults: ## test whether alerts, /readyz, cluster status and top report the faults of real processes (needs root and Debian's prometheus)
+	command -v prometheus >/dev/null || apt-get install -y --no-install-recommends prometheus
+	go -C test/programs run ./alerts
+	go -C test/programs run ./alerts -native -faults slow
+
+kubernetes: ## check the Helm chart, and run it in a simulation of Kubernetes with random failures and seed SEED (1); needs root and iproute2
+	go -C test/kubernetes test -tags netns -count=1 -v -parallel 8 -timeout 60m -long -seed $(SEED)
