@@ -162,7 +162,7 @@ func TestChangesThatAnEmbeddedVoterCannotApply(t *testing.T) {
 	voter, learner, secret := s.machine("app"), s.machine("n2"), concord.NewSecret()
 	s.check(os.WriteFile(filepath.Join(s.dir, "secret"), []byte(secret), 0o600))
 	voter.embed(concord.Secret(secret), concord.EnableHistory(),
-		concord.Cluster("c", concord.Size(1), concord.NoMulticast(), concord.PeerAddr(voter.peers), concord.GossipAddr("127.0.0.1:0")))
+		concord.Cluster("c", concord.Size(1), concord.NoMulticast(), concord.Listen(voter.peers), concord.Gossip("127.0.0.1:0")))
 	learner.start(learner.flags("serve", "--cluster", "c", "--secret-file", "secret", "--join", voter.peers, "--data-dir", learner.home))
 	args := func(words ...string) []string { return append(words, learner.endpoint()...) }
 	s.until("no validator.*: app\n", args("schema", "set", "app/", "-f", "schema.json")...)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // testHost is a machine with its own network, a directory for data, and a host name that can change.
@@ -23,14 +24,11 @@ type testHost struct {
 	dir, name, program string
 }
 
-// newTestHost returns nil if this process cannot create a network namespace.
+// newTestHost skips the test if this process cannot create a network namespace.
 func newTestHost(t *testing.T) *testHost {
 	t.Helper()
 	ns, err := cluster.NewNamespace(t.Name())
-	if err != nil {
-		t.Log(err)
-		return nil
-	}
+	need.That(t, err == nil, fmt.Sprint("root and iproute2: ", err))
 	t.Cleanup(func() {
 		if err := ns.Delete(); err != nil {
 			t.Error(err)
@@ -106,9 +104,6 @@ func (h *testHost) client(addr string, args ...string) string {
 func TestTwoClustersOnOneHost(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	if h == nil {
-		return
-	}
 	for i, order := range [][]string{{"a", "b"}, {"b", "a"}, {"b"}, {"a"}, {"a", "b"}} {
 		var members []*cluster.Process
 		var addrs []string
@@ -134,9 +129,6 @@ func TestTwoClustersOnOneHost(t *testing.T) {
 func TestSimultaneousRestart(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	if h == nil {
-		return
-	}
 	const join = "127.0.0.1:2380,127.0.0.1:2480,127.0.0.1:2580"
 	var members []*cluster.Process
 	for range 3 {
@@ -162,9 +154,6 @@ func TestSimultaneousRestart(t *testing.T) {
 func TestNewHostName(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	if h == nil {
-		return
-	}
 	for i, flags := range [][]string{nil, {"--client-addr", "127.0.0.1:2379"}, nil} {
 		h.name = []string{"h1", "h2", "h3"}[i]
 		p, addr := h.start("c", flags...)
@@ -186,9 +175,6 @@ func TestNewHostName(t *testing.T) {
 func TestAdvertisedAddrs(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t)
-	if h == nil {
-		return
-	}
 	for _, c := range []struct {
 		flags []string
 		want  string

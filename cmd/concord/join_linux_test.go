@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func TestInitPrintsTokenToTerminal(t *testing.T) {
@@ -61,10 +62,7 @@ func TestMemberOfDirectoryContinuesAfterHangup(t *testing.T) {
 func TestJoinWithSeveralNetworks(t *testing.T) {
 	s := newSite(t)
 	hub, err := cluster.NewNamespace("hub")
-	if err != nil {
-		t.Log(err) // it needs root
-		return
-	}
+	need.That(t, err == nil, fmt.Sprint("root and iproute2: ", err))
 	t.Cleanup(func() { s.check(hub.Delete()) })
 	network, err := cluster.NewNetwork(hub, 3, 1)
 	t.Cleanup(func() { s.check(network.Close()) })

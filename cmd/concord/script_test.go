@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -27,6 +28,7 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // raceOptions is the variable with the options of the race detector.
@@ -75,6 +77,12 @@ func TestScripts(t *testing.T) {
 			env.Setenv(envvar.ProfileDir, filepath.Join(env.WorkDir, "profiles"))
 			env.Setenv("CONCORD_DNS_ADDR", "off") // the default is a fixed port
 			return nil
+		},
+		Condition: func(name string) (bool, error) {
+			if name != "long" {
+				return false, fmt.Errorf("unknown condition %q", name)
+			}
+			return need.IsLong, nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"code": cmdCode, "until": cmdUntil, "denied": cmdDenied,
@@ -320,16 +328,18 @@ func cmdGetPage(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdDenied runs 'concord' without the permission to write to a directory. The exit code
+// cmdDenied runs 'concord' without any permission for a directory. The exit code
 // must be 6. It writes the output to the file denied: denied DIR ARG...
 // Because root has all permissions, the command runs as another user.
 func cmdDenied(ts *testscript.TestScript, _ bool, args []string) {
 	dir := ts.MkAbs(args[0])
-	ts.Check(os.Chmod(dir, 0o500))
+	ts.Check(os.Chmod(dir, 0))
 	ts.Defer(func() { _ = os.Chmod(dir, 0o700) }) // testscript deletes it
 	bin, err := findProgram(ts.Getenv("PATH"))
 	ts.Check(err)
-	cmd := exec.Command(bin, args[1:]...)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, bin, args[1:]...)
 	cmd.Dir = ts.MkAbs(".")
 	if os.Geteuid() == 0 {
 		cmd.Path = copyForAllUsers(ts, bin)

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // secretsTest runs a member and searches its output, responses and files for secrets.
@@ -103,6 +105,7 @@ func (l *secretsTest) serving(p *cluster.Process) {
 	if _, err := p.WaitFor(servingPattern); err != nil {
 		l.Fatal(err)
 	}
+	need.That(l.T, runtime.GOOS == "linux", "the directory /proc of Linux")
 	for _, name := range []string{"cmdline", "environ"} {
 		data, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.Cmd.Process.Pid, name))
 		if err != nil {

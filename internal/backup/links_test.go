@@ -5,6 +5,7 @@ package backup
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // If another user can create links in the backup directory, Save neither writes to other files nor
@@ -99,34 +101,28 @@ func TestFileModes(t *testing.T) {
 // replaced: a symbolic link to another disk, and a mount point.
 func TestLinkedAndMountedDirs(t *testing.T) {
 	good := emptyBackup(t)
-	for name, prepare := range map[string]func(t *testing.T, dir string) (ok bool){
-		"link": func(t *testing.T, dir string) bool {
+	for name, prepare := range map[string]func(t *testing.T, dir string){
+		"link": func(t *testing.T, dir string) {
 			if err := os.Symlink(t.TempDir(), dir); err != nil {
 				t.Fatal(err)
 			}
-			return true
 		},
-		"mount": func(t *testing.T, dir string) bool {
+		"mount": func(t *testing.T, dir string) {
 			if err := os.Mkdir(dir, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m"); err != nil {
-				t.Logf("only root can mount a file system: %v", err)
-				return false
-			}
+			err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m")
+			need.That(t, err == nil, fmt.Sprint("the right to mount a file system: ", err))
 			t.Cleanup(func() {
 				if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
 					t.Error(err)
 				}
 			})
-			return true
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
-			if !prepare(t, dir) {
-				return
-			}
+			prepare(t, dir)
 			before, err := os.Lstat(dir)
 			if err != nil {
 				t.Fatal(err)
@@ -162,9 +158,7 @@ func TestLinkedAndMountedDirs(t *testing.T) {
 // TestFilesOfOtherUser restores and recovers the data of another user as root. The files must belong to
 // that user, also after an error.
 func TestFilesOfOtherUser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		return
-	}
+	need.Root(t)
 	const user, group = 65534, 65533
 	dir := t.TempDir()
 	if err := os.Chown(dir, user, group); err != nil {

@@ -10,7 +10,7 @@ import (
 
 var fixedPort = regexp.MustCompile(`:[1-9][0-9]*$`)
 
-// checkTests reports tests that can be skipped, and listeners on a fixed port.
+// checkTests reports tests that are skipped without package need, and listeners on a fixed port.
 func checkTests(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -27,7 +27,7 @@ func checkTests(t *tree) []finding {
 			method := name[strings.LastIndex(name, ".")+1:]
 			switch {
 			case name == "testing.Short", strings.HasPrefix(method, "Skip") && strings.HasPrefix(name, "t."):
-				out = append(out, t.at(f, n, "tests may not be skipped"))
+				out = append(out, t.at(f, n, "skip a test only with package need, which states the reason"))
 			case strings.HasPrefix(method, "Listen") && listensFixed(call):
 				out = append(out, t.at(f, n, "tests may not listen on a fixed port: use port 0"))
 			}

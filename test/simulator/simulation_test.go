@@ -1,6 +1,7 @@
 package simulator
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -9,9 +10,9 @@ import (
 )
 
 var (
-	flagSeeds = flag.Int("sim.seeds", 0, "number of seeds to run; 0 means unlimited until -sim.time")
+	flagSeeds = flag.Int("sim.seeds", 0, "number of seeds to run; 0 means the default of each test")
 	flagStart = flag.Uint64("sim.start", 1, "first seed")
-	flagTime  = flag.Duration("sim.time", 2*time.Second, "time after which no new seed starts")
+	flagTime  = flag.Duration("sim.time", 24*time.Hour, "time after which no new seed starts")
 	flagSeed  = flag.Uint64("sim.seed", 0, "run only this seed")
 	flagNodes = flag.Int("sim.nodes", 0, "number of initial members; 0 lets the seed select it")
 	flagTrace = flag.Bool("sim.trace", false, "with -sim.seed: write all events to stderr")
@@ -30,7 +31,7 @@ func TestSeeds(t *testing.T) {
 	began := time.Now()
 	virtual := time.Duration(0)
 	seeds := 0
-	for ; (*flagSeeds == 0 || seeds < *flagSeeds) && time.Since(began) < *flagTime; seeds++ {
+	for ; seeds < cmp.Or(*flagSeeds, 1) && time.Since(began) < *flagTime; seeds++ {
 		res := Run(Options{Seed: *flagStart + uint64(seeds), Members: *flagNodes})
 		virtual += res.Virtual
 		report(t, res, replay(res.Seed))

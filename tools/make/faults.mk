@@ -28,7 +28,7 @@ formation: ## simulate the formation of FORMS (1000) clusters of each kind, from
 	go test ./test/simulator -run '^TestFormation$$' -count=1 -v -timeout 0 -sim.start=$(START) -form.seeds=$(FORMS)
 
 sim-long: ## simulate clusters for HOURS (8) hours
-	$(SIM) -sim.seeds=0 -sim.time=$(HOURS)h
+	$(SIM) -sim.seeds=1000000000 -sim.time=$(HOURS)h
 
 kills: ## kill processes KILLS (1000) times under load, with seed SEED (1)
 	go -C test/programs run ./faults -kinds leader,member,all -faults $(KILLS) -seed $(SEED)

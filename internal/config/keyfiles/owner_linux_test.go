@@ -12,15 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
-
-// otherOwner returns another user and group if this process is root, and otherwise its own.
-func otherOwner() (user, group int) {
-	if os.Geteuid() == 0 {
-		return 1234, 1234
-	}
-	return os.Geteuid(), os.Getegid()
-}
 
 // writeAndCheckOwner writes the file "secret", which must then have the given owner.
 func writeAndCheckOwner(t *testing.T, write func([]configfile.Entry, kv.Revision) error, dir string, user, group int) {
@@ -36,7 +29,8 @@ func writeAndCheckOwner(t *testing.T, write func([]configfile.Entry, kv.Revision
 }
 
 func TestOmittedOwnerLosesAccess(t *testing.T) {
-	user, group := otherOwner()
+	need.Root(t)
+	user, group := 1234, 1234
 	var f keyfiles.Files
 	for _, write := range []func([]configfile.Entry, kv.Revision) error{f.Replace, f.Switch} {
 		f = keyfiles.Files{Dir: t.TempDir(), Access: atomicfile.Access{UID: &user, GID: &group}}
@@ -49,8 +43,9 @@ func TestOmittedOwnerLosesAccess(t *testing.T) {
 }
 
 func TestFilesInheritTheGroupOfASetgidDirectory(t *testing.T) {
+	need.Root(t)
 	f := keyfiles.Files{Dir: t.TempDir(), Access: atomicfile.Access{Mode: new(fs.FileMode(0o640))}}
-	_, group := otherOwner()
+	const group = 1234
 	if err := errors.Join(os.Chown(f.Dir, -1, group), os.Chmod(f.Dir, 0o750|fs.ModeSetgid)); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,9 @@
 package watch
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // TestQueueReusesMemory checks that the memory of a queue does not grow while a few watches always wait.
 func TestQueueReusesMemory(t *testing.T) {
@@ -52,5 +55,9 @@ func TestBlockedDeferredCall(t *testing.T) {
 	q.addDeferred(func() { <-second; close(first) })
 	q.addDeferred(func() { close(second) })
 	q.take(true) // removes the watch, and starts a worker
-	<-first
+	select {
+	case <-first:
+	case <-time.After(time.Minute):
+		t.Error("the second call has not run while the first one was blocked")
+	}
 }

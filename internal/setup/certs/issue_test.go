@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // testAuthority is an Authority in a temporary directory.
@@ -154,12 +155,14 @@ func TestInvalidIssue(t *testing.T) {
 }
 
 // TestCheckSecret tests all relevant file modes.
-func TestCheckSecret(t *testing.T) {
+func TestCheckSecret(t *testing.T) { need.EachUser(t, testCheckSecret) }
+
+func testCheckSecret(t *testing.T, root bool) {
 	path := filepath.Join(t.TempDir(), "secret")
 	if err := CreateFile(path, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	root := os.Geteuid() == 0 // the group may read files of root
+	// The group may read files of root.
 	for mode, good := range map[fs.FileMode]bool{0o600: true, 0o400: true, 0o640: root, 0o440: root, 0o660: false, 0o644: false, 0o604: false, 0o602: false, 0o777: false} {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
@@ -290,7 +293,9 @@ func ping(c *tls.Conn) error {
 
 // TestRenewKeepsOwner checks that a renewed certificate has the mode and the owner of the old one, so
 // that the members can still read it.
-func TestRenewKeepsOwner(t *testing.T) {
+func TestRenewKeepsOwner(t *testing.T) { need.EachUser(t, testRenewKeepsOwner) }
+
+func testRenewKeepsOwner(t *testing.T, root bool) {
 	dir := t.TempDir()
 	a, err := NewAuthority(dir, "authority", time.Hour)
 	if err != nil {
@@ -301,7 +306,6 @@ func TestRenewKeepsOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	const user, group = 65534, 65533
-	root := os.Geteuid() == 0
 	if root {
 		err = os.Chown(cert, user, group)
 	}

@@ -176,8 +176,8 @@ func TestExchange(t *testing.T) {
 // umask.
 func TestFileModes(t *testing.T) {
 	for _, mask := range []int{0, 0o777} {
-		old := syscall.Umask(mask)
 		root := filepath.Join(t.TempDir(), fmt.Sprint(mask))
+		old := syscall.Umask(mask)
 		dir := filepath.Join(root, "a", "b")
 		err := OS().MkdirAll(dir)
 		var f File
