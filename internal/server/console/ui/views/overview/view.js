@@ -57,7 +57,7 @@ function Facts({ cluster }) {
   return html`
     <dl class="facts">
       <${Fact} name="Leader" value=${leader ? labelOf(leader) : 'None'} detail="Term ${number(cluster.term)}" />
-      <${Fact} name="Keys" value=${own?.load ? number(own.load.keys) : '–'} detail="${size(own?.memory?.state_bytes)} with old versions" />
+      <${Fact} name="Keys" value=${own?.load ? number(own.load.keys) : '–'} detail="${size(own?.memory?.state_bytes)} of reserved memory" />
       <${Fact} name="Revision" value=${own?.revision ? number(own.revision) : '–'} detail=${own?.load && count(own.load.leases, 'lease')} />
       <${Fact} name="Connections" value=${number(total('connections'))}
         detail="${number(watches)} ${watches === 1 ? 'watch' : 'watches'}" />
