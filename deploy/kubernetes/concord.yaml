@@ -113,7 +113,7 @@ spec:
               app.kubernetes.io/instance: "concord"
       containers:
         - name: concord
-          image: "concord:0.3.0"
+          image: "concord:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [concord]
           args:
