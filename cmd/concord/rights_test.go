@@ -24,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // The permissions that commands require. The keys with the prefix in/ are those that a
@@ -317,7 +318,7 @@ func TestRights(t *testing.T) {
 		}
 		for i := range cases {
 			for j := range callers {
-				if allRights || (i+j)%len(situations) == n {
+				if need.IsLong || (i+j)%len(situations) == n {
 					member := (i/len(situations) + j) % members
 					cases[i].run(t, addrs[member], &callers[j], fmt.Sprintf("%s, member n%d", situation, member+1))
 				}

@@ -77,7 +77,7 @@ func TestRaiseLevelWithAbsentLearner(t *testing.T) {
 	if err := c.nodes[0].UpdateMember(t.Context(), kv.Member{ID: id, Level: 2, Version: Version}); err != nil {
 		t.Fatal(err)
 	}
-	c.waitFor(func() error { return levelAdmin(c.nodes[0]).RaiseLevel(t.Context(), machine.Level3) })
+	c.waitFor(func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3) })
 	c.dirs[1] = t.TempDir()
 	c.open(1, neverVote)
 	c.waitEntry(c.nodes[1].id, func(m kv.Member) bool { return m.NeverVote && m.Learner && m.Zone == "far" })
@@ -96,7 +96,7 @@ func TestRaiseLevelKeepsVoters(t *testing.T) {
 		id := c.nodes[c.openNew()].id
 		c.waitFor(func() error { return c.nodes[0].PromoteMember(t.Context(), id) })
 	}
-	c.waitFor(func() error { return levelAdmin(c.nodes[0]).RaiseLevel(t.Context(), machine.Level3) })
+	c.waitFor(func() error { return c.nodes[0].levelAdmin().RaiseLevel(t.Context(), machine.Level3) })
 	if got := c.nodes[0].machine.VoterTarget(); got != 5 {
 		t.Errorf("the autopilot maintains %d voters, want 5", got)
 	}

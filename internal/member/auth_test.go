@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -503,8 +504,8 @@ func TestMemberChangePermissions(t *testing.T) {
 			t.Fatal(err)
 		}
 		change := []machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: m.ID}}}
-		// changeAsLeader is called directly, because RemoveMember checks the permission before it forwards the call.
-		if err := n.changeAsLeader(withUser(t, n, "alice"), 0, change); !errors.Is(err, kv.ErrNotLeader) {
+		// ServeChange is called directly, because RemoveMember checks the permission before it forwards the call.
+		if _, err := n.ServeChange(withUser(t, n, "alice"), membership.ChangeRequest{Changes: change}); !errors.Is(err, kv.ErrNotLeader) {
 			checkErr(t, "remove a member as alice", err, kv.ErrPermissionDenied)
 		}
 		checkErr(t, "remove a member as root", n.RemoveMember(withUser(t, n, "root"), m.ID), nil)

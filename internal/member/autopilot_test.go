@@ -34,7 +34,7 @@ func (c *testCluster) waitVoters(want ...int) {
 			s := n.replica.Status()
 			voters := slices.Sorted(slices.Values(s.Voters))
 			if members := n.machine.Members(); !slices.Equal(voters, ids) || len(members) != len(s.Voters)+len(s.Learners) {
-				return fmt.Errorf("voters %x, want %x; members %+v; autopilot %+v", voters, ids, members, n.autopilot.Report())
+				return fmt.Errorf("voters %x, want %x; members %+v; autopilot %+v", voters, ids, members, n.LastDecision())
 			}
 		}
 		return nil
@@ -112,7 +112,7 @@ func TestGrow(t *testing.T) {
 	c.waitLearner(1)
 	c.waitFor(func() error {
 		const want = "with one more"
-		if r := c.nodes[0].autopilot.Report(); len(r.Explanation) != 1 || !strings.Contains(r.Explanation[0], want) {
+		if r := c.nodes[0].LastDecision(); len(r.Explanation) != 1 || !strings.Contains(r.Explanation[0], want) {
 			return fmt.Errorf("explanation %q, want one that contains %q", r.Explanation, want)
 		}
 		return nil
@@ -170,11 +170,11 @@ func TestAutopilotOff(t *testing.T) {
 	c.waitLearner(1)
 	c.waitFor(func() error {
 		for _, i := range []int{0, 2} {
-			if r := c.nodes[i].autopilot.Report(); len(r.Explanation) == 2 && strings.Contains(r.Explanation[1], "takes the vote of") {
+			if r := c.nodes[i].LastDecision(); len(r.Explanation) == 2 && strings.Contains(r.Explanation[1], "takes the vote of") {
 				return nil
 			}
 		}
-		return fmt.Errorf("reports %+v and %+v contain no planned vote change", c.nodes[0].autopilot.Report(), c.nodes[2].autopilot.Report())
+		return fmt.Errorf("reports %+v and %+v contain no planned vote change", c.nodes[0].LastDecision(), c.nodes[2].LastDecision())
 	})
 	c.waitLearner(1)
 	// The promoted member replaces the voter with its old member ID.

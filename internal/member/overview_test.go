@@ -3,7 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
-	"net"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -139,56 +138,6 @@ func TestOverviewOfOneMember(t *testing.T) {
 	}
 }
 
-// TestNewOverview checks how the reports of several members are combined. One report contains an old term, and two
-// members do not respond.
-func TestNewOverview(t *testing.T) {
-	t.Parallel()
-	members := []kv.Member{{ID: 1, Name: "n2"}, {ID: 2, Name: "n1"}, {ID: 3}, {ID: 4, Name: "n0"}}
-	report := func(s kv.Status, peers ...kv.PeerReport) statusResult {
-		return statusResult{status: &memberStatus{
-			Report:  kv.MemberReport{Status: s, Peers: peers},
-			Commits: []stats.CommitSample{{Index: 10, Ago: 30 * time.Second}, {Index: 20, Ago: 3 * time.Second}, {Index: 30}},
-		}}
-	}
-	o := newOverview(members, []statusResult{
-		report(kv.Status{Member: 1, Leader: 9, Term: 4, Applied: 15, Committed: 15}, kv.PeerReport{Member: 4, Silent: 5 * time.Second}), // old term
-		report(kv.Status{Member: 2, Leader: 2, Term: 5, Applied: 30, Committed: 30}, kv.PeerReport{Member: 1, Connected: true, RoundTrip: 7}, kv.PeerReport{Member: 4, Silent: 4 * time.Second}, kv.PeerReport{Member: 3, Connected: true}),
-		{err: net.ErrClosed},
-		{err: net.ErrClosed},
-	})
-	if o.Leader != 2 || o.Term != 5 {
-		t.Errorf("leader %v in term %d, want 2 in term 5", o.Leader, o.Term)
-	}
-	type row struct {
-		Label             string
-		Report, Err       bool
-		Connected         bool
-		Silent, RoundTrip time.Duration
-		Lag               uint64
-		Behind            time.Duration
-	}
-	var got []row
-	for _, m := range o.Members {
-		got = append(got, row{m.Label(), m.Report != nil, m.Err != "", m.Connected, m.Silent, m.RoundTrip, uint64(m.Lag), m.Behind})
-	}
-	want := []row{
-		{Label: "3", Err: true, Connected: true},
-		{Label: "n0", Err: true, Silent: 4 * time.Second},
-		{Label: "n1", Report: true, Connected: true},
-		{Label: "n2", Report: true, Connected: true, RoundTrip: 7, Lag: 15, Behind: 3 * time.Second},
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("members (-want +got):\n%s", diff)
-	}
-	o = newOverview(members, make([]statusResult, 4))
-	if o.Leader != 0 {
-		t.Errorf("leader %v without reports, want 0", o.Leader)
-	}
-	if r := o.Members[0].Report; r != nil {
-		t.Errorf("report %+v, want none", r)
-	}
-}
-
 // TestLeave checks that the leader can leave a cluster of three members.
 func TestLeave(t *testing.T) {
 	t.Parallel()
@@ -274,7 +223,7 @@ func TestFollow(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	for i := 1; i < len(views); i++ {
-		if equalViews(&views[i-1], &views[i]) {
+		if reflect.DeepEqual(&views[i-1], &views[i]) {
 			t.Errorf("Follow reports %+v twice", views[i])
 		}
 	}

@@ -114,7 +114,7 @@ func (ms *Membership) Autopilot(ctx context.Context) (kv.AutopilotStatus, error)
 // autopilotReport returns the leader's autopilot report. The term in the report is 0 if there is no leader
 // or the leader does not respond in time.
 func (ms *Membership) autopilotReport(ctx context.Context) (kv.MemberID, autopilot.Report) {
-	if r := ms.autopilot.Report(); r.Term != 0 {
+	if r := ms.LastDecision(); r.Term != 0 {
 		return ms.host.ID, r
 	}
 	ctx, cancel := context.WithTimeout(ctx, peercall.StatusTimeout)

@@ -110,7 +110,7 @@ func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.Memb
 			}
 		}
 		if addr := ms.leaderAddr(); addr != "" {
-			err := ms.host.Peers.Call(ctx, addr, changeMembersRequest{changes, ms.host.Access.Caller(ctx), kv.AuthorOf(ctx)}, new(struct{}))
+			err := ms.host.Peers.Call(ctx, addr, ChangeRequest{changes, ms.host.Access.Caller(ctx), kv.AuthorOf(ctx)}, new(struct{}))
 			if err == nil || kv.CodeOf(err) != kv.FailedPrecondition || ms.leaderAddr() == addr {
 				return err
 			}

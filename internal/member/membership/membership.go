@@ -64,3 +64,6 @@ func New(h Host) *Membership {
 
 // RunAutopilot manages the members while this member is the leader, until ctx ends.
 func (ms *Membership) RunAutopilot(ctx context.Context) error { return ms.autopilot.Run(ctx) }
+
+// LastDecision returns the report of the own autopilot. Its term is 0 unless this member is the leader.
+func (ms *Membership) LastDecision() autopilot.Report { return ms.autopilot.Report() }

@@ -25,7 +25,8 @@ type (
 		CanLead bool        `json:"can_lead"`
 	}
 
-	changeMembersRequest struct {
+	// ChangeRequest asks the leader to change the member list.
+	ChangeRequest struct {
 		Changes []machine.MemberChange `json:"change"`
 		Caller  *kv.Caller             `json:"caller,omitempty"` // nil for a change that the member itself requests
 		Author  *kv.Author             `json:"author,omitempty"`
@@ -34,7 +35,7 @@ type (
 
 // ServeAutopilot tells another member the last decision of the autopilot.
 func (ms *Membership) ServeAutopilot(context.Context, autopilotRequest) (autopilotResponse, error) {
-	return autopilotResponse{new(ms.autopilot.Report())}, nil
+	return autopilotResponse{new(ms.LastDecision())}, nil
 }
 
 // ServeLead tells the leader whether this member can take over the leadership.
@@ -43,7 +44,7 @@ func (ms *Membership) ServeLead(context.Context, leadRequest) (leadResponse, err
 }
 
 // ServeChange makes the change that another member has sent to the leader.
-func (ms *Membership) ServeChange(ctx context.Context, r changeMembersRequest) (struct{}, error) {
+func (ms *Membership) ServeChange(ctx context.Context, r ChangeRequest) (struct{}, error) {
 	if r.Caller != nil {
 		ctx = kv.WithCaller(ctx, *r.Caller)
 	}
