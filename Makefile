@@ -42,7 +42,7 @@ race: ## run all tests except the simulator with the race detector
 
 lint: ## check formatting, go vet, staticcheck and the rules of this project
 	.ci/run fmt vet staticcheck
-	go test ./test/lint
+	go test -tags long ./test/lint
 
 fuzz: ## run every fuzz test for FUZZ_TIME (2s)
 	.ci/run fuzz

@@ -6,11 +6,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestReadmeProgramRuns builds the Go program in README.md and runs it twice. The second
 // run must find the data of the first.
 func TestReadmeProgramRuns(t *testing.T) {
+	need.Long(t)
 	readme, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)

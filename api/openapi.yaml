@@ -1873,6 +1873,7 @@ components:
         load: {$ref: '#/components/schemas/Load'}
         copy: {$ref: '#/components/schemas/Copy', description: Missing unless the member copies the data from the leader.}
         wrong: {type: array, items: {$ref: '#/components/schemas/Problem'}, description: The conditions that affect the member; see /readyz.}
+        no_validator: {type: boolean, description: 'Whether the member cannot check schemas, and rejects the writes below them.'}
     Disk:
       type: object
       required: [log_write_p99_us, free_bytes, full, stalled]

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // withUsers serves a member with authentication, the user root, and the user alice, who
@@ -201,6 +202,7 @@ func TestManageUsers(t *testing.T) {
 // The client must log in again when its token expires, becomes outdated, or is unknown
 // after authentication was disabled and enabled.
 func TestTokensAreRenewed(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, cfg := range map[string]server.AuthConfig{"simple": {TTL: time.Second}, "jwt": jwtConfig(t)} {
 		t.Run(name, func(t *testing.T) {

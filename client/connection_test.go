@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // streamStore counts the transactions that arrive on a stream of the service KVStream. A transaction on the key
@@ -290,6 +291,7 @@ func TestCallsWithoutStreams(t *testing.T) {
 
 // Each request on an open stream needs a valid token and the permission.
 func TestStreamsCheckEachCaller(t *testing.T) {
+	need.Long(t)
 	node, _ := withUsers(t, server.AuthConfig{})
 	s := newStreamStore(node)
 	addr, _ := serveCluster(t, s, node, server.Config{})

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // etcdServer forwards requests to a Concord server, but ignores Concord's fields, as etcd does.
@@ -87,6 +88,7 @@ func serveAsEtcd(t *testing.T, addr string) string {
 
 // TestFilter runs the same queries on a server that supports conditions, and on a server that ignores them.
 func TestFilter(t *testing.T) {
+	need.Long(t)
 	for _, kind := range []string{"concord", "etcd"} {
 		t.Run(kind, func(t *testing.T) {
 			m := kvtest.NewModel(kv.Limits{})

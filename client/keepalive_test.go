@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // partitionedStore does not respond to renewals, like a member without a connection to the leader.
@@ -37,6 +38,7 @@ func TestKeepAliveOnPartitionedMember(t *testing.T) {
 
 // If the deadline of a renewal is earlier than twice Config.Stall, the client still tries the next member.
 func TestKeepAliveWithEarlyDeadline(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	m := kvtest.NewModel(kv.Limits{})
 	lost, _ := serve(t, partitionedStore{m}, server.Config{})

@@ -11,10 +11,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // The client must also behave like every other store if the server serves a real member.
 func TestNode(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	kvtest.Run(t, func(t *testing.T) kv.Store {
 		n, err := concord.Open(t.Context(), t.TempDir())

@@ -142,8 +142,9 @@ func TestEmbeddingPage(t *testing.T) {
 }
 
 // Calls without a deadline end when their member is partitioned.
-func TestCallsEndDuringPartition(t *testing.T) {
-	t.Parallel()
+func TestCallsEndDuringPartition(t *testing.T) { synctest.Test(t, testCallsEndDuringPartition) }
+
+func testCallsEndDuringPartition(t *testing.T) {
 	c := Start(t, 3)
 	leader := c.Leader()
 	c.Partition([]int{leader})
@@ -159,8 +160,9 @@ func TestCallsEndDuringPartition(t *testing.T) {
 }
 
 // A watch that requires a leader ends when its member is partitioned.
-func TestWatchRequiresLeader(t *testing.T) {
-	t.Parallel()
+func TestWatchRequiresLeader(t *testing.T) { synctest.Test(t, testWatchRequiresLeader) }
+
+func testWatchRequiresLeader(t *testing.T) {
 	c := Start(t, 3)
 	follower := (c.Leader() + 1) % 3
 	var last error

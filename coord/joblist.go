@@ -154,7 +154,8 @@ func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if !queuekey.IsEntry(entry) {
 		return JobInfo{}, ErrNotFailed
 	}
-	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+queuekey.Dead+entry), []byte(q.name+queuekey.Jobs+entry), []byte(q.name+queuekey.Claims+entry))
+	res, err := kv.GetKeys(ctx, q.store, 0, []byte(q.name+queuekey.Dead+entry), []byte(q.name+queuekey.Jobs+entry),
+		[]byte(q.name+queuekey.Claims+entry))
 	if err != nil {
 		return JobInfo{}, err
 	}

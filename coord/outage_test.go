@@ -9,10 +9,12 @@ import (
 
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // Each client waits at a member that is cut off for many TTLs, and succeeds afterwards.
 func TestWaitersSurviveOutage(t *testing.T) {
+	need.Long(t)
 	t.Run("started before", func(t *testing.T) { testWaitersSurviveOutage(t, false) })
 	t.Run("started during", func(t *testing.T) { testWaitersSurviveOutage(t, true) })
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // holders checks that the holders of a lock are compatible at any time.
@@ -62,6 +63,7 @@ func (h *holders) enter(l *Lock, slots int) {
 // TestNeverTwoHolders runs clients that lock, wait, fail and end at random, while members are
 // partitioned and killed. COORD_SEEDS sets the number of runs.
 func TestNeverTwoHolders(t *testing.T) {
+	need.Long(t)
 	runs, err := strconv.Atoi(os.Getenv("COORD_SEEDS"))
 	if err != nil {
 		runs = 3

@@ -26,6 +26,7 @@ func (f *fixture) newest() kv.HistoryRecord {
 }
 
 func TestAuthorOfEachInterface(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const message = "Größe: 100%\n\x1b[31m"
 	ctx := kv.WithAuthor(f.ctx, kv.Author{Message: message, Interface: "forged", Address: netip.MustParseAddr("192.0.2.1")})
@@ -60,6 +61,7 @@ func TestAuthorOfEachInterface(t *testing.T) {
 }
 
 func TestAddressOfRejectedCalls(t *testing.T) {
+	t.Parallel()
 	events := make(chan observe.Auth, 100)
 	f := start(t, concord.Observe(observe.Observer{Auth: func(e observe.Auth) { events <- e }}))
 	reader := f.enableAuth()(kv.ReadAccess, "in/")
@@ -84,6 +86,7 @@ func TestAddressOfRejectedCalls(t *testing.T) {
 }
 
 func TestRoutes(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("p/a=1 p/b=\xff")
 	written := f.newest().Time
@@ -132,6 +135,7 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestPreviewOverHTTP(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.fill(300) // several concurrent reads
 	rev := f.write("-p/")

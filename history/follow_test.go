@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // follow returns the records of alice after a position, a text for each, and the gaps.
@@ -37,6 +38,7 @@ func (f *fixture) follow(after history.Position) (entries []history.Entry, texts
 }
 
 func TestFollowResumesAtEachPosition(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.ok(f.AddRole(f.ctx, "a"))
 	f.write("a=1")
@@ -61,6 +63,8 @@ func TestFollowResumesAtEachPosition(t *testing.T) {
 }
 
 func TestFollowSplitsBatchesButNotRecords(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
 	f := start(t)
 	f.fill(10_001)
 	f.write("-p/")
@@ -97,6 +101,7 @@ func (s *smallJournal) Records(ctx context.Context, q kv.HistoryQuery) (kv.Histo
 }
 
 func TestFollowReadsExpiredRecordsFromAnotherMember(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("a=1")
 	f.ok(f.AddRole(f.ctx, "a"))
@@ -133,6 +138,7 @@ func FuzzPosition(f *testing.F) {
 }
 
 func TestEachJournalSelectsOneEndpoint(t *testing.T) {
+	t.Parallel()
 	a, b := start(t), start(t)
 	b.write("a=1")
 	c, err := client.New(client.Config{Endpoints: []string{a.addr, b.addr}, Timeout: time.Minute})

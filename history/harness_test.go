@@ -2,6 +2,7 @@ package history_test
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -196,4 +197,12 @@ func (f *fixture) enableAuth() func(access kv.Access, prefix string) *fixture {
 		f.check(err)
 		return f.as(client.Config{Token: secret, Author: "alice"})
 	}
+}
+
+func TestMain(m *testing.M) {
+	// The tests mostly wait for the journal, so more of them can run than there are cores.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	m.Run()
 }

@@ -12,6 +12,7 @@ import (
 )
 
 func TestLargeUndoInFullQuota(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	_, err := f.SetQuota(f.ctx, kv.QuotaChange{Prefix: "q/", MaxKeys: new(int64(2))})
 	f.check(err)
@@ -28,6 +29,7 @@ func TestLargeUndoInFullQuota(t *testing.T) {
 // An undo can delete a required key only together with all keys of an optional map or the schema,
 // or if a map and a value replace each other.
 func TestUndoOfOptionalMap(t *testing.T) {
+	t.Parallel()
 	f := start(t, concord.Schemas(schema.Compile))
 	f.check(f.SetSchema(f.ctx, kv.Schema{Prefix: "a/", Document: `{"required": ["db", "x.org/team"], "properties": {
 		"db": {"required": ["port"]}, "tls": {"required": ["cert"], "properties": {"cert": {"required": ["file"]}}}}}`}))

@@ -13,6 +13,7 @@ import (
 
 // A read from the journal has the same result as the read from memory before the compaction, and an undo restores it.
 func TestReaderEqualsMemory(t *testing.T) {
+	t.Parallel()
 	const seed = 1
 	f, random := start(t), rand.New(rand.NewPCG(seed, 0))
 	key := func() string { return fmt.Sprintf("p/%d%d", random.IntN(3), random.IntN(4)) }
@@ -53,6 +54,7 @@ func TestReaderEqualsMemory(t *testing.T) {
 }
 
 func TestReaderReportsWhatIsMissing(t *testing.T) {
+	t.Parallel()
 	f := startWithout(t)
 	old := f.write("p/changed=1 p/deleted=1 p/later=1 p/same=1")
 	f.write("p/changed=2 -p/deleted")
@@ -79,6 +81,7 @@ func TestReaderReportsWhatIsMissing(t *testing.T) {
 }
 
 func TestDiffInPages(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	old := f.write("a=1 b=1 c=1 e=1")
 	to := f.write("a=2 -b d=1 e=1 _concord/x=1")
@@ -99,6 +102,7 @@ func TestDiffInPages(t *testing.T) {
 }
 
 func TestBlame(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("p/a=1 p/b=1 p/c=1")
 	f.as(client.Config{Author: "bob"}).write("p/b=2")

@@ -30,6 +30,7 @@ func (f *fixture) listed(do func()) (all []string) {
 }
 
 func TestEditsOfJobsAreNotRoutine(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{1, 100 << 10} { // a large job and its claim are in different blocks of the journal
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			f := start(t)
@@ -73,6 +74,7 @@ func TestEditsOfJobsAreNotRoutine(t *testing.T) {
 }
 
 func TestInterventionsAreNotRoutine(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	register := func(address string) kv.LeaseID {
 		lease, err := f.Grant(f.ctx, kv.Grant{TTL: time.Hour})

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // These tests check three rules: a result is complete or says what it omits, unknown is never reported as absent, and an undo
@@ -23,6 +24,7 @@ func (f *fixture) ok(_ any, err error) {
 }
 
 func TestEqualValuesDoNotHideConflicts(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		mistake string
 		later   []string
@@ -51,6 +53,7 @@ func TestEqualValuesDoNotHideConflicts(t *testing.T) {
 }
 
 func TestOnlyARepeatedCommandIsNoConflict(t *testing.T) {
+	t.Parallel()
 	for message, conflict := range map[string]bool{"": false, "trial": false, "approved": true} {
 		f := start(t)
 		put := func(message string) kv.Revision {
@@ -67,6 +70,7 @@ func TestOnlyARepeatedCommandIsNoConflict(t *testing.T) {
 }
 
 func TestRevertedChangesAreNoConflict(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	bob, rev := f.as(client.Config{Author: "bob"}), f.write("p/a=1")
 	bob.undo(revisions(bob.write("p/a=2"), bob.write("p/a=3")))
@@ -77,6 +81,8 @@ func TestRevertedChangesAreNoConflict(t *testing.T) {
 }
 
 func TestLastChangeInDoubt(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
 	for name, act := range map[string]func(f *fixture){
 		"role":     func(f *fixture) { f.ok(f.AddRole(f.ctx, "web")) },
 		"settings": func(f *fixture) { f.check(f.ChangeHistory(f.ctx, kv.HistoryChange{MaxAge: new(time.Hour)})) },
@@ -135,6 +141,7 @@ func (s withGap) RangeAt(ctx context.Context, r kv.PastRange) (kv.PastRangeResul
 }
 
 func TestGapsOfEachSeries(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("a=1")
 	deleted, later := f.write("-a"), f.as(client.Config{Author: "bob"}).write("b=1")
@@ -158,6 +165,7 @@ func TestGapsOfEachSeries(t *testing.T) {
 }
 
 func TestRestoredStateOmitsCoordination(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const done, waiting = "q/jobs/0000000000000001-a-0", "q/jobs/0000000000000002-b-0"
 	old := f.write("q/jobs/limit=1 " + done + "=x")
@@ -169,6 +177,7 @@ func TestRestoredStateOmitsCoordination(t *testing.T) {
 }
 
 func TestUndoNeedsOnlyNecessaryValues(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.check(f.ChangeHistory(f.ctx, kv.HistoryChange{AddExclude: []string{"secret"}, MaxBytes: new(int64(1 << 20))}))
 	f.write("secret=typo")
@@ -187,6 +196,7 @@ func TestUndoNeedsOnlyNecessaryValues(t *testing.T) {
 }
 
 func TestRoutesSayWhatTheyOmit(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.ok(coord.NewQueue(f, "q").Add(f.ctx, []byte("job")))
 	f.write("_concord/x=1 _concord/services/web/a/maintenance/health={}")
@@ -213,6 +223,7 @@ func TestRoutesSayWhatTheyOmit(t *testing.T) {
 }
 
 func TestAnotherTTLIsNoRenewal(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	lease, err := f.Grant(f.ctx, kv.Grant{TTL: time.Hour})
 	f.check(err)
@@ -248,6 +259,7 @@ func TestAnotherTTLIsNoRenewal(t *testing.T) {
 }
 
 func TestMetadataNeedsPermission(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.check(f.ChangeHistory(f.ctx, kv.HistoryChange{AddExclude: []string{"i", "in/secret", "out/"}}))
 	f.enableAuth()

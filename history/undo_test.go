@@ -30,6 +30,7 @@ func (f *fixture) refused(r history.UndoRequest, want error) {
 }
 
 func TestUndoRevision(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const before = "a=1 b= c\xff=\x00\xfe"
 	f.write(before)
@@ -45,6 +46,7 @@ func TestUndoRevision(t *testing.T) {
 }
 
 func TestUndoKeepsLaterChanges(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("a=1 b=1")
 	rev := f.write("a=2 b=2")
@@ -65,6 +67,7 @@ func TestUndoKeepsLaterChanges(t *testing.T) {
 }
 
 func TestConcurrentWriter(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	old := f.write("p/a=1 p/b=1")
 	for _, r := range []history.UndoRequest{revisions(f.write("-p/")), prefixTo("p/", old)} {
@@ -80,6 +83,7 @@ func TestConcurrentWriter(t *testing.T) {
 }
 
 func TestLastChange(t *testing.T) {
+	t.Parallel()
 	alice := start(t)
 	bob := alice.as(client.Config{Author: "bob"})
 	alice.write("a=1")
@@ -110,6 +114,7 @@ func TestLastChange(t *testing.T) {
 }
 
 func TestLastChangeIsNeverAnOlderOne(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("older=1")
 	_, err := f.Put(f.ctx, "session", "1", kv.WithTTL(time.Hour))
@@ -147,6 +152,7 @@ func TestLastChangeIsNeverAnOlderOne(t *testing.T) {
 }
 
 func TestLastChangeOfUnreadableKey(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	writer := f.enableAuth()(kv.WriteAccess, "in/")
 	writer.write("in/a=1")
@@ -156,6 +162,7 @@ func TestLastChangeOfUnreadableKey(t *testing.T) {
 }
 
 func TestLastChangeIsAllTransactionsOfAnUndo(t *testing.T) {
+	t.Parallel()
 	for name, request := range map[string]func(good, bad kv.Revision) history.UndoRequest{
 		"revision":  func(_, bad kv.Revision) history.UndoRequest { return revisions(bad) },
 		"revisions": func(_, bad kv.Revision) history.UndoRequest { return revisions(bad-1, bad) },
@@ -191,6 +198,7 @@ func TestLastChangeIsAllTransactionsOfAnUndo(t *testing.T) {
 }
 
 func TestLastChangeIsAllTransactionsOfALoad(t *testing.T) {
+	t.Parallel()
 	var lines strings.Builder
 	for i := range 50 {
 		fmt.Fprintf(&lines, `{"key":"p/%d","value":"new"}`+"\n", i)
@@ -217,6 +225,7 @@ func TestLastChangeIsAllTransactionsOfALoad(t *testing.T) {
 }
 
 func TestAnonymousCallerHasNoLastChange(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	rev := f.as(client.Config{}).write("theirs=1")
 	status, body := f.http("POST /v1/history/undo", "{}")
@@ -241,6 +250,7 @@ func (s afterWrite) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 }
 
 func TestStoppedUndoReportsAllWrites(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.write("p/a=1 p/b=2 p/c=3")
 	r := history.UndoRequest{Revisions: []kv.Revision{f.write("-p/")}, Limits: kv.Limits{Ops: 1}}
@@ -287,6 +297,7 @@ func (oldMember) RequestLimits(context.Context) (kv.Limits, error) {
 }
 
 func TestUndoFromMemoryOfOldMember(t *testing.T) {
+	t.Parallel()
 	f := startWithout(t)
 	old := f.write("p/a=1")
 	f.write("-p/")
@@ -298,6 +309,7 @@ func TestUndoFromMemoryOfOldMember(t *testing.T) {
 }
 
 func TestLeasesAndTTLs(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	for i, ttl := range []time.Duration{time.Hour, time.Minute} {
 		lease, err := f.Grant(f.ctx, kv.Grant{TTL: ttl})
@@ -328,6 +340,7 @@ func TestLeasesAndTTLs(t *testing.T) {
 }
 
 func TestUnknownValuesAreNeverWritten(t *testing.T) {
+	t.Parallel()
 	f := startWithout(t)
 	early := f.write("p/early=1")
 	f.refused(revisions(early), kv.ErrHistoryDisabled)
@@ -350,6 +363,7 @@ func TestUnknownValuesAreNeverWritten(t *testing.T) {
 }
 
 func TestUndoFromMemoryWithoutHistory(t *testing.T) {
+	t.Parallel()
 	f := startWithout(t)
 	old := f.write("p/a=1")
 	f.write("-p/")
@@ -360,6 +374,7 @@ func TestUndoFromMemoryWithoutHistory(t *testing.T) {
 }
 
 func TestPermissions(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	old := f.write("in/a=1 out/a=1")
 	rev := f.write("in/a=2 out/a=2")
@@ -384,6 +399,7 @@ func TestPermissions(t *testing.T) {
 }
 
 func TestSeveralTransactionsAndResumption(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	const all = "p/a=1 p/b=2 p/c=3 p/d=4 p/e=5"
 	f.write(all)
@@ -420,6 +436,7 @@ func (f *fixture) apply(lines string) kv.Revision {
 
 // After an undo, apply --prune deletes the same keys as before the reverted change.
 func TestRestoredKeysKeepTheirConfiguration(t *testing.T) {
+	t.Parallel()
 	for name, mistake := range map[string]func(f *fixture, good kv.Revision) history.UndoRequest{
 		"apply":  func(f *fixture, _ kv.Revision) history.UndoRequest { return revisions(f.apply("a=2 new=1")) },
 		"delete": func(f *fixture, _ kv.Revision) history.UndoRequest { return revisions(f.write("-p/")) },
@@ -446,6 +463,7 @@ func TestRestoredKeysKeepTheirConfiguration(t *testing.T) {
 }
 
 func TestEmbedded(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	_, err := kv.Put(f.ctx, f.node, "a", "1")
 	f.check(err)
@@ -471,6 +489,7 @@ func (f *fixture) fill(n int) {
 }
 
 func TestLimitOfOneTransaction(t *testing.T) {
+	t.Parallel()
 	f := start(t)
 	f.fill(10_001)
 	rev := f.write("-p/")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // costlyTexts returns inputs of at most size bytes that are expensive for a careless parser. name is a valid JSON name.
@@ -35,6 +36,7 @@ func costlyTexts(name string, size int) map[string]string {
 // TestParserBudgets sends costly inputs to the body, the wildcard and each parameter of every route. The memory that a
 // request allocates also bounds the work of its parser.
 func TestParserBudgets(t *testing.T) {
+	need.Long(t)
 	const bodySize, paramSize, budget = 60 << 10, 4 << 10, 24 << 20
 	node, err := concord.Open(t.Context(), t.TempDir())
 	must(t, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -143,6 +144,7 @@ func (f *teamCluster) flood(name string, limited func() bool) {
 }
 
 func TestRateOfOneToken(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f, ctx := newTeamCluster(t), t.Context()
 	team, key := f.clientWith(1, f.secret), []byte("in/key")

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -89,6 +90,7 @@ func TestLockWithLeaseOnSeveralMembers(t *testing.T) {
 }
 
 func TestLockWaitSurvivesOutage(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c, m := startHTTP(t, 3)
 	held := resultOf[wire.Lock](m[1], "POST /v1/locks/l?ttl=1h", "")

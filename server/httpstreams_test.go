@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -61,6 +62,7 @@ func TestPositionNamesItsCluster(t *testing.T) {
 }
 
 func TestStreamsOfIsolatedMember(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c, m := startHTTP(t, 3)
 	var streams []func(string) string
@@ -80,6 +82,7 @@ func TestStreamsOfIsolatedMember(t *testing.T) {
 }
 
 func TestWaitingKeepsLoginTokens(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	node, root, _ := startWithUsers(t)
 	root.expect("POST /v1/login", withCookie, `{"user":"root","password":"pw-root"}`, 200, "")

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // metricsWatcher scrapes servers and records which metrics were ever different from 0.
@@ -82,6 +83,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 
 // TestEveryMetricChanges creates the load or the fault that each metric measures.
 func TestEveryMetricChanges(t *testing.T) {
+	need.Long(t)
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
 	// One after the other, because each server has its own metrics.
 	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // isLocalCall reports whether the member decides a call by its own applied
@@ -66,11 +67,12 @@ func (f *rightsCluster) openWatch(p *memberServer, secret string) (ended func() 
 // TestRevokedToken uses an access token on every member immediately after its
 // revocation on one member. The first call must fail, and watches must end.
 func TestRevokedToken(t *testing.T) {
+	need.Long(t)
 	f := newRightsCluster(t)
 	for by := range rightsMembers {
 		var asked []row
 		for _, r := range rows() {
-			if r.need != nothing && r.need != outside && !r.changesState && !isLocalCall(&r) && !strings.Contains(r.method, "Auth/Auth") {
+			if r.requirement != nothing && r.requirement != outside && !r.changesState && !isLocalCall(&r) && !strings.Contains(r.method, "Auth/Auth") {
 				asked = append(asked, r)
 			}
 		}

@@ -35,6 +35,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/lockpb"
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // callTimeout is the timeout of one call.
@@ -53,11 +54,11 @@ type credential struct {
 	// rejection is the error text of all calls that need a right. It is empty
 	// for a valid token, which has the rights in may.
 	rejection string
-	may       []need
+	may       []requirement
 }
 
 // want returns the expected error text of a call, or "".
-func (c *credential) want(n need) string {
+func (c *credential) want(n requirement) string {
 	switch {
 	case n == nothing, n == goodToken && c.rejection != badToken:
 		return ""
@@ -225,16 +226,16 @@ func (f *rightsCluster) credentials() []credential {
 		{name: "a revoked access token", token: revoked, rejection: badToken},
 		{name: "the session of a user who is gone", token: f.loginToken("gone"), rejection: badToken},
 		{name: "an access token of nothing", token: f.accessToken(kv.NewAccessToken{Name: "idle"})},
-		{name: "a reading access token", token: f.accessToken(keys(kv.ReadAccess, "in/", "in0")), may: []need{reads}},
-		{name: "a writing access token", token: f.accessToken(keys(kv.WriteAccess, "in/", "in0")), may: []need{writes}},
-		{name: "an access token with a role", token: f.accessToken(role("inside")), may: []need{reads, writes}},
-		{name: "an access token of other keys", token: f.accessToken(keys(kv.ReadWriteAccess, "out/", "out0")), may: []need{outside}},
-		{name: "an access token of the cluster", token: f.accessToken(role(kv.ClusterRole)), may: []need{cluster}},
-		{name: "an access token of users", token: f.accessToken(role(kv.AuthAdminRole)), may: []need{auth}},
-		{name: "an access token of backups", token: f.accessToken(role(kv.BackupRole)), may: []need{backup}},
-		{name: "an access token of telemetry", token: f.accessToken(role(kv.TelemetryRole)), may: []need{profiles}},
-		{name: "an access token of root", token: f.accessToken(role(kv.RootName)), may: []need{root}},
-		{name: "the session of a user", token: f.loginToken("insider"), may: []need{reads, writes}},
+		{name: "a reading access token", token: f.accessToken(keys(kv.ReadAccess, "in/", "in0")), may: []requirement{reads}},
+		{name: "a writing access token", token: f.accessToken(keys(kv.WriteAccess, "in/", "in0")), may: []requirement{writes}},
+		{name: "an access token with a role", token: f.accessToken(role("inside")), may: []requirement{reads, writes}},
+		{name: "an access token of other keys", token: f.accessToken(keys(kv.ReadWriteAccess, "out/", "out0")), may: []requirement{outside}},
+		{name: "an access token of the cluster", token: f.accessToken(role(kv.ClusterRole)), may: []requirement{cluster}},
+		{name: "an access token of users", token: f.accessToken(role(kv.AuthAdminRole)), may: []requirement{auth}},
+		{name: "an access token of backups", token: f.accessToken(role(kv.BackupRole)), may: []requirement{backup}},
+		{name: "an access token of telemetry", token: f.accessToken(role(kv.TelemetryRole)), may: []requirement{profiles}},
+		{name: "an access token of root", token: f.accessToken(role(kv.RootName)), may: []requirement{root}},
+		{name: "the session of a user", token: f.loginToken("insider"), may: []requirement{reads, writes}},
 	}
 	f.must(f.cluster.Node(2).DeleteUser(f.t.Context(), "gone"))
 	f.revoke(2, revoked)
@@ -393,7 +394,7 @@ func (f *rightsCluster) checkAll(p *memberServer, all []credential, when string,
 	for i := range all {
 		c := &all[i]
 		for _, r := range rows() {
-			want := c.want(r.need)
+			want := c.want(r.requirement)
 			if r.changesState && want == "" {
 				continue
 			}
@@ -421,7 +422,7 @@ func (f *rightsCluster) checkPages(p *memberServer, c *credential, when string) 
 	codes := map[string]int{nobody: http.StatusUnauthorized, badToken: http.StatusUnauthorized, denied: http.StatusForbidden}
 	for pattern := range p.router.Requirements() {
 		page, _ := pageOf(pattern)
-		want := c.want(page.need)
+		want := c.want(page.requirement)
 		if page.once && want == "" {
 			continue
 		}
@@ -464,7 +465,7 @@ func (f *rightsCluster) checkCoverage() {
 	served := p.methods()
 	for _, method := range served {
 		if !asked[method] {
-			f.t.Errorf("%s has no row with its need", method)
+			f.t.Errorf("%s has no row with its requirement", method)
 		}
 		delete(asked, method)
 	}
@@ -473,7 +474,7 @@ func (f *rightsCluster) checkCoverage() {
 	}
 	for pattern, asks := range p.router.Requirements() {
 		if _, ok := pageOf(pattern); !ok && asks != "method" {
-			f.t.Errorf("%s has no row with its need", pattern)
+			f.t.Errorf("%s has no row with its requirement", pattern)
 		}
 	}
 	for pattern := range pageRows {
@@ -486,6 +487,7 @@ func (f *rightsCluster) checkCoverage() {
 // TestRights calls every method, gateway route and page of three members with every kind of
 // credential. It does so after the start, after a change of the leader, and after a restart.
 func TestRights(t *testing.T) {
+	need.Long(t)
 	f := newRightsCluster(t)
 	f.checkCoverage()
 	all := f.credentials()

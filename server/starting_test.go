@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/certstest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestStarting checks the responses before a member is open, and that the server then serves the same
@@ -138,6 +139,7 @@ func finishStarting(t *testing.T, cfg server.Config, requests ...func() error) {
 }
 
 func TestStartingStopClosesSilentConnections(t *testing.T) {
+	need.Long(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -11,12 +11,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestIdleWatchesHaveNoGoroutine checks that idle watches need no goroutine and
 // still receive events.
 func TestIdleWatchesHaveNoGoroutine(t *testing.T) {
+	need.Long(t)
 	const watches = 2000
 	node, err := concord.Open(t.Context(), t.TempDir())
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 const (
@@ -30,6 +31,7 @@ func (s *signalServer) applyCommand(t *testing.T, prefix, name, text string) *in
 
 // While one 'concord apply' waits at its prompt, a second one changes the keys. Each is valid alone, but not always both.
 func TestApplyChecksTheSchemaAtItsCommit(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	server := startSignalServer(t, concord.Schemas(schema.Compile))
 	for i, c := range []struct {
@@ -112,6 +114,7 @@ func TestApplyBelowALargeSchema(t *testing.T) {
 }
 
 func TestApplyBesideABusyKey(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	server := startSignalServer(t, concord.Schemas(schema.Compile))
 	server.setSchema(t, "p/", tlsSchema)
@@ -132,6 +135,7 @@ func TestApplyBesideABusyKey(t *testing.T) {
 }
 
 func TestConcurrentAppliesBelowOneSchema(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	server := startSignalServer(t, concord.Schemas(schema.Compile))
 	for round := range 10 {

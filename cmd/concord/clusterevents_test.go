@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -340,6 +341,7 @@ func (w *eventWorld) await(clients []*runningClient, value string) {
 // TestClusterEvents runs all long-running clients through each event. Afterwards, each client must either work with the
 // current data or have reported an error.
 func TestClusterEvents(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, event := range clusterEvents {
 		t.Run(name, func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // ownershipCase runs a command next to data that do not belong to it. changed lists all existing keys and
@@ -189,6 +190,7 @@ func (s *shell) data() map[string]string {
 
 // TestCommandsChangeOnlyTheirData checks that a command deletes or replaces only data that belong to it.
 func TestCommandsChangeOnlyTheirData(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	server := startSignalServer(t)
 	env := []string{
@@ -227,6 +229,7 @@ var fileFormats = map[string]struct {
 
 // TestValuesSurviveFiles checks that values arrive unchanged after a dump, or that the dump fails.
 func TestValuesSurviveFiles(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	server := startSignalServer(t)
 	out, err := newShell(t, server).run("concord __complete dump -o '' 2>/dev/null | grep -v '^:'")

@@ -23,7 +23,8 @@ var ways = map[string]func(*siteMachine) []string{
 		return m.start([]string{"dev", "--nodes", "1", "--port", port, "--data-dir", m.home}).endpoint()
 	},
 	"serve": func(m *siteMachine) []string {
-		return m.start([]string{"serve", "--name", m.name, "--data-dir", m.home, "--client-addr", m.clients}).endpoint()
+		return m.start([]string{"CONCORD_GOSSIP_ADDR=", "CONCORD_NO_MULTICAST=", "serve", "--name", m.name,
+			"--data-dir", m.home, "--client-addr", m.clients}).endpoint()
 	},
 	"etcd": func(m *siteMachine) []string {
 		clients, peers := "http://"+m.clients, "http://"+m.peers
@@ -83,10 +84,10 @@ var features = []struct {
 	{command: "lease grant 1m", output: "[0-9a-f]{8}"},
 	{command: "lock l -- echo held", output: "held"},
 	{command: "queue add q job"},
-	{command: "service register web 127.0.0.1:80"},
+	{command: "service register web --address 127.0.0.1 --port 80"},
 	{command: "service ls", output: "web"},
 	{command: "quota set q/ --max-keys 1"},
-	{command: "put q/more 1", code: 4, output: "quota"},
+	{command: "put q/more 1", code: 5, output: "quota"},
 	{command: "quota rm q/"},
 	{command: "schema set app/ -f schema.json", output: "^OK\n$"},
 	{command: "put app/port text", code: 2, output: "schema"},
@@ -100,8 +101,8 @@ var features = []struct {
 	{command: "top --callers --once", output: "CALLER"},
 	{command: "backup create file.backup", output: "file.backup"},
 	{command: "backup schedule DIR/backups", output: "passed", refusedBy: "dev etcd embedded wrapped", reason: "no scheduled backups"},
-	{command: "cluster invite", output: "join", refusedBy: "dev serve etcd embedded wrapped", reason: "init"},
-	{command: "cluster rotate-keys --now", refusedBy: "dev serve etcd embedded wrapped", reason: "secret"},
+	{command: "cluster invite", output: "join", refusedBy: "dev serve etcd embedded wrapped", reason: "tls-authority"},
+	{command: "cluster rotate-keys --now", refusedBy: "dev serve etcd embedded wrapped", reason: "does not manage keys|tls-authority"},
 }
 
 func TestFeaturesOfEachWayToStart(t *testing.T) {
@@ -146,7 +147,7 @@ func checkTokenLimits(m *siteMachine, way string, at []string) {
 	args := func(command string) []string { return append(strings.Fields(command), at...) }
 	token := m.run(0, "", "", args("token create --name web --prefix k --allow read")...)
 	m.check(os.WriteFile(filepath.Join(m.dir, "web.token"), []byte(token), 0o600))
-	m.run(0, "", "", args("token set web --max-watches 1")...)
+	m.run(0, "", "", args("token set web --watches 1")...)
 	if way != "init" {
 		m.run(0, "", "", args("token create --name admin --role root")...)
 		m.run(0, "", "", args("auth enable")...)

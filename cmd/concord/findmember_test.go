@@ -102,6 +102,7 @@ func (h *testHost) client(addr string, args ...string) string {
 // TestTwoClustersOnOneHost starts members of two clusters with the same default settings in every
 // order. Each member finds its data again, although the other one can use its ports.
 func TestTwoClustersOnOneHost(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	h := newTestHost(t)
 	for i, order := range [][]string{{"a", "b"}, {"b", "a"}, {"b"}, {"a"}, {"a", "b"}} {
@@ -127,6 +128,7 @@ func TestTwoClustersOnOneHost(t *testing.T) {
 // TestSimultaneousRestart starts three members with the same command line at the same time. Each uses
 // its data and its ports again.
 func TestSimultaneousRestart(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	h := newTestHost(t)
 	const join = "127.0.0.1:2380,127.0.0.1:2480,127.0.0.1:2580"
@@ -152,6 +154,7 @@ func TestSimultaneousRestart(t *testing.T) {
 // TestNewHostName starts a member on the same disk after the host name has changed, as when a container
 // is created again.
 func TestNewHostName(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	h := newTestHost(t)
 	for i, flags := range [][]string{nil, {"--client-addr", "127.0.0.1:2379"}, nil} {
@@ -173,6 +176,7 @@ func TestNewHostName(t *testing.T) {
 // TestAdvertisedAddrs checks the client addresses in the member list of a member that listens on all
 // addresses.
 func TestAdvertisedAddrs(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	h := newTestHost(t)
 	for _, c := range []struct {

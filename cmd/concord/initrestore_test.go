@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/test/harness/fakes3"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func TestSetupKeepsKeysInSimilarDirectory(t *testing.T) {
@@ -23,6 +24,7 @@ func TestSetupKeepsKeysInSimilarDirectory(t *testing.T) {
 
 // A new machine restores a time of one of two clusters from an encrypted bucket that only its settings describe.
 func TestInitRestoresChosenState(t *testing.T) {
+	need.Long(t)
 	const bucket = "s3://" + fakes3.Bucket + "/prod"
 	s := newSite(t)
 	key, err := age.GenerateX25519Identity()

@@ -42,6 +42,7 @@ func TestInitPrintsTokenToTerminal(t *testing.T) {
 }
 
 func TestMemberOfDirectoryContinuesAfterHangup(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1, n2 := s.machine("n1"), s.machine("n2")
 	hangUp := func(m *siteMachine, args []string) {
@@ -60,6 +61,7 @@ func TestMemberOfDirectoryContinuesAfterHangup(t *testing.T) {
 // TestJoinWithSeveralNetworks uses machines whose default route leads to a network that they do not share, and
 // which have the same address on a container bridge.
 func TestJoinWithSeveralNetworks(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	hub, err := cluster.NewNamespace("hub")
 	need.That(t, err == nil, fmt.Sprint("root and iproute2: ", err))

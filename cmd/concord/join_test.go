@@ -15,11 +15,13 @@ import (
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestJoinedCluster follows a cluster from its first member to the loss of all disks.
 func TestJoinedCluster(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1, n2, n3, n4 := s.machine("n1"), s.machine("n2"), s.machine("n3"), s.machine("n4")
 	n1.start(n1.initArgs()).await("has 1 of 3 voters").await("Web console: https://" + n1.clients).await("cluster invite --machines 2")
@@ -129,6 +131,7 @@ func checkNoSecrets(t *testing.T, s *site, n2 *siteMachine, code, token, second 
 }
 
 func TestSetupKeepsOtherClusters(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	a, b, c := s.machine("a"), s.machine("b"), s.machine("c")
 	s.check(os.MkdirAll(a.home, 0o700))
@@ -190,6 +193,7 @@ func checkFailedRepetitions(m *siteMachine, token string) {
 }
 
 func TestProfileSelection(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1, dev := s.machine("n1"), s.machine("dev")
 	n1.start(n1.initArgs()).await("Started n1")
@@ -275,6 +279,7 @@ func checkChildCredentials(s *site, n1 *siteMachine) {
 }
 
 func TestAuthorityRotation(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1 := s.machine("n1")
 	n1.start(n1.initArgs()).await("Started n1")
@@ -332,6 +337,7 @@ func TestAuthorityRotation(t *testing.T) {
 }
 
 func TestInviteWithOwnCertificate(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1 := s.machine("n1")
 	s.run(0, "", "", "init", "keys", "--host", "localhost")

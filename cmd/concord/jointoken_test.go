@@ -25,6 +25,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // tokenSite is a member for tests of join tokens.
@@ -104,6 +105,7 @@ func (s *tokenSite) mock(dir string, handle http.HandlerFunc) (string, *atomic.I
 }
 
 func TestJoinTokenIsRejected(t *testing.T) {
+	need.Long(t)
 	s := newTokenSite(t)
 	valid := s.token(1, kv.RootName, nil)
 	text := valid.Encode()
@@ -158,6 +160,7 @@ func TestJoinTokenIsRejected(t *testing.T) {
 }
 
 func TestJoinRace(t *testing.T) {
+	need.Long(t)
 	s := newTokenSite(t)
 	for range 5 {
 		token := s.token(2, kv.RootName, nil)

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestCrashWithoutLogReader crashes a member with SIGQUIT, after which the Go runtime prints as after a panic. The
 // process must end although its log reader does not read. If the reader has continued, it must receive the report.
 func TestCrashWithoutLogReader(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, continued := range []bool{false, true} {
 		t.Run(fmt.Sprintf("continued=%v", continued), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // removedMachine returns a cluster of one member, and a machine that was removed from it while it was stopped.
@@ -24,6 +25,7 @@ func removedMachine(t *testing.T) (n1, n2 *siteMachine, token string) {
 }
 
 func TestRemovalIsReportedAfterRestart(t *testing.T) {
+	need.Long(t)
 	n1, n2, token := removedMachine(t)
 	for range 2 { // until n1 applies the removal before it connects to peers
 		n1.root(0, "OK", "put", "a", "1")
@@ -35,6 +37,7 @@ func TestRemovalIsReportedAfterRestart(t *testing.T) {
 }
 
 func TestJoinAgainAfterKeysWereReplaced(t *testing.T) {
+	need.Long(t)
 	n1, n2, token := removedMachine(t)
 	s := n1.site
 	n1.root(0, "revoked", "token", "revoke", "joining-n2") // instead of waiting for a minute

@@ -271,6 +271,7 @@ func clientCommands(cmd *cobra.Command) (names []string) {
 // permits it: in a new cluster, immediately after a change of the leader, and after a restart
 // of all members. It fails if commandCases has no entry for a command.
 func TestRights(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	source, err := concord.Open(t.Context(), filepath.Join(t.TempDir(), "source"))
 	if err != nil {
@@ -298,7 +299,7 @@ func TestRights(t *testing.T) {
 	populate(t, cluster.Node(0))
 	var callers []callerCase
 	situations := []string{"new cluster", "new leader", "after a restart"}
-	for n, situation := range situations {
+	for _, situation := range situations {
 		addrs, stops := make([]string, members), make([]func(), members)
 		for i := range members {
 			addrs[i], stops[i] = startServer(t, cluster.Node(i))
@@ -318,10 +319,8 @@ func TestRights(t *testing.T) {
 		}
 		for i := range cases {
 			for j := range callers {
-				if need.IsLong || (i+j)%len(situations) == n {
-					member := (i/len(situations) + j) % members
-					cases[i].run(t, addrs[member], &callers[j], fmt.Sprintf("%s, member n%d", situation, member+1))
-				}
+				member := (i/len(situations) + j) % members
+				cases[i].run(t, addrs[member], &callers[j], fmt.Sprintf("%s, member n%d", situation, member+1))
 			}
 		}
 		for _, stop := range stops {

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // joinedMachines returns the running members n1 to nCOUNT, and the commands that start them again.
@@ -61,6 +62,7 @@ func (m *siteMachine) checkNowhere() {
 }
 
 func TestRotateKeysPlanned(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	all, _ := joinedMachines(s, 3)
 	n1, n2, n4 := all[0], all[1], s.machine("n4")
@@ -125,6 +127,7 @@ func TestRotateKeysPlanned(t *testing.T) {
 
 // TestRotateKeysAfterKills kills a member during each step, and continues at another member.
 func TestRotateKeysAfterKills(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	all, args := joinedMachines(s, 3)
 	rotate := func(m *siteMachine, start bool) (kv.KeyRotationResult, error) {
@@ -193,6 +196,7 @@ func reached(m *siteMachine, effect string, r kv.KeyRotationResult) bool {
 }
 
 func TestRotateKeysAfterTheft(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	all, args := joinedMachines(s, 5)
 	n1, n4, n5 := all[0], all[3], all[4]
@@ -234,6 +238,7 @@ func TestRotateKeysAfterTheft(t *testing.T) {
 
 // TestRotateKeysAfterUpgrade uses tokens that record neither their machine nor their creator.
 func TestRotateKeysAfterUpgrade(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	n1, n2, n3 := s.machine("n1"), s.machine("n2"), s.machine("n3")
 	n1.start(append([]string{"CONCORD_NO_HISTORY=true"}, n1.initArgs()...)).await("Started n1")
@@ -250,6 +255,7 @@ func TestRotateKeysAfterUpgrade(t *testing.T) {
 }
 
 func TestRemoveKeepsLastRootToken(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	all, _ := joinedMachines(s, 2)
 	all[0].root(0, "root +role root .* n1 ", "token", "ls")
@@ -259,6 +265,7 @@ func TestRemoveKeepsLastRootToken(t *testing.T) {
 }
 
 func TestStatusShowsKeyFiles(t *testing.T) {
+	need.Long(t)
 	s := newSite(t)
 	all, _ := joinedMachines(s, 2)
 	keys := filepath.Join(all[1].home, "keys")

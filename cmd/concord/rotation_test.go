@@ -1,5 +1,3 @@
-//go:build long
-
 package main
 
 import (
@@ -18,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // rotationTest runs three members whose cluster secret is changed while clients write.
@@ -119,6 +118,7 @@ func (c *rotationTest) status(i int) kv.Status {
 // the old secret cannot join, and one with the new secret can. Members that are killed
 // start again with the new secret.
 func TestRotation(t *testing.T) {
+	need.Long(t)
 	secret := strings.TrimSpace(newSecretsTest(t).runCommand("", "secret"))
 	first := secret
 	c := newRotationTest(t, secret)

@@ -1,5 +1,3 @@
-//go:build long
-
 package main
 
 import (
@@ -12,12 +10,14 @@ import (
 
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestSecretsOfThreeMembers is like TestSecretsAreNotExposed, with three members. They receive
 // the cluster secret in the environment, with a flag, and as a file name in the
 // environment. The clients have tokens and passwords in the environment.
 func TestSecretsOfThreeMembers(t *testing.T) {
+	need.Long(t)
 	l := newSecretsTest(t)
 	l.runCommand("", "init", "prod", "--cluster", "canary", "--host", "127.0.0.1")
 	secret := strings.TrimSpace(l.watchSecret("the secret of the cluster", l.read("prod/secret")))

@@ -225,6 +225,7 @@ func (l *secretsTest) checkFiles(names ...string) {
 // TestSecretsAreNotExposed runs a member with --env prod, with logins, tokens, a backup and a
 // crash. It searches all output and all files for secrets.
 func TestSecretsAreNotExposed(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	l := newSecretsTest(t)
 	at, peer, gossip := loopback.For(l), loopback.For(l), loopback.For(l)
@@ -333,6 +334,7 @@ func transportFor(t *testing.T, path string) *http.Transport {
 
 // TestSecretsOfJWT is like TestSecretsAreNotExposed, with etcd's flags and JSON Web Tokens.
 func TestSecretsOfJWT(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	l := newSecretsTest(t)
 	at, peer := loopback.For(l), loopback.For(l)

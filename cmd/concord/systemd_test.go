@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/test/harness/cluster"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // notifySocket receives the messages to systemd.
@@ -70,6 +71,7 @@ func startPair(t *testing.T, program string) (start func(i int, env ...string) *
 // TestWaitingMember starts a member that needs another one. Until the other member runs, clients and
 // systemd receive the reason.
 func TestWaitingMember(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	program, path := filepath.Join(dir, "concord"), filepath.Join(dir, "notify")

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -92,6 +93,7 @@ func (f *teams) watch(ctx context.Context, c *client.Client, key string) (next f
 }
 
 func TestOneTeamCannotStopAnother(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f, large := startTeams(t), make([]byte, 256<<10)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

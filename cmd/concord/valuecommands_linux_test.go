@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // valueCommands contains a script for each command that transfers values. The file v contains a value, and so does the
@@ -60,6 +61,7 @@ func containsValue(out []byte, value string) bool {
 
 // TestValuesSurviveCommands checks that each command passes a value on unchanged.
 func TestValuesSurviveCommands(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, name := range clientCommands(cli.NewRootCommand(cmdutil.Streams{})) {
 		if valueCommands[name] == "" && !slices.Contains(transferNoValues, strings.Fields(name)[0]) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // startSilentServer accepts one connection, calls connected, and never responds.
@@ -38,6 +39,7 @@ func startSilentServer(t *testing.T, connected func()) (addr string) {
 // TestInterruptEndsWaitingCommands cancels the context of each client command, as a signal does, while the command
 // waits for a response. The command must end. It must not report success, unless a signal is its normal end.
 func TestInterruptEndsWaitingCommands(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	root := cli.NewRootCommand(cmdutil.Streams{})
 	for _, name := range clientCommands(root) {

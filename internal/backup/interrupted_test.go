@@ -15,11 +15,13 @@ import (
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestInterruptedSalvage interrupts Salvage after each step. The old files are never lost, and the next
 // call completes the work. On a mount point, the old files stay inside the data directory.
 func TestInterruptedSalvage(t *testing.T) {
+	need.Long(t)
 	master, _ := newUsedDir(t)
 	flipBit(t, firstMatch(t, master, "wal/*.wal"), 3)
 	for name, mounted := range map[string]bool{"directory": false, "mount point": true} {

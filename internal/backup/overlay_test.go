@@ -12,11 +12,13 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestOverlay executes the same random operations on a file system and on an overlay of a copy. The
 // results must be equal, and the copy must not change.
 func TestOverlay(t *testing.T) {
+	need.Long(t)
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		var real, base vfs.Mem

@@ -21,6 +21,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/text/pasttime"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // shownCommand is the text after the word concord. If complete is true, it is an example that must run as written.
@@ -208,6 +209,7 @@ func (c shownCommand) check(root *cobra.Command) error {
 
 // TestShownCommandsParse checks the commands in the manual, in the help, in messages and in deployment files.
 func TestShownCommandsParse(t *testing.T) {
+	need.Long(t)
 	root := NewRootCommand(cmdutil.Streams{})
 	all := append(commandsInHelp(root), commandsInFiles(t)...)
 	if len(all) < 500 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // waitEntry waits until the first member has an entry for the ID that satisfies ok. A missing entry is the zero value.
@@ -28,6 +29,7 @@ func (c *testCluster) waitEntry(id kv.MemberID, ok func(kv.Member) bool) {
 
 // A member that the autopilot has removed joins again without the option Rejoin, at each feature level.
 func TestAbsentMemberJoinsAgain(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, level := range []uint32{1, machine.Level3} {
 		c := newTestCluster(t, 1, fastElections(), func(c *Config) { c.InitialLevel = level })

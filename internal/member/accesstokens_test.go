@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // createToken creates an access token and returns its secret.
@@ -126,6 +127,7 @@ func TestTokenCallerWithoutAuth(t *testing.T) {
 // TestWatchEndsWithToken checks on all members that a watch ends when its access token expires, is revoked or loses its
 // role, also if no key changes. Changes of other tokens do not end it.
 func TestWatchEndsWithToken(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	nodes := openCluster(t, 3)
 	enableAuth(t, nodes[0])
@@ -322,6 +324,7 @@ func TestAccessQueriesAfterRestart(t *testing.T) {
 
 // TestAccessTokens runs the tests of package kvtest for access tokens.
 func TestAccessTokens(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	t.Run("one member", func(t *testing.T) { kvtest.RunAccessTokens(t, open(t, t.TempDir()), kvtest.Options{}) })
 	t.Run("three members", func(t *testing.T) { kvtest.RunAccessTokens(t, openCluster(t, 3)[2], kvtest.Options{}) })

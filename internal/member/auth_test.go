@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // withUser returns a context for calls of a user who has just logged in.
@@ -59,6 +60,7 @@ func checkErr(t testing.TB, call string, err, want error) {
 // TestAllCallsCheckPermissions checks on all members that each call is rejected if the caller is not authenticated or
 // lacks the permission.
 func TestAllCallsCheckPermissions(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	nodes := openCluster(t, 3)
 	enableAuth(t, nodes[0])
@@ -372,6 +374,7 @@ func TestLoginTokensOnAllMembers(t *testing.T) {
 // TestOutdatedMemberCannotGrantAccess uses callers that a member has authenticated before users or tokens were changed.
 // The cluster must check the current permissions. Changes for other users do not require a new login.
 func TestOutdatedMemberCannotGrantAccess(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	nodes := openCluster(t, 3)
 	ctx := t.Context()
@@ -471,6 +474,7 @@ func (s callerStore) Leases(ctx context.Context) (kv.LeasesResult, error) {
 
 // TestStoreWithUser runs the tests for stores as a user who may read and write all keys.
 func TestStoreWithUser(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	kvtest.Run(t, func(t *testing.T) kv.Store {
 		n := open(t, "data", withFS(new(vfs.Mem)))
@@ -520,6 +524,7 @@ func TestMemberChangePermissions(t *testing.T) {
 // TestMembersAfterEnableAuth checks that members reject callers without a user immediately after authentication was
 // turned on, although they may not have applied that change yet.
 func TestMembersAfterEnableAuth(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	nodes := openCluster(t, 3)
 	enableAuth(t, nodes[0])

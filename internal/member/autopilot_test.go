@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // waitVoters waits until these members are the voters, all running members have applied that, and the member
@@ -80,6 +81,7 @@ func fastElections() Option { return Timing(20*time.Millisecond, 400*time.Millis
 // TestLostDisk checks that each member, one after the other, can lose its disk. It then joins again with a new
 // member ID and becomes a voter without a command of an operator.
 func TestLostDisk(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections())
 	c.openAll()
@@ -158,6 +160,7 @@ func TestDeadMemberIsReplaced(t *testing.T) {
 // TestAutopilotOff checks that the autopilot reports its next action but changes no votes while it is off. An
 // operator can then promote the member.
 func TestAutopilotOff(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections())
 	c.openAll()
@@ -214,6 +217,7 @@ func TestAutopilotSettings(t *testing.T) {
 // TestRollingUpgrade upgrades three members, one after the other. The cluster level rises when history is
 // enabled, and an older program can then neither start nor join.
 func TestRollingUpgrade(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections(), withLevel(1))
 	c.openAll()

@@ -262,7 +262,8 @@ func validatePlacement(c *Config) error {
 	case !c.hasPeers():
 		return kv.Errorf(kv.InvalidArgument, "%s needs other members: set a cluster name or a list of peers", membership.NeverVoteFeature)
 	case c.OperatorManaged:
-		return kv.Errorf(kv.InvalidArgument, "%s needs the autopilot: with manual member management, add it as a learner", membership.NeverVoteFeature)
+		return kv.Errorf(kv.InvalidArgument, "%s needs the autopilot: with manual member management, add it as a learner",
+			membership.NeverVoteFeature)
 	}
 	return kv.CheckZone(c.Zone)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func keepData(c *Config)      { c.KeepData = true }
@@ -71,6 +72,7 @@ func (f *discoveryCluster) conflictCondition(i int) kv.Condition {
 
 // Three single-member clusters with one name and secret reject writes until two of them are started with Rejoin.
 func TestConflictEndsWithRejoin(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newSeparateStores(t, 3)
 	for i := range f.nodes {
@@ -119,6 +121,7 @@ func TestConflictEndsWithRejoin(t *testing.T) {
 
 // Open returns the conflict, also when it is called again, until the program selects the data.
 func TestConflictEndsWithKeepData(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newSeparateStores(t, 2)
 	f.openMember(0, serveConflict)
@@ -148,6 +151,7 @@ func TestConflictEndsWithKeepData(t *testing.T) {
 
 // A cluster with several voters continues to accept writes, and reports the other cluster.
 func TestConflictWithSeveralVoters(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newSeparateStores(t, 4)
 	for i := range 3 {
@@ -201,6 +205,7 @@ func TestConflictWithSeveralVoters(t *testing.T) {
 // A store that was recovered from one member of a cluster accepts writes, although another member without a
 // majority still runs.
 func TestNoConflictWithMinority(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newSeparateStores(t, 4)
 	for i := range 3 {
@@ -225,6 +230,7 @@ func TestNoConflictWithMinority(t *testing.T) {
 
 // Processes that cannot have other data of this cluster do not stop a healthy store.
 func TestNoConflict(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newSeparateStores(t, 4)
 	f.openMember(0)

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // eventually repeats check until it returns nil.
@@ -51,6 +52,7 @@ func (f *discoveryCluster) waitConflict(i int, want string) {
 }
 
 func TestRehearsalLeavesOriginalWritable(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newTwoSites(t)
 	f.waitPut(0, true)
@@ -71,6 +73,7 @@ func TestRehearsalLeavesOriginalWritable(t *testing.T) {
 
 // Each side has removed the other one, and no seed address leads to the other side.
 func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newTwoSites(t)
 	members := f.nodes[0].machine.Members()
@@ -103,6 +106,7 @@ func TestHistoriesConflictUntilOperatorDecides(t *testing.T) {
 
 // A voter that reaches only the recovered member cannot know whether its own cluster still has a majority.
 func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, decide := range map[string]func(*discoveryCluster){
 		"failover": func(f *discoveryCluster) {
@@ -155,6 +159,7 @@ func TestLoneVoterKeepsDataUntilOperatorDecides(t *testing.T) {
 
 // A forgotten setting is no decision about a later conflict.
 func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, prepare := range map[string]func(*testing.T) *discoveryCluster{
 		"two histories": newTwoSites,
@@ -194,6 +199,7 @@ func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
 }
 
 func TestNewAddressesWithoutSeeds(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, move := range map[string]func(t *testing.T, addrs []string){
 		"two of three move": func(t *testing.T, addrs []string) { addrs[0], addrs[1] = loopback.For(t), loopback.For(t) },
@@ -217,6 +223,7 @@ func TestNewAddressesWithoutSeeds(t *testing.T) {
 
 // With seeds, the members are connected again before they have announced their addresses to each other.
 func TestAddressesMoveInARing(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const size = 4
 	f := newDiscoveryCluster(t, size, 3)
@@ -246,6 +253,7 @@ func (f *discoveryCluster) waitCurrentAddrs() {
 
 // No member can connect to the third one, but it can connect to them.
 func TestCutOffMemberReportsToleranceOfLeader(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 3, 3)
 	f.open(0, 1, 2)
@@ -298,6 +306,7 @@ func TestMemberWithoutDataIsUnavailable(t *testing.T) {
 }
 
 func TestFullLearnerStopsOnlyItself(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 4, 3)
 	f.open(0, 1, 2)
@@ -323,6 +332,7 @@ func TestFullLearnerStopsOnlyItself(t *testing.T) {
 }
 
 func TestAskPeer(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 2, 1)
 	f.open(0)
@@ -349,6 +359,7 @@ func TestAskPeer(t *testing.T) {
 
 // A decision covers only the members that were known and silent when the operator made it.
 func TestKeepDataDecidesOnlyKnownConflict(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newTwoSites(t)
 	stopAll := func() {
@@ -386,6 +397,7 @@ func TestKeepDataDecidesOnlyKnownConflict(t *testing.T) {
 }
 
 func TestSalvagedMemberIsRecoveredHistory(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 3, 1)
 	f.open(0)

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // discoveryCluster is a cluster whose members find each other through seed addresses on the loopback interface.
@@ -188,6 +189,7 @@ func TestFormAndJoin(t *testing.T) {
 
 // TestNewAddresses checks that members find each other after all of them were started at new addresses.
 func TestNewAddresses(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 3, 3)
 	f.open(0, 1, 2)
@@ -214,6 +216,7 @@ func TestNewAddresses(t *testing.T) {
 
 // TestGrowFromOneMember checks that a cluster of one member has three voters after two more members have joined.
 func TestGrowFromOneMember(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 3, 1)
 	f.open(0)
@@ -227,6 +230,7 @@ func TestGrowFromOneMember(t *testing.T) {
 // TestRemovedMemberJoinsAgain checks that a member that was removed while it was closed stops at its next start.
 // The start after that renames the data directory, and the member joins with a new member ID.
 func TestRemovedMemberJoinsAgain(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 4, 3)
 	f.open(0, 1, 2, 3)
@@ -261,6 +265,7 @@ func TestRemovedMemberJoinsAgain(t *testing.T) {
 // TestListenerIsReopened checks that a member that renames its data directory and tries again listens on the
 // address of the listener that it was configured with. The first attempt has closed that listener.
 func TestListenerIsReopened(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, prepare := range map[string]func(f *discoveryCluster){
 		"damaged": func(f *discoveryCluster) {
@@ -306,6 +311,7 @@ func TestListenerIsReopened(t *testing.T) {
 // TestForeignProcesses checks that a process with another secret cannot join, and that a data directory cannot be
 // opened with another cluster name.
 func TestForeignProcesses(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 4, 3)
 	f.open(0, 1, 2)

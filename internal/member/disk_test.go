@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestFullDisk checks that a member with a full disk rejects puts but serves reads and deletes, and that it accepts
@@ -63,6 +64,7 @@ func TestFullDisk(t *testing.T) {
 // TestFollowerWithFullDisk checks that the other members accept puts while the disk of a follower is full, and
 // that the follower continues when there is space.
 func TestFollowerWithFullDisk(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3)
 	disks := make([]*vfs.Mem, 3)
@@ -142,6 +144,7 @@ func (d *slowDisk) sync(op vfs.Op) error {
 // TestLeaderWithSlowDisk checks that another member becomes the leader if the disk of the leader blocks, or is much
 // slower than the other disks. Clients write to all members during the test.
 func TestLeaderWithSlowDisk(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, slowDown := range map[string]func(*slowDisk){
 		"slow":    func(d *slowDisk) { d.delay.Store(int64(150 * time.Millisecond)) },

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -23,6 +24,7 @@ func failingConditions(n *Node) map[string]string {
 
 // TestConditions checks the conditions of a member with a leader, without a leader, and with a leader again.
 func TestConditions(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3)
 	c.openAll()

@@ -15,6 +15,7 @@ import (
 	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -223,6 +224,7 @@ func (m *historyModel) checkAudit(n *Node, complete bool, author string) {
 }
 
 func TestHistoryAgainstModel(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

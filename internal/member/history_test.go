@@ -18,6 +18,7 @@ import (
 	undo "github.com/concord-kv/concord/history"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -45,6 +46,7 @@ func waitPublished(t *testing.T, n *Node) {
 }
 
 func TestHistorySurvivesRestartAndReplacement(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
 	c := newTestCluster(t, 3, withHistory(), SnapshotEvery(16<<10))
@@ -377,6 +379,7 @@ func TestRecoveryThatKeepsRevisionIsAGap(t *testing.T) {
 }
 
 func TestRemovalKeepsLastCopyOfHistory(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	ctx, ok := t.Context(), succeeds[kv.PutResult](t)
 	c := newTestCluster(t, 2, fastElections(), withHistory())

@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestJoinExisting checks that a process gets the member ID that an operator has added for its address, also if
 // it was interrupted and has to join again. A process without the old data directory cannot get that ID again.
 func TestJoinExisting(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, learner := range map[string]bool{"voter": false, "learner": true} {
 		t.Run(name, func(t *testing.T) { testJoinExisting(t, learner) })
@@ -109,6 +111,7 @@ func (l reopenableListener) Again() (net.Listener, error) {
 // TestJoinAfterBootstrap checks that members of the initial list can start after a majority has formed the
 // cluster. They must listen on the address of the configured listener, which the first attempt has closed.
 func TestJoinAfterBootstrap(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 5, OperatorManaged())
 	var group sync.WaitGroup

@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -132,6 +133,7 @@ func TestDeleteDuringMeasurement(t *testing.T) {
 // TestMemoryLimitOfOneMember checks that all members reject writes while one member has reached its memory limit,
 // as leader or as follower. A stopped member no longer counts.
 func TestMemoryLimitOfOneMember(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3)
 	var heap atomic.Int64 // of member 2

@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestMain reports goroutines that still run after the tests. Probes of memberlist are ignored, because they end
@@ -98,6 +99,7 @@ func TestSingleMemberIsAStore(t *testing.T) {
 }
 
 func TestEveryMemberIsAStore(t *testing.T) {
+	need.Long(t)
 	kvtest.Run(t, func(t *testing.T) kv.Store {
 		t.Parallel() // most of the time is waiting for elections
 		return openCluster(t, 3)[1]
@@ -107,6 +109,7 @@ func TestEveryMemberIsAStore(t *testing.T) {
 // TestRejoinReplacesDamagedData checks that a member does not start if its log is damaged or if a part of its
 // data directory is missing. With Rejoin it copies the data from the other members and becomes a voter again.
 func TestRejoinReplacesDamagedData(t *testing.T) {
+	need.Long(t)
 	remove := func(part string) func(*testCluster, int) {
 		return func(c *testCluster, i int) {
 			if err := os.RemoveAll(filepath.Join(c.dirs[i], part)); err != nil {
@@ -194,6 +197,7 @@ func TestMemberStopsAfterLostEntries(t *testing.T) {
 // TestLeaderReadsSetting checks that exactly one member has a read lease while the cluster setting for leader
 // reads is on, also after a restart of all members.
 func TestLeaderReadsSetting(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3)
 	c.openAll()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // resources are the resources that a process uses. heap and resident are in bytes.
@@ -67,6 +68,7 @@ func waitReleased(t *testing.T, before resources) resources {
 // TestReopenInMemory opens a member, writes a key and closes the member, 1000 times. The resources of the process must
 // not grow. The data directory is in memory; TestReopenOnDisk checks the use of files.
 func TestReopenInMemory(t *testing.T) {
+	need.Long(t)
 	cycles, warm := 1000, 100
 	if raceEnabled {
 		cycles, warm = 100, 20

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -245,6 +246,7 @@ func TestFollowEndsWithItsContext(t *testing.T) {
 // TestAutopilot changes the autopilot settings of a cluster of two members. All members return them together with the
 // next action that the leader plans.
 func TestAutopilot(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 2)
 	c.openAll()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // faultyMachine is a state machine that does not apply the commands that contain the text ignored.
@@ -145,6 +146,7 @@ func checkRejectsAll(t *testing.T, n *Node) {
 // TestFollowerWithDifferentData checks that a follower is quarantined if its state differs, and that an alarm names
 // it. It returns to the cluster only with Rejoin.
 func TestFollowerWithDifferentData(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := openFaulty(t, 3, map[int]string{2: "lost"})
 	if leaderIndex(c) == 2 {
@@ -213,6 +215,7 @@ func TestLeaderWithDifferentData(t *testing.T) {
 
 // TestNoMajorityWithEqualData checks that a cluster rejects writes if no majority of its members has the same state.
 func TestNoMajorityWithEqualData(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := openFaulty(t, 2, map[int]string{1: "lost"})
 	mustPut(t, c.nodes[0], "kept")

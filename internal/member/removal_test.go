@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestRemovedMemberStops checks that a removed member stops, either immediately or at its next start.
 func TestRemovedMemberStops(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 4, OperatorManaged())
 	c.openAll()
@@ -44,6 +46,7 @@ func TestRemovedMemberStops(t *testing.T) {
 
 // A removed member of a list of peers stops. It can join again only with Rejoin.
 func TestRemovedPeerRejoins(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 3)
 	c.openAll()

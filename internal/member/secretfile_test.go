@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -86,6 +87,7 @@ func usesSecrets(n *Node, ring *secret.Ring) bool {
 // TestChangeSecret changes the cluster secret while clients write to all members. No write may fail, and the leader
 // may not change. At the end, all connections use the new secret.
 func TestChangeSecret(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	old, next := secret.New(), secret.New()
 	r := newSecretFileCluster(t, old)
@@ -154,6 +156,7 @@ func newRing(t *testing.T, text string) *secret.Ring {
 // TestRemovedSecretClosesConnections checks that a member closes the connections that were authenticated with a
 // secret that is no longer in the secret file.
 func TestRemovedSecretClosesConnections(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	old, next := secret.New(), secret.New()
 	r := newSecretFileCluster(t, next+"\n"+old)
@@ -191,6 +194,7 @@ func newListener(t *testing.T) net.Listener {
 
 // TestInvalidSecretFile checks that a running member retains its secrets if the secret file is invalid or missing.
 func TestInvalidSecretFile(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	good := secret.New()
 	r := newSecretFileCluster(t, good)

@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // callbackStore is a member whose method Watch uses a callback watch (see [Node.Feed]).
@@ -54,6 +55,7 @@ func (s callbackStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[k
 
 // TestCallbackWatches runs the tests for stores with callback watches.
 func TestCallbackWatches(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	kvtest.Run(t, func(t *testing.T) kv.Store { return callbackStore{open(t, "data", withFS(new(vfs.Mem)))} }, kvtest.Options{Seeds: 2})
 }

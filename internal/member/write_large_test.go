@@ -8,11 +8,13 @@ import (
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestLargeValuesReplaceHistory writes a large value many times. The old revisions must not prevent a write.
 func TestLargeValuesReplaceHistory(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	n := open(t, "data", withFS(new(vfs.Mem)), MemoryLimit(memlimit.Min), withHeap(func() int64 { return 0 }))
 	value := make([]byte, 12<<20)

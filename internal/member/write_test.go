@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 var largeMiB = flag.Int("large", 48, "size of the large value of TestLargeValue, in MiB")
@@ -18,6 +19,7 @@ var largeMiB = flag.Int("large", 48, "size of the large value of TestLargeValue,
 // TestLargeValue checks that a large value does not cause an election, and that small writes are not blocked. It
 // repeats the write, because a busy machine can cause an election, too.
 func TestLargeValue(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	size := *largeMiB << 20
 	c := newTestCluster(t, 3, Limits(kv.Limits{RequestBytes: int64(size) + 1024}))

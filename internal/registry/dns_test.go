@@ -11,6 +11,7 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // blockedListener accepts no connections until unblock is called.
@@ -33,6 +34,7 @@ func (l *blockedListener) Close() error {
 }
 
 func TestDNSOfMemberWithoutData(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	listeners, peers := make([]net.Listener, 3), map[string]string{}
 	for i := range listeners {

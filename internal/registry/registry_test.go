@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -162,6 +163,7 @@ func TestRemoveAfter(t *testing.T) {
 }
 
 func TestMaintenanceDoesNotCountForRemoval(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
 	e.instance.Check.RemoveAfter = time.Second
@@ -248,6 +250,7 @@ func TestDNSPortInUse(t *testing.T) {
 }
 
 func TestRemovedInstanceReturns(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
 	e.status.Store(http.StatusNotFound)

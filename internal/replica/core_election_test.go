@@ -3,10 +3,13 @@ package replica
 import (
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // The election timeouts of all followers expire at the same time, which usually splits the vote.
 func TestSplitVoteIsNotRepeated(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, voters := range []int{3, 5, 7} {
 		splits := 0

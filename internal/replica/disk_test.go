@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // After a fatal error, Run returns it, and all calls fail.
@@ -137,6 +138,7 @@ func everyThird(d time.Duration) func() error {
 // Leadership leaves a member whose disk is much slower than another one. It must not
 // move back and forth.
 func TestSlowDisk(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const slow = 300 * time.Millisecond
 	delays := func(d ...time.Duration) func(int, *testNode) {

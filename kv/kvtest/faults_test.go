@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // faulty is a store with one bug. Each function that is set replaces a method.
@@ -197,6 +198,7 @@ func TestSuiteOnFault(t *testing.T) {
 }
 
 func TestSuiteFindsFaults(t *testing.T) {
+	need.Long(t)
 	for name := range faults {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -105,7 +106,9 @@ func (unreachable) Range(context.Context, kv.Range) (kv.RangeResult, error) {
 	return kv.RangeResult{}, kv.ErrTimeout
 }
 
-func TestWithoutMembers(t *testing.T) {
+func TestWithoutMembers(t *testing.T) { synctest.Test(t, testWithoutMembers) }
+
+func testWithoutMembers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, err := dial(t, unreachable{}, "concord:///web").Check(ctx, &healthpb.HealthCheckRequest{})

@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 const embeddingProgram = `package main
@@ -25,6 +27,7 @@ func main() {
 
 // A program without the options Cluster and DNS must not contain the code of gossip and of the DNS server.
 func TestLinkerOmitsUnusedFeatures(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	source, program := filepath.Join(t.TempDir(), "main.go"), filepath.Join(t.TempDir(), "program")
 	if err := os.WriteFile(source, []byte(embeddingProgram), 0o600); err != nil {

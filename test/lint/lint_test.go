@@ -13,15 +13,20 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // root is the path from this package to the root directory of the checkout.
 const root = "../.."
 
+var rootTree = sync.OnceValues(func() (*tree, error) { return load(os.DirFS(root)) })
+
 func loadRoot(t *testing.T) *tree {
 	t.Helper()
-	tr, err := load(os.DirFS(root))
+	tr, err := rootTree()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +57,10 @@ func TestImportTable(t *testing.T) {
 func TestLimits(t *testing.T)  { report(t, checkLimits(loadRoot(t))) }
 func TestColumns(t *testing.T) { report(t, checkLineLengths(loadRoot(t))) }
 func TestIf(t *testing.T)      { report(t, checkIfHeaders(loadRoot(t))) }
-func TestWords(t *testing.T)   { report(t, checkWords(loadRoot(t))) }
+func TestWords(t *testing.T) {
+	need.Long(t)
+	report(t, checkWords(loadRoot(t)))
+}
 func TestLinks(t *testing.T)   { report(t, checkLinks(loadRoot(t))) }
 func TestTargets(t *testing.T) { report(t, checkMakeTargets(loadRoot(t))) }
 func TestTests(t *testing.T)   { report(t, checkTests(loadRoot(t))) }
@@ -64,6 +72,7 @@ func TestErrors(t *testing.T) {
 }
 
 func TestDocs(t *testing.T) {
+	need.Long(t)
 	tr := loadRoot(t)
 	tr.implementations = findImplementations(compiledPackages(t, tr))
 	report(t, checkPackageDocs(tr))

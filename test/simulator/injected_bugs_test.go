@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // injectedBugs contains programming errors that the checks must detect. seed is the first seed that
@@ -53,6 +54,7 @@ var crashes = []string{"kill", "power", "power-in-write", "isolate"}
 
 // TestInjectedBugs checks that the simulation detects each injected bug.
 func TestInjectedBugs(t *testing.T) {
+	need.Long(t)
 	for _, p := range injectedBugs {
 		t.Run(p.Name, func(t *testing.T) {
 			t.Parallel()

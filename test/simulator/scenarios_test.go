@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // fastStorage selects networks and disks that are fast compared with the election timeout.
@@ -19,10 +20,11 @@ func fastStorage(set *runSettings) {
 // TestSlowDisks checks that a leader with a slow disk transfers its leadership, and that this
 // causes only one election.
 func TestSlowDisks(t *testing.T) {
+	need.Long(t)
 	for seed := *flagStart; seed < *flagStart+1+uint64(*flagSeeds); seed++ {
 		var trace strings.Builder
 		res := Run(Options{Seed: seed, Members: 3, FaultTime: 15 * time.Second, HealthyTime: 3 * time.Second, Bug: &Bug{Settings: fastStorage}, Faults: []string{"slow-disk"}, Trace: &trace})
-		report(t, res, fmt.Sprintf("go test ./test/simulator -run TestSlowDisks -sim.start=%d", seed))
+		report(t, res, fmt.Sprintf("go test -tags long ./test/simulator -run TestSlowDisks -sim.start=%d", seed))
 		slowDisks := strings.Count(trace.String(), "disk is slow until")
 		if slowDisks == 0 || res.Elections > slowDisks+2 {
 			t.Errorf("seed %d: %d slow disks of leaders, but %d elections", seed, slowDisks, res.Elections)
@@ -46,11 +48,12 @@ func manyLeaderReads(set *runSettings) {
 
 // TestLeaderReads checks leader reads during frequent changes of the leader.
 func TestLeaderReads(t *testing.T) {
+	need.Long(t)
 	for seed := *flagStart; seed < *flagStart+1+uint64(*flagSeeds); seed++ {
 		res := Run(Options{
 			Seed: seed, Members: 3, FaultTime: 5 * time.Second, HealthyTime: 9 * time.Second, Bug: &Bug{Settings: manyLeaderReads},
 			Faults: []string{"kill", "isolate", "one-way", "pause", "reset", "transfer"},
 		})
-		report(t, res, fmt.Sprintf("go test ./test/simulator -run TestLeaderReads -sim.start=%d", seed))
+		report(t, res, fmt.Sprintf("go test -tags long ./test/simulator -run TestLeaderReads -sim.start=%d", seed))
 	}
 }

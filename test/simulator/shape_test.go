@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestShape checks that the autopilot restores the planned shape after outages, and then comes to rest.
@@ -23,6 +24,7 @@ func TestShape(t *testing.T) {
 
 // TestShapeDetectsBugs checks the check of the shape with autopilots that ignore zones, or never come to rest.
 func TestShapeDetectsBugs(t *testing.T) {
+	need.Long(t)
 	for want, bug := range map[string]func(*process, *autopilot.View){
 		"has a spare": func(_ *process, v *autopilot.View) {
 			for i := range v.Members {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/test/harness/fakes3"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func must(t *testing.T, err error) {
@@ -153,6 +154,7 @@ func throttle(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 }
 
 func TestThrottling(t *testing.T) {
+	need.Long(t)
 	server := fakes3.Start(t, false)
 	s := open(t, server, "p", Options{})
 	server.Inject(everySecond(throttle))
@@ -166,6 +168,7 @@ func TestThrottling(t *testing.T) {
 }
 
 func TestTimeouts(t *testing.T) {
+	need.Long(t)
 	defer func(d time.Duration) { stallTimeout = d }(stallTimeout)
 	stallTimeout = 500 * time.Millisecond
 	server := fakes3.Start(t, false)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -62,6 +63,7 @@ func TestSetKeys(t *testing.T) {
 // Three processes change their gossip key step by step without losing contact. A process
 // with the old key is rejected afterwards.
 func TestGossipKeyRotation(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	p := &fakePeers{}
 	hub := startProcess(t, 1, withGossip(p, 1))

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -100,6 +101,7 @@ func TestRenew(t *testing.T) {
 
 // If a renewal fails, the old link remains in use, and the renewal is repeated.
 func TestRenewFails(t *testing.T) {
+	need.Long(t)
 	on := new(countingNetwork)
 	var got atomic.Int64
 	a, b := pair(t, on, func(_ *Config, r *testHandler) {

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // repeat returns the texts for the numbers from 1 to n. In format, %[1]d is the number and %[2]d the previous one.
@@ -28,6 +30,7 @@ func allocated(f func()) uint64 {
 
 // TestBudget checks that no reader needs much memory for a small file.
 func TestBudget(t *testing.T) {
+	need.Long(t)
 	const large, many, deep = "more than 1", "more than 1,000,000 values", "more than 10,000 levels"
 	long := strings.Repeat("x", 100_000)
 	tenfold := repeat("a%[1]d: &a%[1]d ["+strings.Repeat("*a%[2]d,", 10)+"]\n", 5)

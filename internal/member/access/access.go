@@ -122,7 +122,7 @@ func (a *Access) header() kv.Header {
 	return view.Header()
 }
 
-// CallerPermissions implements [kv.Capabilities.CallerPermissions].
+// CallerPermissions returns the roles and permissions of the caller. It reads only local memory.
 func (a *Access) CallerPermissions(ctx context.Context) (roles []string, permissions []kv.Permission, err error) {
 	s := a.host.Machine.Subject(a.Caller(ctx))
 	return s.Permissions()

@@ -15,6 +15,7 @@ func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string
 	return a.host.Machine.RequireLevel(machine.Level3, feature)
 }
 
+// ChangeToken limits or suspends an access token.
 func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChange) (t kv.AccessToken, h kv.Header, err error) {
 	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
 		return t, h, err
@@ -29,6 +30,7 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	return t, h, nil
 }
 
+// LeaseRules returns whether leases are protected. It is a linearizable read.
 func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
 	if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 		return kv.LeaseRules{}, err
@@ -39,6 +41,7 @@ func (a *Access) LeaseRules(ctx context.Context) (kv.LeaseRules, error) {
 	return kv.LeaseRules{Protect: a.host.Machine.Settings().ProtectLeases}, nil
 }
 
+// SetLeaseRules changes the protection of leases.
 func (a *Access) SetLeaseRules(ctx context.Context, r kv.LeaseRules) error {
 	if err := a.admitChange(ctx, kv.ManageCluster, "the protection of leases"); err != nil {
 		return err

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// View implements [autopilot.Cluster].
+var _ autopilot.Cluster = (*Membership)(nil)
+
 func (ms *Membership) View(ctx context.Context) (v autopilot.View, leads bool) {
 	peers, err := ms.host.Replica.Peers(ctx)
 	if err != nil || peers.Term == 0 {
@@ -23,7 +24,9 @@ func (ms *Membership) View(ctx context.Context) (v autopilot.View, leads bool) {
 	for _, p := range peers.List {
 		inRaft[kv.MemberID(p.ID)] = p
 	}
-	v = autopilot.View{Term: kv.Term(peers.Term), Self: ms.host.ID, ContactTimeout: ms.host.ElectionTimeout, ChangePending: peers.ChangePending}
+	v = autopilot.View{
+		Term: kv.Term(peers.Term), Self: ms.host.ID, ContactTimeout: ms.host.ElectionTimeout, ChangePending: peers.ChangePending,
+	}
 	v.ReadSettings(ms.host.Machine)
 	for _, m := range ms.host.Machine.Members() {
 		p, ok := inRaft[m.ID]
@@ -84,7 +87,6 @@ func (ms *Membership) Rank(voter uint64) int {
 	return v.Rank(kv.MemberID(voter))
 }
 
-// Change implements [autopilot.Cluster].
 func (ms *Membership) Change(ctx context.Context, term kv.Term, a autopilot.Action) error {
 	if a.Leader != 0 {
 		return ms.host.MapError(ms.host.Replica.TransferLeader(ctx, uint64(a.Leader)))

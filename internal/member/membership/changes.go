@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
+// Members returns the member list. It is a linearizable read.
 func (ms *Membership) Members(ctx context.Context) ([]kv.Member, error) {
 	// Apply all committed entries before the permission check, because one of them may enable
 	// authentication.
@@ -28,6 +29,7 @@ func (ms *Membership) Members(ctx context.Context) ([]kv.Member, error) {
 	return ms.host.Machine.Members(), nil
 }
 
+// AddMember adds a member. It chooses an ID if m has none.
 func (ms *Membership) AddMember(ctx context.Context, m kv.Member) (kv.Member, error) {
 	if err := kv.CheckZone(m.Zone); err != nil {
 		return m, err
@@ -54,6 +56,7 @@ func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return ms.ChangeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: promoted})...)
 }
 
+// RemoveMember removes a member, after the others have copied its history.
 func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
 	if ms.host.Access.CheckRight(ctx, kv.ManageCluster) == nil { // a denial is reported below
@@ -73,12 +76,14 @@ func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	return ms.changeOnLeader(ctx, []machine.MemberChange{change}, func() bool { return ms.host.Replica.Status().Role == replica.Leader })
 }
 
+// UpdateMember changes the name and the addresses of a member.
 func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
 	m.Zone, m.NeverVote, m.Demoted = "", false, false // an update ignores them, and older programs cannot decode them
 	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
 	return err
 }
 
+// MoveLeader transfers the leadership. With 0, the leader selects the voter.
 func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err

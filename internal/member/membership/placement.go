@@ -83,7 +83,7 @@ func (ms *Membership) IsDead(id kv.MemberID) bool {
 	})
 }
 
-// DemoteMember implements [kv.Capabilities.DemoteMember].
+// DemoteMember takes the vote of a member until it is promoted.
 func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err

@@ -60,6 +60,7 @@ func (rep *Reporter) collectCallers(ctx context.Context, members []kv.Member) []
 	return responses
 }
 
+// Callers adds up the busiest callers of all members that respond.
 func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err error) {
 	if err := rep.host.Authorize(ctx, kv.ReadTelemetry); err != nil {
 		return report, err

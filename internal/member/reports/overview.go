@@ -120,6 +120,7 @@ type statusResult struct {
 	err    error
 }
 
+// Overview requests the status of all members. It also works without a leader.
 func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 	if err := rep.host.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.Overview{}, err

@@ -59,12 +59,13 @@ type Reporter struct {
 // New returns the reporter of a member. The caller runs SampleStats and ReportStatus.
 func New(h Host) *Reporter { return &Reporter{host: h} }
 
-// ReportCallers implements [kv.Capabilities.ReportCallers].
+// ReportCallers sets the function that returns the callers of the server.
 func (rep *Reporter) ReportCallers(source func() []kv.CallerUsage) { rep.serverCallers.Store(&source) }
 
-// ReportSettings implements [kv.Capabilities.ReportSettings].
+// ReportSettings sets the settings that should be equal on all members.
 func (rep *Reporter) ReportSettings(s map[string]string) { rep.equalSettings.Store(&s) }
 
+// Status reads only local memory.
 func (rep *Reporter) Status() kv.Status {
 	s := rep.host.Machine.Status()
 	r := rep.host.Replica.Status()

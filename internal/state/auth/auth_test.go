@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func wantError(t testing.TB, what string, got, want error) {
@@ -262,6 +263,7 @@ func checkTokenIndexes(t *rapid.T, tokens *LoginTokens, valid int) {
 func numberedTokenID(i int) kv.TokenID { return kv.TokenID{byte(i), byte(i >> 8), byte(i >> 16)} }
 
 func TestLoginTokenLimits(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	tokens, next := NewLoginTokens(), 0
 	put := func(user string, now, deadline kv.Time) int {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // sampleStore returns a store with history, tombstones, leases and revisions with
@@ -45,6 +46,7 @@ func encode(t testing.TB, s *Store) []byte {
 // If it accepts a changed byte, the resulting store must be consistent. The snapshot
 // file around the stream has checksums, which detect such changes.
 func TestLoadDamagedStream(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	s := sampleStore(t)
 	good := encode(t, s)

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func put(s *Store, key, value string) kv.Revision {
@@ -215,6 +216,7 @@ func putMany(s *Store, keys, from int) {
 
 // TestMemoryIsReturned checks that the memory of history and deleted keys is freed.
 func TestMemoryIsReturned(t *testing.T) {
+	need.Long(t)
 	const keys = 200_000
 	s := New(Options{})
 	defer s.Close()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // randomCalls makes random calls to a log and tracks its expected content.
@@ -111,6 +112,7 @@ func (s *randomCalls) restart(fs vfs.FS, o Options) error {
 // including operations of Open. In half of the runs, operations also fail because the disk
 // is full, as on a copy-on-write file system.
 func TestRandomCrashes(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for seed := range uint64(500) {
 		if err := runCrashes(seed); err != nil {
@@ -174,6 +176,7 @@ func runCrashes(seed uint64) error {
 // The log must either report that nothing was written, or accept no more writes. After
 // a power failure, all acknowledged writes must exist.
 func TestErrorAtEachOperation(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, fault := range []error{syscall.EIO, syscall.ENOSPC} {
 		at := 1

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // buildLog creates a log of about 24 KiB in several segments. It returns the files, and
@@ -64,6 +65,7 @@ func loadFiles(t testing.TB, files map[string][]byte) *vfs.Mem {
 // TestFlippedBitIsDetected flips one bit of each byte of the log, and sometimes all
 // bits. Verify must report the damage, unless the byte is unused.
 func TestFlippedBitIsDetected(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	files, _, _ := buildLog(t, smallSegments, 700)
 	fs := loadFiles(t, files)

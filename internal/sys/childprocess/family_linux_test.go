@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/sys/childprocess/processtest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // runner is a process that runs a shell script with package childprocess.
@@ -81,6 +82,7 @@ func (r *runner) awaitExit(want int) {
 
 // Run cannot forward a signal that arrived before it installed its handlers, so it must not start the program.
 func TestSignalJustBeforeRun(t *testing.T) {
+	need.Long(t)
 	for range 5 {
 		newRunner(t, "exit 7", "SIGNAL_BEFORE=1").start().awaitExit(130)
 	}
@@ -217,6 +219,7 @@ func TestSlowShutdown(t *testing.T) {
 // TestClosedOutput checks that a message to a closed pipe does not end this process, neither before nor
 // after the end of the group.
 func TestClosedOutput(t *testing.T) {
+	need.Long(t)
 	for _, delay := range []string{"0", "300ms"} {
 		t.Run(delay, func(t *testing.T) { testClosedOutput(t, delay) })
 	}

@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestInterval checks that a stream with an interval reports the last change of each key, without values.
 func TestInterval(t *testing.T) {
+	need.Long(t)
 	m := start(t)
 	m.run([]call{
 		{"GET /v1/watch?interval=1s", "", "", 400, "add keys-only", ""},

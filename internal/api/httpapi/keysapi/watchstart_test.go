@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // TestWatchStart opens streams over several keys while a client changes all of these keys at once. Each
@@ -51,6 +52,7 @@ func TestWatchStart(t *testing.T) {
 // TestWatchWithoutLeader checks that a browser receives an error, after which it reconnects, if the current
 // keys cannot be read because the cluster has no leader.
 func TestWatchWithoutLeader(t *testing.T) {
+	need.Long(t)
 	cluster := concordtest.Start(t, 3)
 	m, stop := serve(t, cluster.Node(0))
 	defer stop()

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -249,6 +250,7 @@ func TestInvalidRequests(t *testing.T) {
 
 // The key of a waiting client must expire soon unless its member refreshes it. The key of a holder must not.
 func TestWaiterWithLongLease(t *testing.T) {
+	need.Long(t)
 	m := start(t)
 	first := m.want("POST /v1/locks/a?ttl=10m", 200, "")
 	acquired := make(chan response, 1)
