@@ -1,6 +1,8 @@
 package concord_test
 
 import (
+	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +60,50 @@ func testAccessTokenExpiry(t *testing.T) {
 		}
 		if took := time.Since(start); took < ttl || took > ttl+time.Second {
 			t.Errorf("the watch ended after %v, want %v", took, ttl)
+		}
+	}
+}
+
+func TestDowntimeDoesNotExtendTokens(t *testing.T) { synctest.Test(t, testDowntimeDoesNotExtendTokens) }
+
+func testDowntimeDoesNotExtendTokens(t *testing.T) {
+	c, ctx, secret := concordtest.Start(t, 1, concord.EnableHistory(), concord.Timing(time.Second, 10*time.Second)), t.Context(), kv.NewSecretToken()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	id, _ := kv.ParseSecretToken(secret)
+	must(c.Node(0).Bootstrap(ctx, kv.TokenID{1}))
+	_, _, err := c.Node(0).CreateToken(ctx, kv.NewAccessToken{ID: id, Name: "a", Roles: []string{kv.RootName}, TTL: time.Hour})
+	must(nil, err)
+	for range 2 { // the second start reads the deadline from a snapshot
+		must(nil, c.Node(0).Backup(ctx, io.Discard))
+		c.Kill(0)
+		time.Sleep(28 * time.Minute)
+		c.Restart(0)
+		c.WaitReady()
+	}
+	n := c.Node(0)
+	if tokens, h, err := n.AccessTokens(ctx); err != nil || tokens[0].Expires.Sub(h.Time) > 4*time.Minute {
+		t.Errorf("got %+v and %v at %d, want at most four more minutes", tokens, err, h.Time)
+	}
+	caller, err := n.TokenCaller(ctx, id)
+	must(nil, err)
+	errs := map[string]error{}
+	for batch, err := range n.Watch(concord.WithToken(ctx, secret), kv.WatchRequest{Key: []byte("k")}) {
+		if errs["watch"] = err; err != nil || len(batch.Events) > 0 {
+			break
+		}
+		time.Sleep(5 * time.Minute)
+		must(n.Put(ctx, "k", "v"))
+	}
+	_, errs["get"] = n.Get(concord.WithToken(ctx, secret), "k", kv.Eventual)
+	_, errs["put on an open stream"] = n.Put(kv.WithCaller(ctx, caller), "k", "w")
+	for name, err := range errs {
+		if !errors.Is(err, kv.ErrInvalidAuthToken) {
+			t.Errorf("%s: got %v, want %v", name, err, kv.ErrInvalidAuthToken)
 		}
 	}
 }

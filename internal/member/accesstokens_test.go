@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -237,11 +238,11 @@ func TestBootstrapAuth(t *testing.T) {
 	}
 	_, err = n.RevokeAccessToken(anonymous, id)
 	checkErr(t, "revoke without a user", err, kv.ErrUserEmpty)
-	_, err = n.Get(ctx, access.RevokedTokenKey(id), kv.Strong)
+	_, err = n.Get(ctx, revokedkey.Of(id), kv.Strong)
 	checkErr(t, "read the record of a denied revocation", err, kv.ErrKeyNotFound)
 	_, err = n.RevokeAccessToken(access.WithToken(ctx, second), ids[root])
 	checkErr(t, "revoke the first root token", err, nil)
-	checkValue(t, n, access.RevokedTokenKey(ids[root]), "")
+	checkValue(t, n, revokedkey.Of(ids[root]), "")
 	list, _, err := n.AccessTokens(access.WithToken(ctx, second))
 	checkErr(t, "list the access tokens", err, nil)
 	if len(list) != 1 || list[0].ID != id {

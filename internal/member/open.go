@@ -120,7 +120,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop())
+		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
 		if err != nil {
@@ -284,6 +284,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)
+	}
+	if err := n.checkSecret(); err != nil {
+		return err
 	}
 	return n.openContacts(id)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
@@ -48,6 +49,9 @@ func (n *Node) initSecurity() (err error) {
 func (n *Node) newKeyHost() *keyhost.Host {
 	return &keyhost.Host{
 		ID: n.id, Machine: n.machine, Tokens: n, Members: n.Members, Caller: n.Caller, CallAddr: n.callPeer,
+		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
+			return n.propose(asCluster(ctx), nil, encode)
+		},
 		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
 		Secrets: func() (ids []string, outdated int) {
 			if n.keys == nil {
@@ -124,4 +128,30 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 	}
 	n.transport.Renew()
 	return true, err
+}
+
+var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
+	"know it; give this member the current keys, for example with a new join token")
+
+// checkSecret examines only the first secret, because members still accept the old one during a replacement.
+func (n *Node) checkSecret() error {
+	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
+		return errRetiredSecret
+	}
+	return nil
+}
+
+// endWhenSecretIsRetired also finds a retirement that is only in the log.
+func (n *Node) endWhenSecretIsRetired(ctx context.Context) error {
+	for {
+		changed := n.machine.ConfigChanged()
+		if err := n.checkSecret(); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
 }

@@ -33,8 +33,8 @@ var mayImport = map[string]string{
 	"internal/state/machine": "kv internal/layout/... internal/state/...",
 	"internal/replica":       helpers + "internal/cluster/transport internal/storage/...",
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
-	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/machine " +
-		"internal/storage/...",
+	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/... " +
+		"internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/state/machine",
@@ -70,7 +70,7 @@ var mayImport = map[string]string{
 		"internal/member/keyhost internal/storage/...",
 	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +
 		"internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
-		"internal/member internal/member/access internal/member/backups internal/member/keyhost internal/member/memlimit " +
+		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +
 		"internal/registry/target internal/server/pages internal/telemetry/tracing",
 	"cmd/concord": "internal/cli",
 }

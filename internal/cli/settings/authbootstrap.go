@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/daemon"
-	"github.com/concord-kv/concord/internal/member/access"
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -131,7 +131,7 @@ func (f *authBootstrap) ensureRootToken(ctx context.Context) error {
 	if _, err := f.node.TokenCaller(ctx, id); err == nil {
 		return nil
 	}
-	switch _, err := f.node.Get(ctx, access.RevokedTokenKey(id), kv.Strong); {
+	switch _, err := f.node.Get(ctx, revokedkey.Of(id), kv.Strong); {
 	case err == nil:
 		f.log.Warn("the token in --root-token-file was revoked and remains invalid; replace it, or remove the flag", "file", f.file, "token", id)
 		return nil

@@ -1,15 +1,18 @@
 package settings
 
 import (
+	"context"
 	"crypto/tls"
 	"os"
 	"path/filepath"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/rotation"
+	"github.com/concord-kv/concord/server"
 )
 
 // openKeys makes a member of 'concord init --start' or 'concord join' use the keys of the last replacement.
@@ -45,7 +48,7 @@ func (s *tlsSettings) authorityDir() string {
 }
 
 // attachKeys makes the member report its keys, and take part in their replacement.
-func (s *Member) attachKeys(node *concord.Node, p *memberProcess) {
+func (s *Member) attachKeys(node *concord.Node, p *memberProcess) daemon.Task {
 	cfg := rotation.Config{
 		Cluster: s.Cluster.Name, Name: node.Name(), Files: s.TLS.keys, Refusal: s.joinRefusal(),
 		SecretFile: s.secretFile(), AuthorityDir: s.TLS.authorityDir(), Logger: p.log,
@@ -60,5 +63,9 @@ func (s *Member) attachKeys(node *concord.Node, p *memberProcess) {
 			return p.secure.GetCertificate(&tls.ClientHelloInfo{ServerName: certs.MemberName})
 		}
 	}
-	rotation.Attach(keyhost.Of(node), cfg)
+	run := rotation.Attach(keyhost.Of(node), cfg)
+	return func(ctx context.Context, _ *server.Server) error {
+		run(ctx)
+		return nil
+	}
 }

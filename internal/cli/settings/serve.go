@@ -97,13 +97,13 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	opened := false
 	m.Serving = func(node *concord.Node) []daemon.Task {
 		opened = true
-		s.attachKeys(node, p)
+		keysTask := s.attachKeys(node, p)
 		node.Capabilities().ReportSettings(s.equal())
 		s.reportClientAddr(p.std, p.log, node.Name(), clients)
 		if s.OnServing != nil {
 			s.OnServing()
 		}
-		return append(s.Metrics.exporter(s.Name, p.log), s.authTask(node, p.log), s.Backups.task(node, p.log))
+		return append(s.Metrics.exporter(s.Name, p.log), keysTask, s.authTask(node, p.log), s.Backups.task(node, p.log))
 	}
 	wasReady, err := m.Run(ctx, p.systemd)
 	if !opened {

@@ -2,6 +2,7 @@ package secret
 
 import (
 	"crypto/cipher"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -182,6 +183,14 @@ func (r *Ring) IDs() []string {
 	}
 	return out
 }
+
+// Fingerprint identifies a secret, whatever the name of its cluster is.
+func Fingerprint(secret string) [sha256.Size]byte {
+	return sha256.Sum256([]byte("concord secret fingerprint\x00" + secret))
+}
+
+// Fingerprint identifies the first secret.
+func (r *Ring) Fingerprint() [sha256.Size]byte { return Fingerprint(r.current.Load().secrets[0]) }
 
 // String returns a fixed text, so that logs never contain keys.
 func (*Ring) String() string { return "secret.Ring" }

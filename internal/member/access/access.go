@@ -57,10 +57,14 @@ func WithToken(ctx context.Context, secret string) context.Context {
 // is off on this member, because another member may already have enabled authentication.
 func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	c := kv.CallerOf(ctx)
-	if c == nil || c.Token != kv.NoTokenMark {
-		return c
+	switch {
+	case c == nil:
+	case c.Token == kv.NoTokenMark:
+		return a.tokenCaller(ctx, c)
+	case Expired(a.host.Machine.AuthTables(), c.Token): // a stream identifies its caller only once
+		return &kv.Caller{User: c.User, Token: kv.NoTokenMark}
 	}
-	return a.tokenCaller(ctx, c)
+	return c
 }
 
 // tokenCaller returns the owner of the access token in ctx. If the token is invalid, it returns c,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -42,9 +43,9 @@ func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 	case err != nil:
 		return nil, kv.Header{}, err
 	case own != nil: // the caller may read only its own token
-		return []kv.AccessToken{*own}, h, nil
+		return withRealExpiry(t, h.Time, *own), h, nil
 	}
-	return t.AccessTokens(), h, nil
+	return withRealExpiry(t, h.Time, t.AccessTokens()...), h, nil
 }
 
 func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
@@ -54,11 +55,7 @@ func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Heade
 	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
 }
 
-// RevokedTokenKey returns the key that exists after the revocation of a root token without expiry. The
-// auth tables cannot distinguish a revoked token from a token that never existed.
-func RevokedTokenKey(id kv.TokenID) string { return kv.ReservedPrefix + "revoked/" + id.String() }
-
-// recordRevocation writes the [RevokedTokenKey] if id is a root token without expiry, and the caller
+// recordRevocation writes the key [revokedkey.Of] if id is a root token without expiry, and the caller
 // may revoke it. It runs before the revocation, so that a crash cannot leave a revoked token without
 // the key. The key has no effect while the token exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
@@ -76,7 +73,7 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	own, cancel := context.WithCancel(context.Background()) // without the caller and the request ID in ctx
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	_, err = a.host.Put(own, RevokedTokenKey(id), "")
+	_, err = a.host.Put(own, revokedkey.Of(id), "")
 	if err == nil || kv.CodeOf(err) == kv.Unavailable {
 		return err
 	}
@@ -96,6 +93,9 @@ func (a *Access) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, 
 	t, h, err := a.readAuth(ctx, func(s auth.Subject) error { return s.CheckExplain(&q) })
 	if err != nil {
 		return kv.AccessDecision{}, err
+	}
+	if q.User == "" && Expired(t, q.Token.Mark()) {
+		q.Token = kv.TokenID{} // no token has this ID
 	}
 	d := t.Explain(&q)
 	d.Header = h

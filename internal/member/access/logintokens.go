@@ -66,6 +66,9 @@ func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, err
 			return kv.Caller{}, kv.ErrInvalidAuthToken
 		}
 	}
+	if Expired(a.host.Machine.AuthTables(), c.Token) {
+		return kv.Caller{}, kv.ErrInvalidAuthToken
+	}
 	if renew {
 		a.renewToken(ctx, id)
 	}

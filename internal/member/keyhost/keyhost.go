@@ -5,6 +5,7 @@ package keyhost
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -29,6 +30,7 @@ type Host struct {
 	// Members is a linearizable read, and Caller identifies the client of a request.
 	Members func(context.Context) ([]kv.Member, error)
 	Caller  func(context.Context) *kv.Caller
+	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
 	// Secrets returns the IDs of the accepted secrets, and the number of open connections with other secrets.
@@ -75,6 +77,16 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 // CheckLevel returns an error if the cluster cannot record the machines of tokens.
 func (h *Host) CheckLevel() error {
 	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
+}
+
+// Retire records keys that must never be used again. Below feature level 4, it does nothing.
+func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
+	isNew := func(key machine.Fingerprint) bool { return !slices.Contains(h.Machine.RetiredKeys(), key) }
+	if h.Machine.ClusterLevel() < machine.Level4 || !slices.ContainsFunc(keys, isNew) {
+		return nil
+	}
+	_, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeRetireKeys(dst, keys) })
+	return err
 }
 
 // Request is the peer call for a [Service].

@@ -77,7 +77,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
-	if odd := (voters - 1) | 1; level >= machine.Level3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
+	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
+	if odd := (voters - 1) | 1; reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}
 	return c

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/internal/sys/stack"
 	"github.com/concord-kv/concord/kv"
@@ -191,10 +192,13 @@ func (w *Watch) register() (rev, compacted kv.Revision) {
 	return view.Header().Revision, view.CompactRevision()
 }
 
-// checkRights returns an error if access rights have changed and the caller may no longer watch.
+// checkRights returns an error if the caller may no longer watch.
 func (w *Watch) checkRights() error {
 	if w.caller == nil {
 		return nil
+	}
+	if access.Expired(w.set.state.AuthTables(), w.caller.Token) {
+		return kv.ErrInvalidAuthToken
 	}
 	rights := w.set.state.AuthChanged()
 	if rights == w.signals.rights {

@@ -36,8 +36,12 @@ type service struct {
 	changing sync.Mutex // serializes the changes of Files
 }
 
-// Attach makes a member report its keys, and take part in rotations.
-func Attach(host *keyhost.Host, cfg Config) { host.Attach(&service{Config: cfg, host: host}) }
+// Attach makes a member report its keys, and take part in rotations. The caller runs the result as long as the member.
+func Attach(host *keyhost.Host, cfg Config) (run func(context.Context)) {
+	s := &service{Config: cfg, host: host}
+	host.Attach(s)
+	return s.recordEarlierRotations
+}
 
 // request is a message between members. Without further fields, it only asks for a [report].
 type request struct {
@@ -114,7 +118,8 @@ func (s *service) enter(ctx context.Context, old state, v version, to phase) (st
 	case to <= old.Phase:
 		return old, nil
 	case to != used:
-		return old.advance(), nil
+		next := old.advance()
+		return next, s.retire(ctx, Fingerprints(old.Secrets, old.Authority.Authorities), &next)
 	}
 	id, err := kv.ParseSecretToken(old.NextToken)
 	if err != nil {

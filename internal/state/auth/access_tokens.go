@@ -17,6 +17,7 @@ type accessToken struct {
 	id          kv.TokenID
 	created     kv.Time
 	expires     kv.Time // 0 means never
+	deadline    int64   // see [Tables.Deadline]
 	label       string  // the name given at creation, or empty
 	permissions []kv.Permission
 	provenance
@@ -34,6 +35,7 @@ type accessTokens struct {
 	marks []uint64
 	// nextExpiry is the earliest expiry time, or math.MaxInt64 if no token expires.
 	nextExpiry kv.Time
+	undated    bool // a token expires, but has no deadline
 }
 
 func newAccessTokens(list []*accessToken) *accessTokens {
@@ -42,6 +44,7 @@ func newAccessTokens(list []*accessToken) *accessTokens {
 		t.marks[i] = a.id.Mark()
 		if a.expires != 0 {
 			t.nextExpiry = min(t.nextExpiry, a.expires)
+			t.undated = t.undated || a.deadline == 0
 		}
 	}
 	return t

@@ -88,6 +88,8 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindRetireKeys:
+		return m.runRetireKeys(d)
 	case kindTokenLimits:
 		return m.runTokenLimits(d)
 	case kindMachineToken:

@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The backup schedule needs cluster level 3. A command with an empty destination removes it.
+// The backup schedule needs cluster level 3. A command with an empty destination removes it. From level 4, its
+// other fields remain for the next schedule.
 //
 //	command  = schedule                  version is that of the schedule which the command replaces
 //	section  = paused (1 byte) string    in a snapshot; the string contains a schedule
@@ -85,6 +86,10 @@ func (m *Machine) runBackupSchedule(d *decoder) any {
 		return errScheduleChanged
 	case next.Destination == "":
 		action, details, next = "backup off", "", kv.StoredBackupSchedule{Version: next.Version}
+		if c.settings.Level >= Level4 {
+			next.BackupSchedule = c.backups.BackupSchedule
+			next.Destination = ""
+		}
 	case err != nil:
 		return err
 	case len(next.Marker) > kv.MaxBackupText:

@@ -66,6 +66,7 @@ const (
 	kindAccessToken
 	kindMachineToken
 	kindTokenLimits // see caller_limits.go
+	kindRetireKeys  // see ended_access.go
 )
 
 // flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go, trace.go and verdict.go.

@@ -24,6 +24,7 @@ func FuzzCommand(f *testing.F) {
 	f.Add(EncodeSchema(nil, &kv.Schema{Prefix: "k/", Document: "{}"}))
 	f.Add((&Verdict{Schemas: 1, Invalid: []uint64{0}}).Append(EncodeTxn(nil, &kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("k")}}})))
 	f.Add(EncodeDowngrade(nil, "3.6.0"))
+	f.Add(EncodeRetireKeys(nil, []Fingerprint{{1}, {2}}))
 	f.Add(EncodeTokenChange(nil, accessTokenID(1), kv.TokenChange{Rate: new(int64(5)), Suspended: new(true)}))
 	for range 10 {
 		f.Add(g.withRandomCallerAndTrace(g.accessTokenCommand()))

@@ -12,9 +12,12 @@ import (
 // it. A member does not propose a command that needs a higher level. So members can be
 // upgraded one at a time, and downgraded until the cluster level rises.
 
-// ProgramLevel is the highest feature level that this program supports. Increment it for each new
-// command or field of a command, and set the level of the command in kindLevels.
-const ProgramLevel = Level3
+// ProgramLevel is the highest feature level that this program supports. All new commands and
+// formats of one release share one level. Set the level of a command in kindLevels.
+const ProgramLevel = Level4
+
+// Level4 is the cluster level that writes snapshot format 8.
+const Level4 = 4
 
 // Level3 is the cluster level that writes snapshot format 7.
 const Level3 = 3
@@ -27,6 +30,7 @@ var kindLevels = [256]uint8{
 	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
 	kindQuota: Level3, kindSchema: Level3,
 	kindMachineToken: Level3, kindBackupSchedule: Level3,
+	kindRetireKeys: Level4,
 }
 
 // LevelError reports that a program does not support the cluster level.

@@ -114,6 +114,7 @@ type config struct {
 	backups  kv.StoredBackupSchedule
 	quotas   prefixTable[quota]
 	schemas  Schemas
+	retired  []Fingerprint // in the order of their retirement
 	changed  chan struct{} // closed when another config replaces this one
 }
 
@@ -255,6 +256,7 @@ func (m *Machine) advance(at Position) {
 
 // publish makes the state after an entry visible to other goroutines.
 func (m *Machine) publish() {
+	m.setDeadlines()
 	m.flushEvents()
 	revision := m.store.Revision()
 	m.mu.Lock()

@@ -37,15 +37,17 @@ import (
 //	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
 //	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //	quotas, schemas                                        optional since format version 7; see quotas.go and schemas.go
+//	ended    = deadlines of tokens, retired keys           optional since format version 8; see ended_access.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
-// and 7 at level 3.
+// 7 at level 3, and 8 at level 4.
 //
 // Everything before the keys is logical state in a defined order. Therefore, members at the
 // same index write the same bytes.
 const (
 	snapshotMagic   = "CONCORDM"
-	snapshotVersion = 7
+	snapshotVersion = 8
+	level3Snapshot  = 7
 	level2Snapshot  = 6
 	level1Snapshot  = 5
 	oldestSnapshot  = 2 // the oldest version that Restore reads
@@ -66,6 +68,7 @@ const (
 	tagQuotas
 	tagSchemas
 	tagCallers
+	tagEnded
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -110,6 +113,8 @@ func snapshotVersionAt(level uint32) byte {
 		return level1Snapshot
 	case level < Level3:
 		return level2Snapshot
+	case level < Level4:
+		return level3Snapshot
 	}
 	return snapshotVersion
 }
@@ -151,6 +156,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 		c.writeQuotas(&s)
 		s.byte(tagSchemas)
 		c.config.schemas.write(&s)
+	}
+	if s.version > level3Snapshot {
+		s.byte(tagEnded)
+		c.writeEnded(&s)
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -240,6 +249,7 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagBackups, c.config.readBackupSchedule},
 		{tagQuotas, c.readQuotas},
 		{tagSchemas, c.config.schemas.read},
+		{tagEnded, c.readEnded},
 		{tagKeys, func(*sectionReader) {}},
 	} {
 		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||

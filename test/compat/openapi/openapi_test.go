@@ -68,7 +68,7 @@ var requests = []request{
 	{"GET /v1/cluster/reads", "", "", 200, ""},
 	{"PUT /v1/cluster/reads", jsonBody, `{"leader_reads":false}`, 200, ""},
 	{"GET /v1/cluster/level", "", "", 200, ""},
-	{"PUT /v1/cluster/level", jsonBody, `{"level":3}`, 200, ""},
+	{"PUT /v1/cluster/level", jsonBody, `{"level":4}`, 200, ""},
 	{"PUT /v1/cluster/quotas", jsonBody, `{"prefix":"q/","max_keys":1}`, 200, ""},
 	{"GET /v1/cluster/quotas", "", "", 200, ""},
 	{"DELETE /v1/cluster/quotas?prefix=q/", "", "", 200, ""},

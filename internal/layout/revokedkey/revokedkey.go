@@ -1,0 +1,11 @@
+// Package revokedkey defines the keys that record the revocation of a root token without expiry. The auth tables cannot
+// distinguish a revoked token from a token that never existed.
+package revokedkey
+
+import "github.com/concord-kv/concord/kv"
+
+// Prefix is the start of these keys. Their values are empty.
+const Prefix = kv.ReservedPrefix + "revoked/"
+
+// Of returns the key that exists after the revocation of a token.
+func Of(id kv.TokenID) string { return Prefix + id.String() }

@@ -1,0 +1,71 @@
+package auth
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Deadline returns the wall-clock time, in milliseconds since 1970, at which the access token with a [kv.TokenID.Mark]
+// expires. Unlike the cluster time, it also passes while the cluster is stopped. It is 0 for a token without a TTL, and
+// below feature level 4. Each member compares it with its own clock, so that one wrong clock deletes no token.
+func (t *Tables) Deadline(mark uint64) int64 {
+	if t.accessTokens.nextExpiry != math.MaxInt64 {
+		if a := t.accessTokenByMark(mark); a != nil {
+			return a.deadline
+		}
+	}
+	return 0
+}
+
+// WithDeadlines returns tables in which each token with a TTL has a deadline, or t itself if this is already true.
+// now and wall describe the same moment.
+func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
+	if !t.accessTokens.undated || wall == 0 {
+		return t
+	}
+	return t.editAccessTokens(func(a *accessToken) bool {
+		if a.expires != 0 && a.deadline == 0 {
+			a.deadline = wall + int64(a.expires-now)
+		}
+		return true
+	})
+}
+
+// editAccessTokens returns new tables with the tokens for which edit returns true. edit receives a shallow copy.
+func (t *Tables) editAccessTokens(edit func(*accessToken) bool) *Tables {
+	var list []*accessToken
+	for _, old := range t.accessTokens.list {
+		if a := *old; edit(&a) {
+			list = append(list, &a)
+		}
+	}
+	next := *t
+	next.accessTokens = newAccessTokens(list)
+	return &next
+}
+
+// AppendDeadlines appends one number for each token with a TTL.
+func (t *Tables) AppendDeadlines(dst []byte) []byte {
+	for _, a := range t.accessTokens.list {
+		if a.expires != 0 {
+			dst = binary.AppendUvarint(dst, uint64(a.deadline))
+		}
+	}
+	return dst
+}
+
+// DecodeDeadlines completes tables that [Decode] has just returned.
+func (t *Tables) DecodeDeadlines(data []byte) error {
+	r := reader{data: data}
+	for _, a := range t.accessTokens.list {
+		if a.expires != 0 {
+			a.deadline = int64(r.atMost(math.MaxInt64))
+		}
+	}
+	if t.accessTokens = newAccessTokens(t.accessTokens.list); len(r.data) > 0 {
+		return errInvalidTables
+	}
+	return r.err
+}

@@ -1,0 +1,110 @@
+package machine
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/kv"
+)
+
+// From level 4, the state records what keeps ended access from returning after downtime or a restore.
+//
+//	command = n fingerprint (32 bytes)…
+//	section = string n fingerprint…        the string contains the deadlines of the access tokens
+
+// Fingerprint is the SHA-256 that identifies a cluster secret or a certificate authority.
+type Fingerprint = [32]byte
+
+// maxRetiredKeys is enough for a daily replacement of both keys during 20 years.
+const maxRetiredKeys = 1 << 14
+
+// RetiredKeys returns the keys that the cluster has replaced. The caller must not modify the result.
+func (m *Machine) RetiredKeys() []Fingerprint { return m.config.Load().retired }
+
+// EncodeRetireKeys encodes a command that adds to [Machine.RetiredKeys].
+func EncodeRetireKeys(dst []byte, keys []Fingerprint) []byte {
+	dst = binary.AppendUvarint(append(dst, byte(kindRetireKeys), 0), uint64(len(keys)))
+	for _, key := range keys {
+		dst = append(dst, key[:]...)
+	}
+	return dst
+}
+
+func (m *Machine) runRetireKeys(d *decoder) any {
+	keys := make([]Fingerprint, d.count(len(Fingerprint{})))
+	for i := range keys {
+		copy(keys[i][:], d.take(uint64(len(keys[i]))))
+	}
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level4, "the record of retired keys"); err != nil {
+		return err
+	}
+	m.retire(keys)
+	return m.headerResult()
+}
+
+// retire forgets the oldest keys at the limit, because a replacement must never fail.
+func (m *Machine) retire(keys []Fingerprint) {
+	c := *m.config.Load()
+	c.retired = slices.Clone(c.retired)
+	for _, key := range keys {
+		if !slices.Contains(c.retired, key) {
+			c.retired = append(c.retired, key)
+			m.applied.hash.bytes(key[:])
+		}
+	}
+	c.retired = c.retired[max(0, len(c.retired)-maxRetiredKeys):]
+	m.setConfig(&c)
+}
+
+// setDeadlines dates the tokens that the current entry has created, and all tokens after the level was raised.
+func (m *Machine) setDeadlines() {
+	if m.ClusterLevel() < Level4 {
+		return
+	}
+	old := m.AuthTables()
+	if next := old.WithDeadlines(m.applied.time, m.recorder.wall); next != old {
+		m.applied.hash.bytes(next.AppendDeadlines(nil))
+		m.access.set(next, m.access.tokens)
+	}
+}
+
+// EndAccess removes access from the state of a backup, and adds retired keys. It sets e.Time. It may only be called
+// after Restore and before Bootstrap.
+func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
+	e.Time = m.applied.time
+	next, ended := m.AuthTables().WithDeadlines(e.Time, m.recorder.wall).End(e)
+	m.access.set(next, m.access.tokens)
+	m.retire(retired)
+	return ended
+}
+
+// ApplyOffline applies a command outside of the Raft log. It may only be called after Restore and before Bootstrap.
+func (m *Machine) ApplyOffline(command []byte) error {
+	var results [1]any
+	m.Apply(Position{Index: uint64(m.applied.index) + 1, Term: uint64(m.applied.term)}, [][]byte{command}, results[:])
+	err, _ := results[0].(error)
+	return err
+}
+
+func (c *stateSnapshot) writeEnded(s *sectionWriter) {
+	s.bytes(c.access.tables.AppendDeadlines(nil))
+	s.uint(uint64(len(c.config.retired)))
+	for _, key := range c.config.retired {
+		s.raw(string(key[:]))
+	}
+}
+
+func (c *stateSnapshot) readEnded(s *sectionReader) {
+	if err := c.access.tables.DecodeDeadlines(s.bytes(kv.MaxAccessTokens * binary.MaxVarintLen64)); err != nil {
+		s.failf("deadlines of tokens: %w", err)
+	}
+	s.repeat(maxRetiredKeys, func() {
+		var key Fingerprint
+		copy(key[:], s.take(uint64(len(key))))
+		c.config.retired = append(c.config.retired, key)
+	})
+}
