@@ -17,6 +17,7 @@ import (
 // peers contains the last known settings of all members. Without a stored schedule, the leader needs them, so that
 // it protects the backups at least as well as every other member would.
 type peers struct {
+	removed kv.BackupSchedule // what remains of a removed schedule; it protects like the settings of a member
 	host    Host
 	started time.Time
 	// patience is the time in which a member that starts is expected to report its settings.
@@ -106,16 +107,22 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 		if own.Destination == "" {
 			own = s
 		}
-		if len(own.Recipients) == 0 {
-			own.Recipients = s.Recipients
-		}
-		own.KeepAll, own.KeepForever = max(own.KeepAll, s.KeepAll), own.KeepForever || s.KeepForever
-		own.KeepDaily, own.KeepWeekly = max(own.KeepDaily, s.KeepDaily), max(own.KeepWeekly, s.KeepWeekly)
-		own.KeepMonthly = max(own.KeepMonthly, s.KeepMonthly)
+		own = strongest(own, s)
 	}
 	if own.Destination == "" {
 		return kv.DefaultBackupSchedule()
 	}
+	return strongest(own, p.removed)
+}
+
+// strongest returns own with the encryption of s if it has none, and with the longer retention.
+func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
+	if len(own.Recipients) == 0 {
+		own.Recipients = s.Recipients
+	}
+	own.KeepAll, own.KeepForever = max(own.KeepAll, s.KeepAll), own.KeepForever || s.KeepForever
+	own.KeepDaily, own.KeepWeekly = max(own.KeepDaily, s.KeepDaily), max(own.KeepWeekly, s.KeepWeekly)
+	own.KeepMonthly = max(own.KeepMonthly, s.KeepMonthly)
 	return own
 }
 

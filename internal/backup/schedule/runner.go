@@ -78,7 +78,7 @@ func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule) {
 	s := stored.BackupSchedule
 	if s.Destination == "" {
-		s = r.Own
+		s = strongest(r.Own, s)
 	}
 	stats := kv.BackupStats{Destination: s.Destination, Interval: s.Interval}
 	switch {
@@ -104,7 +104,7 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	}
 	cfg.Store = &guardedStore{cfg.Store, r.Host, stored}
 	if stored.Destination == "" {
-		cfg.peers = &peers{host: r.Host, started: time.Now(), patience: cfg.UploadInterval}
+		cfg.peers = &peers{host: r.Host, started: time.Now(), patience: cfg.UploadInterval, removed: stored.BackupSchedule}
 	}
 	var group sync.WaitGroup
 	group.Go(func() { m.run(ctx, cfg) })
@@ -154,10 +154,18 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	case old.Paused && !confirmed:
 		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the backup schedule is paused after a restore or a recovery"),
 			"confirm the schedule, or specify a destination")
+	case old.Destination == "" && old.Version > 0 && old.Interval == 0 && !statesProtection(&c):
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
+			"specify the recipients or no encryption, and all four periods of the retention")
 	case old.Destination == "":
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)
+		if removed := old.BackupSchedule; removed.Interval != 0 {
+			removed.Destination = *c.Destination
+			next.BackupSchedule = p.inherited(removed)
+		}
 		if unknown := p.unknown(); len(unknown) > 0 && !statesProtection(&c) {
 			return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
 				"the backup settings of %s are unknown, and can require encryption or a longer retention; nothing was changed",

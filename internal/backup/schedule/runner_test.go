@@ -323,3 +323,12 @@ func TestCanceledProbeWaitsForItsWrite(t *testing.T) {
 		}
 	})
 }
+
+// Below feature level 4, only the version remains of a removed schedule.
+func TestUnknownProtectionMustBeStated(t *testing.T) {
+	change := kv.BackupScheduleChange{Destination: new(t.TempDir())}
+	_, err := new(Runner).Prepare(t.Context(), kv.StoredBackupSchedule{Version: 2}, change)
+	if kv.CodeOf(err) != kv.FailedPrecondition {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}

@@ -29,9 +29,9 @@ DESTINATION is s3://BUCKET/PREFIX, or the absolute path of a directory that all 
 share. The S3 endpoint and the credentials are settings of each member. The leader stores
 a full backup at once and after each interval, and uploads the changes every 10s.
 
-Omitted flags keep their values. The first schedule starts with the --backup-* settings of
-the members, or else with full backups every 6h, which keep every moment of 3d, 7 daily,
-4 weekly and 12 monthly backups. It takes precedence over these settings.
+Omitted flags keep their values, also after --off. The first schedule starts with the
+--backup-* settings of the members, or else with full backups every 6h, which keep every
+moment of 3d, 7 daily, 4 weekly and 12 monthly backups. It takes precedence over them.
 
 Every member tests the destination. If the first test fails, the command changes nothing.
 If the test of another member fails, the schedule is stored, and the exit code is 1.
