@@ -72,6 +72,8 @@ func (s *State) Phase() Phase {
 type Pending struct {
 	Keys     Keys     `json:"keys"`
 	Settings Settings `json:"settings"`
+	// NewKeys is true if this machine has created the keys.
+	NewKeys bool `json:"new_keys,omitempty"`
 	// Member is the name of the member, and DataDir its setting data-dir.
 	Member  string `json:"member"`
 	DataDir string `json:"data_dir"`

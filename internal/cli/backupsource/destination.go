@@ -138,6 +138,7 @@ func (o *Options) OpenSeries(
 	if len(all) > 1 {
 		return nil, nil, clierr.Usage(fmt.Errorf("%v contains the backups of %d clusters: %s", store, len(all), describeClusters(all)), choose)
 	}
+	o.branches = all[0]
 	s := all[0].Get(branch)
 	if branch == AnyBranch {
 		s, err = all[0].At(at)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
@@ -21,6 +22,7 @@ import (
 // AddRestoreFlags adds the flags of [Options.Restore], including those of AddStateFlags.
 func (o *Options) AddRestoreFlags(flags *pflag.FlagSet) {
 	o.AddStateFlags(flags)
+	flags.BoolVar(&o.keepAccess, "keep-access", false, "with --at, also restore the tokens, passwords and permissions that were ended later")
 	flags.Int64Var(&o.bump, "bump-revision", 0,
 		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
 }
@@ -32,6 +34,9 @@ func (o *Options) Selection() string {
 		if o.changed(name) {
 			words = append(words, "--"+name, output.ShellQuote(o.flags.Lookup(name).Value.String()))
 		}
+	}
+	if o.keepAccess {
+		words = append(words, "--keep-access")
 	}
 	return strings.Join(words, " ")
 }
@@ -51,15 +56,19 @@ func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Mem
 		return restored, err
 	}
 	defer s.Close()
+	var report accessReport
 	var loadErr error // it already names the backup
 	restored, err = backup.RestoreState(dir, func() (state *backup.State, _ error) {
-		state, loadErr = s.Load()
+		state, loadErr = o.loadWithoutEndedAccess(s, &report)
 		return state, loadErr
 	}, plan)
-	if err == nil && s.Summary != "" {
+	if err != nil {
+		return restored, cmp.Or(loadErr, err)
+	}
+	if s.Summary != "" {
 		fmt.Fprintln(std.Err, "restored", s.Summary)
 	}
-	return restored, cmp.Or(loadErr, err)
+	return restored, report.finish(std.Err, dir)
 }
 
 // Selected is a state that was found but not read yet.
@@ -69,6 +78,9 @@ type Selected struct {
 	Close func() error
 	// Summary names the time and the revision after Load. It remains empty for a single backup.
 	Summary string
+
+	time  time.Time       // of the state after Load; zero for a single backup
+	later []series.Reader // the branches that continue after the state
 }
 
 // Select finds the state in a backup file of any format, or in a destination. task is the verb for errors and for the progress.
@@ -89,6 +101,11 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 		return nil, err
 	}
 	s := &Selected{Close: func() error { return nil }}
+	for _, branch := range o.branches {
+		if branch.Branch > r.Series.Branch || branch == r.Series && !at.IsZero() {
+			s.later = append(s.later, series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress})
+		}
+	}
 	s.Load = func() (*backup.State, error) {
 		b, err := r.Rebuild(ctx, at)
 		count.End()
@@ -99,6 +116,7 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 			fmt.Fprintf(std.Err, "warning: %v; using an older full backup and the log entries after it\n", skipped)
 		}
 		WarnAboutTimes(std.Err, b)
+		s.time = b.Time
 		s.Summary = fmt.Sprintf("the state of %s, which had revision %d", FormatTime(b.Time), b.Status().Revision)
 		return b.State, nil
 	}

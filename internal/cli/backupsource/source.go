@@ -29,12 +29,16 @@ import (
 type Options struct {
 	// Settings contains the values for S3 that apply without a flag and without a variable of Concord.
 	Settings destination.Options
+	// Machine is nil except for a restore by 'concord init --start'.
+	Machine *Machine
 
 	bump       int64
+	keepAccess bool
 	s3         destination.Options
 	cluster    string
 	identities []string
 	keys       archive.Identities // of identities; set by OpenSeries
+	branches   series.Branches    // of the selected cluster; set by OpenSeries
 	at         string
 	flags      *pflag.FlagSet // set by AddStateFlags
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
+	"github.com/concord-kv/concord/internal/setup/rotation"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -69,6 +71,7 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 	}
 	state := &setup.State{Cluster: p.Cluster.Name, First: true, Backup: r.backup, Selection: r.selection}
 	state.Pending = m.pending(p, keys, kv.NewSecretToken(), nil)
+	state.Pending.NewKeys = !hasKeys
 	if err := m.SaveState(state); err != nil {
 		return nil, err
 	}
@@ -142,6 +145,10 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	m.source.Settings = destination.Options{
 		Endpoint: saved["backup-s3-endpoint"], Region: saved["backup-s3-region"],
 		CAFile: file("backup-s3-ca"), CredentialsFile: file("backup-s3-credentials"),
+	}
+	m.source.Machine = &backupsource.Machine{KeysDir: m.KeysDir()}
+	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
+		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
 	}
 	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err

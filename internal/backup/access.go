@@ -1,0 +1,90 @@
+package backup
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Access is the part of a state that decides who can use the cluster. It remains valid after [State.Close].
+type Access struct {
+	tables  *auth.Tables
+	retired []machine.Fingerprint
+	revoked []string // the keys of package revokedkey
+}
+
+// Access returns the credentials and the retired keys of the state.
+func (s *State) Access() (Access, error) {
+	a := Access{tables: s.machine.AuthTables(), retired: s.machine.RetiredKeys()}
+	view, prefix := s.machine.View(), []byte(revokedkey.Prefix)
+	defer view.Close()
+	res, err := view.Range(&kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true})
+	for _, k := range res.KVs {
+		a.revoked = append(a.revoked, string(k.Key))
+	}
+	return a, err
+}
+
+// Ending selects the access that a restore does not bring back, in addition to the tokens that have expired at Now.
+type Ending struct {
+	Now time.Time
+	// Later contains the access of later states of the same cluster.
+	Later []Access
+	// KeepCredentials takes only the retired keys from Later.
+	KeepCredentials bool
+	// Machines ends the tokens of the former machines.
+	Machines bool
+}
+
+// EndAccess removes access from the state. Afterwards, no log entry can be applied.
+func (s *State) EndAccess(e Ending) (auth.Ended, error) {
+	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
+	var revoked []string
+	for _, later := range e.Later {
+		if e.KeepCredentials {
+			later = Access{retired: later.retired}
+		}
+		more := s.machine.EndAccess(auth.Ending{Later: later.tables, Now: e.Now.UnixMilli()}, later.retired)
+		ended.Changes, ended.Root = append(ended.Changes, more.Changes...), ended.Root || more.Root
+		revoked = append(revoked, later.revoked...)
+	}
+	slices.Sort(revoked)
+	var puts []kv.Op // otherwise --root-token-file would add a revoked token again
+	for _, key := range slices.Compact(revoked) {
+		if _, exists := s.machine.Get([]byte(key)); !exists {
+			puts = append(puts, kv.Op{Kind: kv.OpPut, Key: []byte(key)})
+		}
+	}
+	if len(puts) == 0 {
+		return ended, nil
+	}
+	return ended, s.machine.ApplyOffline(machine.EncodeTxn(nil, &kv.Txn{Success: puts}))
+}
+
+// AddRootToken adds an access token with the role root. Afterwards, no log entry can be applied.
+func (s *State) AddRootToken(id kv.TokenID) error {
+	token := kv.NewAccessToken{ID: id, Name: "restore-" + id.String(), Roles: []string{kv.RootName}}
+	return s.machine.ApplyOffline(machine.EncodeCreateAccessToken(nil, &token))
+}
+
+// Retired reports whether the cluster has recorded the replacement of one of the keys.
+func (s *State) Retired(keys []machine.Fingerprint) bool {
+	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
+}
+
+// Credentials returns the names of all access tokens and users, or nothing if authentication is off.
+func (s *State) Credentials() (tokens, users []string) {
+	t := s.machine.AuthTables()
+	if !t.Enabled() {
+		return nil, nil
+	}
+	for _, token := range t.AccessTokens() {
+		tokens = append(tokens, cmp.Or(token.Name, token.ID.String()))
+	}
+	return tokens, t.Users()
+}
