@@ -2,6 +2,7 @@ package member
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -17,6 +18,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // released is the commit whose program wrote the files in testdata. They contain the same data, but the
@@ -163,6 +166,36 @@ func TestOpenDirectoryWithQuotas(t *testing.T) {
 		got := []any{quotas, strings.TrimSpace(schema.Document), tokens[0].Limits, n.machine.Settings().ProtectLeases}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("replay %v (-want +got):\n%s", replay, diff)
+		}
+	}
+}
+
+// TestOpenDataAfterRotation opens directories and backups of the state formats 7 and 8. Their clusters have a token with a
+// TTL, and have replaced their keys. The key b is newer than the backup.
+func TestOpenDataAfterRotation(t *testing.T) {
+	t.Parallel()
+	for name, level := range map[string]uint32{"44bcdec4": 3, "level4": 4} {
+		dir := t.TempDir()
+		extract(t, filepath.Join("testdata", name+".tar.gz"), dir)
+		data, err := os.ReadFile(filepath.Join(dir, "file.backup"))
+		checkErr(t, "read the backup", err, nil)
+		_, err = backup.Restore(filepath.Join(dir, "restored"), bytes.NewReader(data), backup.Plan{})
+		checkErr(t, "restore", err, nil)
+		for sub, last := range map[string][2]string{"d": {"b", "2"}, "restored": {"a", "1"}} {
+			n := open(t, filepath.Join(dir, sub), func(c *Config) {
+				addr := loopback.For(t)
+				c.Name, c.PeerAddr, c.Peers = "n1", addr, map[string]string{"n1": addr}
+			})
+			checkValue(t, n, last[0], last[1])
+			dated := func() bool {
+				tables := n.machine.AuthTables()
+				return tables.Deadline(tables.AccessTokens()[1].ID.Mark()) != 0
+			}
+			got := []any{n.machine.ClusterLevel(), dated(), len(n.machine.RetiredKeys()) == 2}
+			if diff := cmp.Diff([]any{level, level == 4, level == 4}, got); diff != "" {
+				t.Errorf("%s, %s: level, deadline and retired keys (-want +got):\n%s", name, sub, diff)
+			}
+			poll.Until(t, "a deadline at level 4", func() bool { return n.levelAdmin().RaiseLevel(t.Context(), 4) == nil && dated() })
 		}
 	}
 }

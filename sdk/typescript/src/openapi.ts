@@ -1472,6 +1472,8 @@ export interface components {
             copy?: components["schemas"]["Copy"];
             /** @description The conditions that affect the member; see /readyz. */
             wrong?: components["schemas"]["Problem"][];
+            /** @description Whether the member cannot check schemas, and rejects the writes below them. */
+            no_validator?: boolean;
         };
         Disk: {
             /**
