@@ -260,7 +260,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
-			ReadLease: id.ReadLease,
+			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
 		},
 		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log,
 		Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,

@@ -259,7 +259,39 @@ func (c *Core) checkProposal(p *changeProposal) error {
 			return ErrLearnerNotReady
 		}
 	}
-	return checkChange(c.conf.state, p.change)
+	if err := checkChange(c.conf.state, p.change); err != nil || c.options.UncheckedRemovals {
+		return err
+	}
+	return c.checkMajorityAfter(p.change)
+}
+
+// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters stores entries.
+// raft does not check this, and a check before the request misses concurrent changes.
+func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
+	voters, takesVote := slices.Clone(c.conf.state.GetVoters()), false
+	for _, s := range cc.GetChanges() {
+		switch at := slices.Index(voters, s.GetNodeId()); {
+		case s.GetType() == raftpb.ConfChangeAddNode && at < 0:
+			voters = append(voters, s.GetNodeId())
+		case at >= 0 && (s.GetType() == raftpb.ConfChangeRemoveNode || s.GetType() == raftpb.ConfChangeAddLearnerNode):
+			voters, takesVote = slices.Delete(voters, at, at+1), true
+		}
+	}
+	storing, unknown, recent := 0, 0, 2*c.options.ElectionTimeout
+	for _, id := range voters {
+		if id == c.id || c.acknowledgedWithin(id, recent) {
+			storing++
+		} else if c.silentFor(id) < recent { // for example, after an election or a pause of this process
+			unknown++
+		}
+	}
+	switch {
+	case !takesVote || storing > len(voters)/2:
+		return nil
+	case storing+unknown > len(voters)/2:
+		return ErrChangePending
+	}
+	return fmt.Errorf("%w: only %d of the %d remaining voters store entries", ErrInvalidChange, storing, len(voters))
 }
 
 func (c *Core) rejectChange(p *changeProposal, err error) {

@@ -24,7 +24,7 @@ var (
 	// ErrLearnerNotReady means that the learner has not caught up with the leader.
 	ErrLearnerNotReady = errors.New("replica: learner has not caught up with the leader")
 	// ErrInvalidChange means that the membership change is not possible in the current
-	// Raft configuration.
+	// Raft configuration, or would leave no working majority.
 	ErrInvalidChange = errors.New("replica: invalid membership change")
 )
 

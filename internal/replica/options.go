@@ -27,6 +27,8 @@ type Options struct {
 	// Also set the option if it may have been enabled before a restart. A lease from before the
 	// restart may still be valid, and the option prevents the member from voting during that time.
 	ReadLease bool
+	// UncheckedRemovals lets a leader accept a change after which no majority of the voters responds.
+	UncheckedRemovals bool
 	// MaxPending is the maximum number of proposals on this member that wait for a
 	// result. The default is 65,536.
 	MaxPending int
