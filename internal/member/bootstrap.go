@@ -21,7 +21,7 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	if n.cfg.Rejoin || len(id.RejoinAt) > 0 || n.cfg.NeverVote && n.cfg.Peers != nil {
+	if n.cfg.Rejoin || len(id.RejoinAt) > 0 || (n.cfg.NeverVote || id.JoinOnly) && n.cfg.Peers != nil {
 		return n.join(ctx, id)
 	}
 	store := &bootstrapStore{node: n, file: id}
@@ -90,7 +90,7 @@ func (n *Node) newBootstrapper(
 	set.Level = min(cmp.Or(n.cfg.InitialLevel, n.cfg.level()), n.cfg.level())
 	if g := &n.cfg.Cluster; g.Name != "" {
 		set.ClusterName, set.Expect, set.Addrs = g.Name, g.Size, g.Advertise
-		set.Search, set.JoinOnly = g.ListenFirst, g.JoinOnly || n.cfg.NeverVote
+		set.Search, set.JoinOnly = g.ListenFirst, g.JoinOnly || store.file.JoinOnly || n.cfg.NeverVote
 	} else {
 		set.Peers = map[string][]string{n.cfg.Name: nil}
 		for name, addr := range n.cfg.Peers {

@@ -34,7 +34,7 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	if err != nil {
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}
-	id.ClusterID, id.Bootstrap, id.RejoinAt = uint64(response.Cluster), nil, nil
+	id.ClusterID, id.Bootstrap, id.RejoinAt, id.JoinOnly = uint64(response.Cluster), nil, nil, false
 	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
 		return id, err
 	}

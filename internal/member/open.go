@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/journaling"
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/member/watch"
@@ -59,6 +60,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 				return nil, err
 			}
 			cfg.Logger.Warn("data directory renamed", "from", cfg.Dir, "to", renamed)
+			if err := memberfile.Save(cfg.Hooks.Files, cfg.Dir, memberfile.File{ID: membership.RandomID(), JoinOnly: true}); err != nil {
+				return nil, err
+			}
 		case errors.As(err, &exists) && !cfg.JoinExisting:
 			// The other members have formed the cluster without this member. An operator may have
 			// added this member later, so try to join the cluster.
@@ -155,7 +159,7 @@ func (n *Node) logStart(id memberfile.File) {
 	slices.Sort(others)
 	message, size := "member starts", n.cfg.Cluster.Size
 	switch {
-	case id.ClusterID == 0 && (n.cfg.Cluster.JoinOnly || n.cfg.NeverVote || len(id.RejoinAt) > 0):
+	case id.ClusterID == 0 && (n.cfg.Cluster.JoinOnly || id.JoinOnly || n.cfg.NeverVote || len(id.RejoinAt) > 0):
 		message = "member starts; it searches for its cluster, and never forms a new one"
 	case id.ClusterID == 0 && size > 1:
 		message = fmt.Sprintf("member starts; it searches for its cluster, or for %d other members to form one", size-1)

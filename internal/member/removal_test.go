@@ -1,6 +1,7 @@
 package member
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -81,5 +82,27 @@ func TestExchangedDirectories(t *testing.T) {
 		if _, err := openWith(t.Context(), c.dirs[i], c.options(i, Rejoin())...); err == nil || !strings.Contains(err.Error(), "data directory of member") {
 			t.Errorf("open member %s with the directory of another member: %v", c.name(i), err)
 		}
+	}
+}
+
+func TestFormerMemberFormsNoCluster(t *testing.T) {
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 1)
+	f.open(0)
+	f.open(1)
+	checkErr(t, "leave", f.nodes[1].Leave(t.Context()), nil)
+	f.close(1)
+	f.close(0)
+	for range 2 { // the first start renames the data
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		n, err := f.tryOpen(ctx, 1)
+		if cancel(); err == nil {
+			t.Fatalf("the former member has formed a cluster (close: %v)", n.Close())
+		}
+	}
+	f.open(0)
+	f.open(1)
+	if got, want := f.nodes[1].Status().Cluster, f.nodes[0].Status().Cluster; got != want {
+		t.Errorf("the member has joined the cluster %v, want %v", got, want)
 	}
 }

@@ -43,6 +43,9 @@ type File struct {
 	// RejoinAt contains peer addresses of the cluster that has removed the member while it was absent. The
 	// member joins there with a new ID, and then clears the field.
 	RejoinAt []string `json:"rejoin_at,omitempty"`
+	// JoinOnly is true from the moment at which a member discards its data until it has joined again. It then knows
+	// that its cluster exists.
+	JoinOnly bool `json:"join_only,omitempty"`
 	// DataMismatch is set if the member's state differed from the state of a majority, or from the
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
