@@ -94,9 +94,10 @@ func TestFormerMemberFormsNoCluster(t *testing.T) {
 	f.close(1)
 	f.close(0)
 	for range 2 { // the first start renames the data
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		n, err := f.tryOpen(ctx, 1)
-		if cancel(); err == nil {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		n, err := f.tryOpen(ctx, 1, func(c *Config) { c.Cluster.ListenFirst = time.Millisecond })
+		cancel()
+		if err == nil {
 			t.Fatalf("the former member has formed a cluster (close: %v)", n.Close())
 		}
 	}

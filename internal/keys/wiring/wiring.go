@@ -28,7 +28,7 @@ const probeTimeout = time.Second
 // Find returns the functions that are correct for the clients of store.
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	m := Member{Capabilities: kv.CapabilitiesOf(store, cluster)}
-	if m.Owner != nil && m.Owner == any(store) { // a member, or a wrapper that states its capabilities
+	if store == nil || m.Owner == any(store) { // a member, or a wrapper that states its capabilities
 		return m
 	}
 	all, unchanged := send(store)

@@ -44,7 +44,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	if current := a.Machine.ClusterLevel(); level < current {
+	// Programs for version 0.3.0 ask a new cluster for level 3.
+	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
 	if older := a.below(level); len(older) > 0 && level <= machine.ProgramLevel {

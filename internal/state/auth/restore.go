@@ -140,7 +140,8 @@ func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool
 			kept = append(kept, p)
 			continue
 		}
-		if changed = true; reads {
+		changed = true
+		if reads {
 			kept = appendOverlaps(kept, kv.ReadAccess, intervalOf(&p), g.read)
 		}
 		if writes {

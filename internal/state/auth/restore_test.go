@@ -70,7 +70,8 @@ func TestEndKeepsExactlyTheCommonAccess(t *testing.T) {
 			t.Fatalf("seed %d: got %v, want %v, and unchanged old tables", seed, got, want)
 		}
 		if len(want) < len(before) {
-			if reduced++; len(ended.Changes) == 0 {
+			reduced++
+			if len(ended.Changes) == 0 {
 				t.Errorf("seed %d: access has ended without a report", seed)
 			}
 		}
