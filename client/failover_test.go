@@ -12,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // cutOff is a member that responds to its clients, but waits for a quorum.
@@ -37,6 +38,7 @@ func (cutOff) CheckPassword(ctx context.Context, _, _ string) (uint64, error) {
 }
 
 func TestLoginLeavesMemberWithoutQuorum(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	endpoints := cutOffAndHealthy(t)
 	withMoreTime(t, func(timeout time.Duration) error {
@@ -58,6 +60,7 @@ func cutOffAndHealthy(t *testing.T) []string {
 }
 
 func TestWriteLeavesMemberWithFullDisk(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	node := concordtest.Start(t, 1).Node(0)
 	full := &failing{Store: node}

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/certstest"
 	"github.com/concord-kv/concord/test/harness/loopback"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -53,6 +54,7 @@ func storeWith(t *testing.T, keysAndValues ...string) kv.Store {
 }
 
 func TestLearnMembers(t *testing.T) {
+	need.Long(t)
 	cert, pool := certstest.New(t, "test")
 	for name, c := range map[string]struct {
 		useTLS, proxied, foreign, takenOver bool

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // follower yields the values of the keys that start with "a", after each change.
@@ -122,6 +123,7 @@ type startFollower func(client.Config) following
 
 // TestFollowers tests each kind of follower against each event in the life of a cluster.
 func TestFollowers(t *testing.T) {
+	need.Long(t)
 	followers := map[string]follower{"config": followConfig, "initial": followEvents(""), "where": followEvents(`raw != ""`)}
 	events := map[string]func(*testing.T, startFollower){
 		"lower revisions": followLowerRevisions, "another cluster": followAnotherCluster, "compaction": followCompaction,

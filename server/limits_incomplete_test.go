@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/grpcwire/http2test"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -64,6 +65,7 @@ func heapBytes() int64 {
 // TestIncompleteMemoryMatchesHeap compares the counted memory with the heap,
 // for frames of different sizes and for calls without data.
 func TestIncompleteMemoryMatchesHeap(t *testing.T) {
+	need.Long(t)
 	for _, size := range []int{1, 300, 1025, 16 << 10, 0} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			s, connect := startLimited(t, 1<<40)

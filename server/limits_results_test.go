@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
+	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -152,6 +153,7 @@ func TestEventsWaitForMemory(t *testing.T) {
 
 // TestListsReserveMemory checks that the routes which decode many keys count the decoded keys, and only those.
 func TestListsReserveMemory(t *testing.T) {
+	need.Long(t)
 	store := kvtest.NewModel(kv.Limits{})
 	s, _ := serveWithResults(t, store, leaderCluster{}, 1<<20)
 	lease, err := store.Grant(t.Context(), kv.Grant{TTL: time.Hour})

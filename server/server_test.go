@@ -29,6 +29,7 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
 	"github.com/concord-kv/concord/test/harness/certstest"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 func TestMain(m *testing.M) {
@@ -311,6 +312,7 @@ func (s *slowStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 
 // TestStopImmediately stops servers before or while they start to serve.
 func TestStopImmediately(t *testing.T) {
+	need.Long(t)
 	for range 50 {
 		_, stop := start(t, kvtest.NewModel(kv.Limits{}), new(testCluster), server.Config{})
 		stop()

@@ -80,6 +80,7 @@ func TestStarting(t *testing.T) {
 // A client cannot repeat every write after a lost connection. So each request must get a response while the listener
 // passes to the final server.
 func TestStartingStopAnswersEveryRequest(t *testing.T) {
+	need.Long(t)
 	cert, pool := certstest.New(t, "test")
 	for round := range 20 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

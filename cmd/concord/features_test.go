@@ -159,6 +159,7 @@ func checkTokenLimits(m *siteMachine, way string, at []string) {
 
 // A member of 'concord serve' names the embedded voter that cannot apply a change.
 func TestChangesThatAnEmbeddedVoterCannotApply(t *testing.T) {
+	need.Long(t)
 	s := newFeatureSite(t)
 	voter, learner, secret := s.machine("app"), s.machine("n2"), concord.NewSecret()
 	s.check(os.WriteFile(filepath.Join(s.dir, "secret"), []byte(secret), 0o600))

@@ -495,6 +495,7 @@ func TestStoreWithUser(t *testing.T) {
 // TestMemberChangePermissions checks that the leader checks the permissions of the original caller when another member
 // forwards a change of the member list.
 func TestMemberChangePermissions(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	nodes := openCluster(t, 3)
 	enableAuth(t, nodes[0])

@@ -107,6 +107,7 @@ func TestLostDisk(t *testing.T) {
 // TestGrow checks that a cluster of one member gets two more voters at the same time, and two more when the
 // setting for the number of voters is 5.
 func TestGrow(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	c := newTestCluster(t, 1, fastElections())
 	c.openAll()

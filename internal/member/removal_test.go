@@ -86,6 +86,7 @@ func TestExchangedDirectories(t *testing.T) {
 }
 
 func TestFormerMemberFormsNoCluster(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	f := newDiscoveryCluster(t, 2, 1)
 	f.open(0)

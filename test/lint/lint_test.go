@@ -101,6 +101,7 @@ func compiledPackages(t *testing.T, tr *tree) (packages []*types.Package) {
 }
 
 func TestDeterminism(t *testing.T) {
+	need.Long(t)
 	tr := loadRoot(t)
 	for _, dir := range deterministic {
 		if len(tr.packages()[dir]) == 0 {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // sources returns a tree of files. The arguments are paths, each followed by the text.
@@ -176,6 +178,7 @@ func TestGeneratedFilesAreExempt(t *testing.T) {
 }
 
 func TestDeterminismRule(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct {
 		name, source string
 		want         int

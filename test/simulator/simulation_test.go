@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 var (
@@ -60,6 +62,7 @@ func replay(seed uint64) string {
 
 // TestDeterminism checks that a seed always gives the same events.
 func TestDeterminism(t *testing.T) {
+	need.Long(t)
 	hashes := map[uint64]uint64{}
 	for seed := uint64(1); seed <= 2; seed++ {
 		o := Options{Seed: seed, FaultTime: 5 * time.Second, HealthyTime: 9 * time.Second}

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // testMember is a member that admits all watches.
@@ -132,6 +133,7 @@ func (h *testHandler) checkCanceled() {
 // TestProgressRequestWhileParking requests the next progress notification while another goroutine handles the last
 // one and the watch is about to park. No request may be lost.
 func TestProgressRequestWhileParking(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const watches, requests = 8, 50_000
 	m := newTestMember(t)

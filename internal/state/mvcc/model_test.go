@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // model is a simple reference implementation of the key space. It retains all changes.
@@ -479,6 +480,9 @@ func runModel(t *testing.T, seed uint64) {
 func TestStoreMatchesModel(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if seed >= 10 {
+				need.Long(t)
+			}
 			t.Parallel()
 			runModel(t, seed)
 		})

@@ -246,6 +246,7 @@ func TestFlippedBitInZeroPayload(t *testing.T) {
 // TestLostSectors overwrites random sectors with zeros, but not only sectors of the
 // last write. Open must report damage, not an incomplete write.
 func TestLostSectors(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	files, _, _ := buildLog(t, smallSegments, 700)
 	last, lo, _ := lastWrite(t, files)
