@@ -123,7 +123,7 @@ func (n *Node) Delete(ctx context.Context, key string) (kv.DeleteResult, error) 
 // Range returns the keys in a range, at the latest or at an earlier revision. See [kv.KV].
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if p := wiring.ProbeOf(ctx); p != nil {
-		if res, ok := p.Respond(wiring.Member{Capabilities: n.Capabilities()}, r.Key); ok {
+		if res, ok := p.Respond(n.member.Wiring(), r.Key); ok {
 			return res, nil
 		}
 	}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -19,3 +20,6 @@ func (n *Node) Capabilities() kv.Capabilities {
 		Level: n.levelAdmin(), DemoteMember: n.DemoteMember, RotateKeys: n.Keys.Rotate,
 	}
 }
+
+// Wiring returns all functions that a server can use.
+func (n *Node) Wiring() wiring.Member { return wiring.Member{Capabilities: n.Capabilities()} }

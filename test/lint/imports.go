@@ -36,7 +36,7 @@ var mayImport = map[string]string{
 	"internal/backup": helpers + "kv observe internal/backup/... internal/journal internal/replica internal/state/... " +
 		"internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
-		"internal/journal internal/replica internal/state/... internal/storage/...",
+		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
 	"internal/member/leader": "kv internal/state/machine",
 
 	// Above kv: features for any store.

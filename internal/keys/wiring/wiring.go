@@ -27,15 +27,15 @@ const probeTimeout = time.Second
 
 // Find returns the functions that are correct for the clients of store.
 func Find(store kv.Store, cluster kv.Cluster) Member {
-	m := Member{Capabilities: kv.CapabilitiesOf(store, cluster)}
-	if store == nil || m.Owner == any(store) { // a member, or a wrapper that states its capabilities
-		return m
-	}
+	declared := kv.CapabilitiesOf(store, cluster)
 	all, unchanged := send(store)
 	if all == nil {
-		all = &Member{Capabilities: m.Capabilities}
+		all = &Member{Capabilities: declared}
 	}
-	if !unchanged { // these functions name keys, and do not pass through the store
+	m := *all
+	m.Capabilities = declared
+	// These functions name keys, and do not pass through the store. A wrapper that states its capabilities decides itself.
+	if !unchanged && m.Owner != any(store) {
 		m.History, m.Quotas, m.Schemas = nil, nil, nil
 	}
 	if m.TokenLimits == nil { // a wrapper cannot lift the limits that the cluster stores
@@ -55,6 +55,9 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 
 // send returns the member behind store or nil, and whether a key and its value pass through store unchanged.
 func send(store kv.Store) (_ *Member, unchanged bool) {
+	if store == nil {
+		return nil, false
+	}
 	key := "concord-probe-" + rand.Text()
 	p := &Probe{key: key}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
