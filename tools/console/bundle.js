@@ -49,7 +49,7 @@ async function generate() {
     });
     files.set(name, outputFiles[0].text);
     exported.set(name, Object.values(metafile.outputs)[0].exports);
-    files.set(`${basename(name, '.js')}.d.ts`, `${generated}\nexport * from '../../../../tools/console/libraries/${name}';\n`);
+    files.set(`${basename(name, '.js')}.d.ts`, `${generated}\nexport * from '../../../../../tools/console/libraries/${name}';\n`);
     for (const input of Object.keys(metafile.inputs)) {
       packages.add(/^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(input)?.[0]);
     }

@@ -151,7 +151,7 @@ var Ql=Object.defineProperty;var y=(e,t,o)=>()=>{if(o)throw o[0];try{return e&&(
     </div>`}function Qm(e){if(!e)return{value:"None scheduled",detail:i`Run <code>concord backup schedule</code>`};let{verified_age_ms:t,upload_age_ms:o,destination:n}=e,r=i`<span title=${n}>${o<0?n:`Last upload ${po(o)}`}</span>`;return{value:t<0?"None yet":po(t),detail:r}}function Gm({cluster:e}){let t=Ht(),o=e.members.find(s=>s.id===e.leader),n=s=>e.members.reduce((c,a)=>c+(a.load?.[s]??0),0),r=n("watches");return i`
     <dl class="facts">
       <${an} name="Leader" value=${o?Kt(o):"None"} detail="Term ${W(e.term)}" />
-      <${an} name="Keys" value=${t?.load?W(t.load.keys):"\u2013"} detail="${re(t?.memory?.state_bytes)} with old versions" />
+      <${an} name="Keys" value=${t?.load?W(t.load.keys):"\u2013"} detail="${re(t?.memory?.state_bytes)} of reserved memory" />
       <${an} name="Revision" value=${t?.revision?W(t.revision):"\u2013"} detail=${t?.load&&w(t.load.leases,"lease")} />
       <${an} name="Connections" value=${W(n("connections"))}
         detail="${W(r)} ${r===1?"watch":"watches"}" />
