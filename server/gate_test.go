@@ -64,7 +64,7 @@ func TestCallerIsCheckedFirst(t *testing.T) {
 	p := f.members[0]
 	for token, want := range map[string]string{"": nobody, "abcdefghijklmnop.12": badToken, kv.NewSecretToken(): badToken} {
 		for _, r := range rows() {
-			if r.requirement == nothing || r.requirement == goodToken {
+			if r.need == nothing || r.need == goodToken {
 				continue
 			}
 			if got := f.callWith(p, &r, token, addInvalidFilter); got != want {

@@ -72,7 +72,7 @@ func TestRevokedToken(t *testing.T) {
 	for by := range rightsMembers {
 		var asked []row
 		for _, r := range rows() {
-			if r.requirement != nothing && r.requirement != outside && !r.changesState && !isLocalCall(&r) && !strings.Contains(r.method, "Auth/Auth") {
+			if r.need != nothing && r.need != outside && !r.changesState && !isLocalCall(&r) && !strings.Contains(r.method, "Auth/Auth") {
 				asked = append(asked, r)
 			}
 		}

@@ -394,7 +394,7 @@ func (f *rightsCluster) checkAll(p *memberServer, all []credential, when string,
 	for i := range all {
 		c := &all[i]
 		for _, r := range rows() {
-			want := c.want(r.requirement)
+			want := c.want(r.need)
 			if r.changesState && want == "" {
 				continue
 			}
@@ -422,7 +422,7 @@ func (f *rightsCluster) checkPages(p *memberServer, c *credential, when string) 
 	codes := map[string]int{nobody: http.StatusUnauthorized, badToken: http.StatusUnauthorized, denied: http.StatusForbidden}
 	for pattern := range p.router.Requirements() {
 		page, _ := pageOf(pattern)
-		want := c.want(page.requirement)
+		want := c.want(page.need)
 		if page.once && want == "" {
 			continue
 		}
