@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"encoding/hex"
 	"slices"
 	"time"
 
@@ -30,12 +31,22 @@ func (s *State) Access() (Access, error) {
 	return a, err
 }
 
+// OnlyKeys returns a without its credentials, so that it ends none.
+func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
+
+// HasToken reports whether one of the hexadecimal hashes is the ID of an access token.
+func (s *State) HasToken(hashes []string) bool {
+	return slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool {
+		return slices.Contains(hashes, hex.EncodeToString(t.ID[:]))
+	})
+}
+
 // Ending selects the access that a restore does not bring back, in addition to the tokens that have expired at Now.
 type Ending struct {
 	Now time.Time
 	// Later contains the access of later states of the same cluster.
 	Later []Access
-	// KeepCredentials takes only the retired keys from Later.
+	// KeepCredentials takes only the replacements of keys from Later.
 	KeepCredentials bool
 	// Machines ends the tokens of the former machines.
 	Machines bool
@@ -45,11 +56,14 @@ type Ending struct {
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	var revoked []string
+	ownRetired := len(s.machine.RetiredKeys())
 	for _, later := range e.Later {
-		if e.KeepCredentials {
-			later = Access{retired: later.retired}
+		step := auth.Ending{Later: later.tables, Now: e.Now.UnixMilli()}
+		if e.KeepCredentials && later.tables != nil { // a replaced root token of a machine could fetch the new keys
+			step.Later, later.revoked = nil, nil
+			step.Machines, step.Except = len(later.retired) > ownRetired, later.tables
 		}
-		more := s.machine.EndAccess(auth.Ending{Later: later.tables, Now: e.Now.UnixMilli()}, later.retired)
+		more := s.machine.EndAccess(step, later.retired)
 		ended.Changes, ended.Root = append(ended.Changes, more.Changes...), ended.Root || more.Root
 		revoked = append(revoked, later.revoked...)
 	}

@@ -1,6 +1,7 @@
 package series
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,6 +125,29 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 		return nil, skipped[0]
 	}
 	return nil, &LimitError{Cause: skipped[0]}
+}
+
+// NewestReadable returns the newest state. If that is damaged or needs another key, it returns the error together with the
+// newest state that it can rebuild, or with nil.
+func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
+	for !r.Series.Empty() {
+		b, err := r.Rebuild(ctx, time.Time{})
+		first = cmp.Or(first, err)
+		if limit, ok := errors.AsType[*LimitError](err); ok && !limit.Last.IsZero() {
+			b, err = r.Rebuild(ctx, limit.Last)
+		}
+		if err == nil {
+			return b, first
+		}
+		rest, failed := *r.Series, r.Series.Newest().Keys
+		if len(rest.Fulls) > 0 {
+			failed = rest.Fulls[len(rest.Fulls)-1].Keys
+		}
+		sameKeys := func(o Object) bool { return o.Keys == failed }
+		rest.Fulls, rest.Logs = slices.DeleteFunc(slices.Clone(rest.Fulls), sameKeys), slices.DeleteFunc(slices.Clone(rest.Logs), sameKeys)
+		r.Series = &rest
+	}
+	return nil, first
 }
 
 func firstError(errs []error) error {

@@ -3,7 +3,6 @@ package backupsource
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -22,6 +21,8 @@ type Machine struct {
 	// Keys contains the fingerprints of the keys that the machine has found in KeysDir. It is nil for new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
+	// Replaced contains the hashes of the tokens that were replaced with the keys. A state with one of them is older than the keys.
+	Replaced []string
 }
 
 // rootTokenFile is the file in the data directory that receives a new root token.
@@ -35,9 +36,17 @@ type accessReport struct {
 
 // loadWithoutEndedAccess returns the selected state, after its hash was verified.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *backup.State, err error) {
+	ending := backup.Ending{KeepCredentials: o.keepAccess}
+	for _, r := range s.earlier { // its last state lacks the credentials that were created after the fork
+		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
+			FormatTime(r.Series.Newest().To))
+		if l, err := readNewest(r, report); err == nil {
+			ending.Later = append(ending.Later, l.access.OnlyKeys())
+		}
+	}
 	var newest []laterState // read first, so that only one state is in memory
-	for i := range s.later {
-		if l, err := readNewest(&s.later[i], report); err == nil {
+	for _, r := range s.later {
+		if l, err := readNewest(r, report); err == nil {
 			newest = append(newest, l)
 		}
 	}
@@ -45,7 +54,7 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *
 	if err != nil {
 		return nil, err
 	}
-	ending := backup.Ending{Now: time.Now(), KeepCredentials: o.keepAccess, Machines: o.Machine != nil && o.Machine.Keys == nil}
+	ending.Now, ending.Machines = time.Now(), o.Machine != nil && (o.Machine.Keys == nil || state.HasToken(o.Machine.Replaced))
 	known, complete := s.time, len(newest) == len(s.later) && !o.keepAccess
 	for _, l := range newest {
 		if l.index < state.Status().Applied && l.time.Before(s.time) {
@@ -83,15 +92,12 @@ type laterState struct {
 	complete bool // the branch has no newer state
 }
 
-func readNewest(r *series.Reader, warnings io.Writer) (l laterState, _ error) {
-	b, err := r.Rebuild(context.Background(), time.Time{})
+func readNewest(r series.Reader, warnings io.Writer) (l laterState, _ error) {
+	b, err := r.NewestReadable(context.Background())
 	if l.complete = err == nil; !l.complete {
 		fmt.Fprintf(warnings, "warning: cannot read the newest changes of access: %v\n", err)
 	}
-	if limit, ok := errors.AsType[*series.LimitError](err); ok && !limit.Last.IsZero() {
-		b, err = r.Rebuild(context.Background(), limit.Last)
-	}
-	if err != nil {
+	if b == nil {
 		return l, err
 	}
 	defer b.Close()

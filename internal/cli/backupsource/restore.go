@@ -79,8 +79,9 @@ type Selected struct {
 	// Summary names the time and the revision after Load. It remains empty for a single backup.
 	Summary string
 
-	time  time.Time       // of the state after Load; zero for a single backup
-	later []series.Reader // the branches that continue after the state
+	time time.Time // of the state after Load; zero for a single backup
+	// earlier contains the branches before that of the state, and later those that continue after the state.
+	earlier, later []series.Reader
 }
 
 // Select finds the state in a backup file of any format, or in a destination. task is the verb for errors and for the progress.
@@ -102,8 +103,11 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	}
 	s := &Selected{Close: func() error { return nil }}
 	for _, branch := range o.branches {
-		if branch.Branch > r.Series.Branch || branch == r.Series && !at.IsZero() {
-			s.later = append(s.later, series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress})
+		other := series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}
+		if branch.Branch < r.Series.Branch {
+			s.earlier = append(s.earlier, other)
+		} else if branch != r.Series || !at.IsZero() {
+			s.later = append(s.later, other)
 		}
 	}
 	s.Load = func() (*backup.State, error) {

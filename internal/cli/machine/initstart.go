@@ -149,6 +149,9 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	m.source.Machine = &backupsource.Machine{KeysDir: m.KeysDir()}
 	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
 		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
+		if r, ok := profile.ReadReplacement(m.Dir, keys.Authorities); ok {
+			m.source.Machine.Replaced = r.Replaces
+		}
 	}
 	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err

@@ -64,8 +64,5 @@ func (s *Member) attachKeys(node *concord.Node, p *memberProcess) daemon.Task {
 		}
 	}
 	run := rotation.Attach(keyhost.Of(node), cfg)
-	return func(ctx context.Context, _ *server.Server) error {
-		run(ctx)
-		return nil
-	}
+	return func(ctx context.Context, _ *server.Server) error { return run(ctx) }
 }

@@ -15,7 +15,7 @@ func Expired(t *auth.Tables, mark uint64) bool {
 }
 
 // ignoredDowntime keeps the reported expiry constant although clocks differ.
-const ignoredDowntime = time.Minute
+const ignoredDowntime = 10 * time.Second
 
 // withRealExpiry subtracts the downtime of the cluster from the remaining time of the tokens.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {

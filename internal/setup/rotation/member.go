@@ -37,10 +37,10 @@ type service struct {
 }
 
 // Attach makes a member report its keys, and take part in rotations. The caller runs the result as long as the member.
-func Attach(host *keyhost.Host, cfg Config) (run func(context.Context)) {
+func Attach(host *keyhost.Host, cfg Config) (run func(context.Context) error) {
 	s := &service{Config: cfg, host: host}
 	host.Attach(s)
-	return s.recordEarlierRotations
+	return s.followRetiredKeys
 }
 
 // request is a message between members. Without further fields, it only asks for a [report].

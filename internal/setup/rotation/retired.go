@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Fingerprints identifies secrets, and the authorities in a valid PEM text.
@@ -34,18 +35,29 @@ func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, curren
 	return nil
 }
 
-// recordEarlierRotations retires the keys whose replacement the cluster has not recorded, because its feature level was
-// lower then, or because it was restored. The machine still has the keys of its setup, and its last retired secrets.
-func (s *service) recordEarlierRotations(ctx context.Context) {
-	if s.Files == nil {
-		return
+// followRetiredKeys compares the keys of the setup with those that the cluster has retired, until ctx ends.
+//
+// A member that still uses them returns an error if one is retired. A member that has replaced them retires them, with its
+// last old secrets. The cluster can lack them because its feature level was lower, or because it was restored.
+func (s *service) followRetiredKeys(ctx context.Context) error {
+	secretPath, dir := s.SecretFile, s.AuthorityDir
+	if s.Files != nil {
+		secretPath, dir = filepath.Join(s.Files.first, secretFile), s.Files.first
 	}
-	secrets, authority, _ := readKeys(filepath.Join(s.Files.first, secretFile), s.Files.first) // an operator can have deleted them
+	if dir == "" {
+		return nil
+	}
+	secrets, authority, _ := readKeys(secretPath, dir) // an operator can have deleted obsolete keys
 	first := Fingerprints(secrets, authority.Authorities)
 	for ctx.Err() == nil {
-		changed := s.host.Machine.ConfigChanged()
+		changed, retired := s.host.Machine.ConfigChanged(), s.host.Machine.RetiredKeys()
 		var retry <-chan time.Time
-		if now := s.Files.state.Load(); now != nil && s.retire(ctx, append(Fingerprints(now.Retired, ""), first...), now) != nil {
+		if s.Files == nil || s.Files.state.Load() == nil {
+			if slices.ContainsFunc(first, func(key [sha256.Size]byte) bool { return slices.Contains(retired, key) }) {
+				return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster has replaced a key in %s, and a removed machine may have it", dir),
+					"put the current files secret, ca.pem and ca.key there, or join again with a new join token")
+			}
+		} else if now := s.Files.state.Load(); s.retire(ctx, append(Fingerprints(now.Retired, ""), first...), now) != nil {
 			retry = time.After(askTimeout)
 		}
 		select {
@@ -54,4 +66,5 @@ func (s *service) recordEarlierRotations(ctx context.Context) {
 		case <-retry:
 		}
 	}
+	return nil
 }

@@ -16,8 +16,9 @@ type Ending struct {
 	// Time is the cluster time of the backup, and Now the wall-clock time of the restore in milliseconds.
 	Time kv.Time
 	Now  int64
-	// Machines ends the root tokens of machines and the join tokens.
+	// Machines ends the root tokens of machines and the join tokens, except those that exist in Except, which can be nil.
 	Machines bool
+	Except   *Tables
 }
 
 // Ended is the result of [Tables.End].
@@ -66,7 +67,8 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 		}
 		a.expires = min(a.expires, e.Time+kv.Time(a.deadline-e.Now))
 	}
-	if token := a.export(); e.Machines && (token.MachineName() != "" || token.OfFirstMachine() || token.IsJoinToken()) {
+	former := e.Machines && (e.Except == nil || e.Except.findAccessToken(a.id) == nil)
+	if token := a.export(); former && (token.MachineName() != "" || token.OfFirstMachine() || token.IsJoinToken()) {
 		return "belongs to the former machines", false
 	}
 	if e.Later == nil {
