@@ -66,7 +66,7 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		cancel(errReplaced)
+		cancel(cmp.Or(context.Cause(ctx), errReplaced)) // ctx ends before its children do
 		group.Wait()
 	}
 }

@@ -332,3 +332,28 @@ func TestUnknownProtectionMustBeStated(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
+
+// slowParent is a context that ends without telling its children. Every context is in this state for a moment.
+type slowParent struct{ context.Context }
+
+func (slowParent) Value(any) any                { return nil }
+func (slowParent) AfterFunc(func()) func() bool { return func() bool { return true } }
+
+func TestRunnerUploadsBeforeStop(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		r := &Runner{
+			Host: backups.HostOf(f.Node(0)), Own: f.settings(), Logger: f.cfg.Logger, UploadInterval: 5 * time.Second,
+			Open: func(string) (destination.Store, error) { return f.store, nil },
+		}
+		r.Own.Interval = time.Hour
+		backups.HostOf(f.Node(0)).SetScheduler(r)
+		ctx, cancel := context.WithCancel(t.Context())
+		var group sync.WaitGroup
+		group.Go(func() { r.Run(slowParent{ctx}) })
+		f.await()
+		last := f.put("a", "1")
+		cancel()
+		group.Wait()
+		f.checkRevision(time.Time{}, last)
+	})
+}
