@@ -85,6 +85,9 @@ func serveCluster(t testing.TB, store kv.Store, cluster kv.Cluster, cfg server.C
 
 func open(t testing.TB, cfg client.Config) *client.Client {
 	t.Helper()
+	if cfg.User != "" && cfg.Timeout == 0 {
+		cfg.Timeout = time.Minute // on a busy machine, the hash of a password can take longer than the default
+	}
 	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -146,7 +146,7 @@ func newFeatureSite(t *testing.T) *site {
 func checkTokenLimits(m *siteMachine, way string, at []string) {
 	args := func(command string) []string { return append(strings.Fields(command), at...) }
 	token := m.run(0, "", "", args("token create --name web --prefix k --allow read")...)
-	m.check(os.WriteFile(filepath.Join(m.dir, "web.token"), []byte(token), 0o600))
+	m.saveSecret("web.token", token)
 	m.run(0, "", "", args("token set web --watches 1")...)
 	if way != "init" {
 		m.run(0, "", "", args("token create --name admin --role root")...)
@@ -162,7 +162,7 @@ func TestChangesThatAnEmbeddedVoterCannotApply(t *testing.T) {
 	need.Long(t)
 	s := newFeatureSite(t)
 	voter, learner, secret := s.machine("app"), s.machine("n2"), concord.NewSecret()
-	s.check(os.WriteFile(filepath.Join(s.dir, "secret"), []byte(secret), 0o600))
+	s.saveSecret("secret", secret)
 	voter.embed(concord.Secret(secret), concord.EnableHistory(),
 		concord.Cluster("c", concord.Size(1), concord.NoMulticast(), concord.Listen(voter.peers), concord.Gossip("127.0.0.1:0")))
 	learner.start(learner.flags("serve", "--cluster", "c", "--secret-file", "secret", "--join", voter.peers, "--data-dir", learner.home))
