@@ -37,8 +37,11 @@ const (
 	// If too little memory is free for them (see Monitor.isTight), the history of revisions is
 	// therefore limited to 1/tightHistory of the limit.
 	tightHistory = 16
-	// During a forced garbage collection, clients can write up to 1/collectShare of the limit.
+	// Until a garbage collection has confirmed that the member is full, clients can write up to
+	// 1/collectShare of the limit beyond [Monitor.Usable].
 	collectShare = 32
+	// Admit reads the size of the state again when clients have written 1/checkShare of the limit.
+	checkShare = 256
 	// While writes are rejected, the history of revisions is compacted completely if it exceeds both
 	// 1/fullHistory of the lowest memory limit and minHistory bytes.
 	fullHistory = 256
@@ -70,12 +73,16 @@ type Monitor struct {
 	// free is the number of bytes that clients can still write. It is negative while writes are
 	// rejected. Admit reads it without a lock.
 	free atomic.Int64
+	// unchecked is the number of bytes that Admit has accepted since it has read the size of the state.
+	unchecked atomic.Int64
 	// uploading is the total size of the large values that this member is writing.
 	uploading atomic.Int64
 	paces     paces
 
 	mu   sync.Mutex
 	used int64
+	// maxState is the size that the state may reach until the next measurement, however late that is.
+	maxState int64
 	// collecting is a channel that is closed when the running garbage collection ends. It is nil if
 	// none is running. The field allowance is the number of bytes that clients can still write
 	// during that garbage collection.
@@ -93,6 +100,7 @@ type Monitor struct {
 // memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
+	m.maxState = math.MaxInt64
 	m.free.Store(math.MaxInt64)
 	m.paces.until = map[string]time.Time{}
 	return m
@@ -128,6 +136,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 		} else if resume {
 			m.full = false
 		}
+		m.maxState = m.state() + max(0, m.Usable()-m.used) + m.limit/collectShare
 		m.rejected, m.borrowed, changed = false, 0, m.full != was
 	}
 	m.updateFree(now)
@@ -138,7 +147,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 // while the garbage collector runs.
 func (m *Monitor) collectGarbage() {
 	done := make(chan struct{})
-	m.collecting, m.allowance = done, m.limit/collectShare
+	m.collecting, m.allowance = done, min(m.limit/collectShare, m.maxState-m.state())
 	m.free.Store(min(m.free.Load(), 0)) // so that Admit counts the writes
 	m.mu.Unlock()
 	m.collect()
@@ -261,7 +270,7 @@ func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
 func (m *Monitor) Admit(ctx context.Context, size int64) error { return m.admit(ctx, size, false) }
 
 func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
-	if size < m.free.Load() {
+	if size < m.free.Load() && (m.limit == 0 || m.unchecked.Add(size) < m.limit/checkShare) {
 		return nil
 	}
 	for {
@@ -292,13 +301,15 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	case m.collecting != nil:
 		m.allowance -= size
 	case m.limit > 0:
-		if free := m.Usable() - m.used; size >= free {
+		free := min(m.Usable()-m.used, m.maxState-m.state())
+		if size >= free {
 			// Remember that a write of normal size (up to 1/resumeShare of the limit) was rejected.
 			// The next measurement then reports this member as full, unless enough memory is free
 			// again.
 			m.rejected = m.rejected || size <= m.limit/resumeShare && !upload
 			return nil, outOfMemory("a write of %d bytes exceeds the %d bytes that are free below the memory limit", size, max(0, free))
 		}
+		m.unchecked.Store(0)
 	}
 	return nil, nil // the state can have changed since free was read
 }
@@ -329,6 +340,7 @@ func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	if m.limit > 0 {
 		m.mu.Lock()
 		m.used = m.state() + m.heap() // includes the last large value
+		m.maxState = max(m.maxState, m.state()+m.Usable()-m.used)
 		m.updateFree(time.Now())
 		m.mu.Unlock()
 	}

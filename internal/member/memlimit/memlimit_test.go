@@ -290,3 +290,23 @@ func TestHistoryYieldsToASmallerPeer(t *testing.T) {
 		}
 	}
 }
+
+// On a busy machine, a measurement can be late for any time.
+func TestLateMeasurementLeavesMemoryToBorrow(t *testing.T) {
+	const size = 64 << 10
+	var state int64
+	m := New(Min, func() int64 { return state }, func() int64 { return 0 })
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	fill := func() {
+		for state < 2*Min && m.Admit(ended, size) == nil {
+			state += size
+		}
+	}
+	m.collect = fill
+	m.Measure(time.Now())
+	fill()
+	if full, _ := m.Measure(time.Now()); !full || !m.Borrow(size) {
+		t.Errorf("the data has %d MiB (full: %v), want a full member that can still lend memory", state>>20, full)
+	}
+}
