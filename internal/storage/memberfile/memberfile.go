@@ -53,6 +53,8 @@ type File struct {
 	// LogLost is set if acknowledged entries were missing in the log at the last start.
 	// A member that rejoins then discards the data in this directory.
 	LogLost bool `json:"lost,omitempty"`
+	// HealedAt is when the member last discarded damaged data by itself, in seconds since 1970. It needs feature level 4.
+	HealedAt int64 `json:"healed_at,omitempty"`
 	// StartCount is the number of times that the member has started. If this number decreases, the
 	// data directory was replaced by an old copy.
 	StartCount uint64 `json:"incarnation"`
@@ -108,6 +110,29 @@ func Load(fs vfs.FS, dir string) (File, error) {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
 	return parse(path, b)
+}
+
+// LoadPrevious returns the content before the last Save, if the file system has kept it.
+func LoadPrevious(fs vfs.FS, dir string) (File, error) {
+	path := filepath.Join(dir, Name+".tmp")
+	b, err := read(fs, path)
+	if err != nil {
+		return File{}, err
+	}
+	return parse(path, b)
+}
+
+// ProbeDisk writes and syncs one byte of the file DIR/reserve. A full disk is no error.
+func ProbeDisk(fs vfs.FS, dir string) error {
+	f, err := fs.OpenFile(filepath.Join(dir, "reserve"), os.O_RDWR|os.O_CREATE)
+	if err == nil {
+		_, err = f.WriteAt([]byte{0}, 0)
+		err = errors.Join(err, f.Sync(), f.Close())
+	}
+	if vfs.IsNoSpace(err) {
+		return nil
+	}
+	return err
 }
 
 func read(fs vfs.FS, path string) (_ []byte, err error) {

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -278,13 +279,24 @@ func (s *Store) SendTo(index uint64, w io.Writer) error {
 }
 
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
-func (s *Store) Verify(index uint64) (Meta, error) {
-	r, err := s.Open(index)
+func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
+
+// Check is like Verify. dir is a path of the store's directory. Check copies the file to w unless that is nil; w can slow
+// it down or end it.
+func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
+	known, err := s.find(index)
 	if err != nil {
 		return Meta{}, err
 	}
-	m, err := r.verify(nil)
-	err = errors.Join(err, r.Close())
+	r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(known.path)))
+	if err == nil {
+		vfs.DropCache(r.file)
+		m, err = r.verify(w)
+		err = errors.Join(err, r.Close())
+	}
+	if w != nil && (errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EIO)) {
+		err = &CorruptError{File: known.path, Reason: err.Error()}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.files {
@@ -333,7 +345,7 @@ func (s *Store) Retain(n int) error {
 func (s *Store) remove(f file) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.fs.Remove(f.path); err != nil {
+	if err := s.fs.Remove(f.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove snapshot: %w", err)
 	}
 	s.files = slices.DeleteFunc(s.files, func(g file) bool { return g.path == f.path })

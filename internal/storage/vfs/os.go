@@ -252,3 +252,14 @@ func (f osFile) allocateByWriting(end int64) error {
 	}
 	return nil
 }
+
+// Distinct reports whether two open files are known to be different files.
+func Distinct(a, b File) bool {
+	var infos [2]os.FileInfo
+	for i, f := range [...]File{a, b} {
+		if file, ok := f.(osFile); ok {
+			infos[i], _ = file.Stat()
+		}
+	}
+	return infos[0] != nil && infos[1] != nil && !os.SameFile(infos[0], infos[1])
+}

@@ -34,3 +34,10 @@ func exchange(a, b string) error {
 	}
 	return err
 }
+
+// DropCache makes the next reads of f come from the disk, if the system supports that.
+func DropCache(f File) {
+	if file, ok := f.(osFile); ok {
+		_ = unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED)
+	}
+}

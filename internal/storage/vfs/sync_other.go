@@ -17,3 +17,6 @@ func allocate(*os.File, int64, int64) error { return syscall.ENOSYS }
 func disableCopyOnWrite(*os.File) {}
 
 func exchange(string, string) error { return errors.ErrUnsupported }
+
+// DropCache makes the next reads of f come from the disk, if the system supports that.
+func DropCache(File) {}

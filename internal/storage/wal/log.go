@@ -21,7 +21,8 @@ type Log struct {
 	options     Options
 	readBuffers chan []byte // buffers that Entries reuses
 
-	preparer atomic.Pointer[preparer] // replaced by recover
+	preparer    atomic.Pointer[preparer] // replaced by recover
+	lastDamaged atomic.Uint64            // number of the newest segment in which Check has found damage
 
 	// Owned by the goroutine that calls Append.
 	encoder   encoder
@@ -226,7 +227,7 @@ func (l *Log) beginWrite(size, spare int64) error {
 	const fixed = 5 * (recordHeaderSize + maxBodySize)
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
-	if sector+sectors+spare > seg.sectors() {
+	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
 		next, err := preparer.take(sectors + spare)
 		if vfs.IsNoSpace(err) {
 			return fmt.Errorf("%w: %w", ErrNoSpace, err)
@@ -332,6 +333,14 @@ func (l *Log) TruncateBefore(i uint64) error {
 	if err := l.recover(); err != nil {
 		return err
 	}
+	if l.isDamaged(l.current) { // the last segment is never removed
+		if err := l.beginWrite(0, 1); err != nil {
+			return err
+		}
+		if err := l.commitWrite(); err != nil {
+			return err
+		}
+	}
 	i = min(i, l.index.snapshot.Index+1)
 	base := l.index.base
 	if i > l.index.first() {
@@ -352,6 +361,9 @@ func (l *Log) TruncateBefore(i uint64) error {
 		return nil
 	}
 	freed := l.segments[:n:n]
+	for _, seg := range freed {
+		seg.suspect = l.isDamaged(seg)
+	}
 	if err := l.beginWrite(0, 0); err != nil {
 		return err
 	}

@@ -492,8 +492,8 @@ func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
 		p.mu.Lock()
 		keep := reuse && last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize && p.averageWrite < largeWrite
 		p.mu.Unlock()
-		if !keep {
-			if err := p.fs.Remove(seg.path); err != nil {
+		if !keep || seg.suspect {
+			if err := p.fs.Remove(seg.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("remove log segment: %w", err)
 			}
 			continue

@@ -18,6 +18,8 @@ type segment struct {
 	lastLocation int64 // payload offset of the last entryLocation; -1 if there is none
 	// The lowest and the highest entry index in the file. Only recovery sets these fields.
 	lowest, highest uint64
+	// suspect is set before the removal of a file that may be damaged or missing.
+	suspect bool
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64

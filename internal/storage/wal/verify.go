@@ -13,6 +13,8 @@ type Report struct {
 	First, Last uint64
 	State       State
 	Snapshot    Position
+	// CommitTerm is the term of the entry at State.Commit, or 0 if it is unknown.
+	CommitTerm uint64
 	// Torn is set if a crash interrupted the last write. This is not damage: Open
 	// ignores that write.
 	Torn bool
@@ -33,6 +35,9 @@ type SegmentInfo struct {
 func Verify(fs vfs.FS, dir string) (Report, error) {
 	f, err := scanDir(fs, dir, os.O_RDONLY)
 	r := Report{First: f.index.first(), Last: f.index.last, State: f.index.state, Snapshot: f.index.snapshot, Torn: f.torn}
+	if runs := f.index.termRuns; len(runs) > 0 && runs[0].index <= r.State.Commit {
+		r.CommitTerm, _ = f.index.term(r.State.Commit)
+	}
 	for _, s := range f.segments {
 		info := SegmentInfo{File: s.path, Size: s.size, First: s.lowest, Last: s.highest}
 		if used := s.used.Load(); used > 1 {
