@@ -56,6 +56,8 @@ type frameReader struct {
 	// If reuse is true, a returned payload is valid only until the next frame is read. Otherwise the
 	// caller owns the payload.
 	reuse bool
+	// partial, if not nil, is called before each wait for the rest of a frame.
+	partial func()
 
 	slab       []byte
 	start, end int // unread bytes in slab
@@ -99,6 +101,9 @@ func (f *frameReader) fill(n int) error {
 		if have+free < n && (n <= trustedLength || free == 0) || have == 0 && free < minSlab/8 {
 			f.makeRoom(n)
 			free = len(f.slab) - f.end
+		}
+		if have > 0 && f.partial != nil {
+			f.partial()
 		}
 		m, err := f.r.Read(f.slab[f.end:])
 		if m == free && f.size < maxSlab {

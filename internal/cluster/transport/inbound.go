@@ -352,6 +352,13 @@ func (l *inboundLink) receive(conn net.Conn, ch Channel) error {
 	if ch == Control { // Control receives regular pings
 		r.r = newTimeoutConn(conn, l.t.cfg.PeerTimeout)
 	}
+	if ch == Append {
+		r.partial = func() {
+			if p := (*l.t.peers.Load())[l.from]; p != nil {
+				p.lastPart.Store(int64(l.t.now()))
+			}
+		}
+	}
 	for first := true; ; first = false {
 		k, payload, err := r.next()
 		if err != nil {

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,10 +19,10 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// dialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after 1,
+	// minDialTimeout limits the time to open a connection. TCP resends a lost SYN packet only after 1,
 	// 3 and 7 s (RFC 6298). The timeout is short, because a new attempt succeeds sooner than these
 	// retransmissions.
-	dialTimeout     = time.Second
+	minDialTimeout  = time.Second
 	maxLoggedErrors = 32
 )
 
@@ -46,6 +47,8 @@ type peer struct {
 	addrs          atomic.Pointer[[]string]
 	link           atomic.Pointer[outboundLink] // nil if not connected
 	rtt            atomic.Int64
+	baseRTT        atomic.Int64
+	lastPart       atomic.Int64 // when a part of a frame last arrived on Append
 	lastPong       atomic.Int64 // time of the last ping response, or of the creation of the peer
 	streamDelay    atomic.Int64 // see Transport.SendStream
 	dropped        atomic.Uint64
@@ -79,7 +82,7 @@ func (p *peer) retry() {
 func (p *peer) status() PeerStatus {
 	s := PeerStatus{
 		ID: p.id, RoundTrip: time.Duration(p.rtt.Load()), Dropped: p.dropped.Load(), DroppedControl: p.droppedControl.Load(),
-		Sent: p.sent.Load(), Received: p.received.Load(),
+		Sent: p.sent.Load(), Received: p.received.Load(), Distance: time.Duration(p.baseRTT.Load()),
 	}
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
@@ -213,6 +216,8 @@ func firstCause(errs []error) (first error) {
 	return first
 }
 
+func (t *Transport) dialTimeout() time.Duration { return max(minDialTimeout, t.cfg.PeerTimeout/3) }
+
 func (t *Transport) hello(to uint64) hello {
 	return hello{cluster: t.cluster.Load(), from: t.cfg.ID, to: to, incarnation: t.incarnation}
 }
@@ -220,7 +225,7 @@ func (t *Transport) hello(to uint64) hello {
 // dial opens a connection and runs the handshake. ctx limits both steps. dialTimeout
 // limits only the opening of the connection.
 func (t *Transport) dial(ctx context.Context, addr string, h hello) (_ net.Conn, w welcome, err error) {
-	dctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	dctx, cancel := context.WithTimeout(ctx, t.dialTimeout())
 	defer cancel()
 	conn, err := t.cfg.Dial(dctx, addr)
 	if err != nil {
@@ -301,6 +306,8 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 		return
 	}
 	p.rtt.Store(int64(rtt))
+	base := cmp.Or(p.baseRTT.Load(), int64(rtt))
+	p.baseRTT.Store(min(int64(rtt), base+max(base/2, int64(time.Millisecond))))
 	p.lastPong.Store(int64(sent + rtt))
 	if report := p.t.cfg.RoundTrip; report != nil {
 		report(p.id, rtt)
@@ -369,6 +376,7 @@ func (l *outboundLink) serve() (next *outboundLink) {
 
 func (l *outboundLink) start(wg *sync.WaitGroup) {
 	for ch, conn := range l.conns {
+		limitRetransmissions(conn, 2*l.p.t.cfg.PeerTimeout)
 		wg.Go(func() {
 			if err := l.queues[ch].writeTo(conn); err != nil {
 				l.fail(err)

@@ -74,7 +74,7 @@ func (p *peer) dialAll(ctx context.Context, l *outboundLink) (addr string, err e
 		var errs [channels]error
 		for ch := range channels {
 			wg.Go(func() {
-				dctx, cancel := context.WithTimeout(ctx, dialTimeout)
+				dctx, cancel := context.WithTimeout(ctx, p.t.dialTimeout())
 				defer cancel()
 				l.conns[ch], errs[ch] = p.t.cfg.Dial(dctx, addr)
 			})

@@ -365,6 +365,8 @@ type PeerStatus struct {
 	Inbound bool
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
+	// Distance is a round-trip time that falls at once and rises slowly, so that a busy peer does not seem distant.
+	Distance time.Duration
 	// Silent is the time since the last response of the peer. Without a response, it is the time
 	// since the peer was added.
 	Silent time.Duration
@@ -394,6 +396,12 @@ func (t *Transport) Peers() []PeerStatus {
 		out[i].Inbound = l != nil && !l.closed
 	}
 	return out
+}
+
+// Receiving reports whether a part of a large message from a peer has arrived on Append within the time d.
+func (t *Transport) Receiving(from uint64, d time.Duration) bool {
+	p := (*t.peers.Load())[from]
+	return p != nil && p.lastPart.Load() != 0 && t.now()-time.Duration(p.lastPart.Load()) < d
 }
 
 // now returns the time since the Transport was created. Pings contain this time.

@@ -1,0 +1,23 @@
+package transport
+
+import (
+	"net"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// limitRetransmissions makes a connection fail if its data is not acknowledged for the time d. Pings test only the
+// channel Control. TCP would retry on the others for 15 minutes, with pauses of up to two minutes.
+func limitRetransmissions(conn net.Conn, d time.Duration) {
+	switch c := conn.(type) {
+	case interface{ NetConn() net.Conn }:
+		limitRetransmissions(c.NetConn(), d)
+	case *net.TCPConn:
+		if raw, err := c.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) {
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
+			})
+		}
+	}
+}

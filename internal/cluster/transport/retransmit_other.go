@@ -1,0 +1,10 @@
+//go:build !linux
+
+package transport
+
+import (
+	"net"
+	"time"
+)
+
+func limitRetransmissions(net.Conn, time.Duration) {}
