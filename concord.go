@@ -29,6 +29,10 @@ var ErrRemoved = member.ErrRemoved
 // the old directory, and joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
+// ErrLostEntries ends a member whose log lacks entries that it has acknowledged, for example because its directory is an
+// old copy. With the option [Heal], call [Node.Close], and [Open] with the same arguments.
+var ErrLostEntries = member.ErrLostEntries
+
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
 // different data. If this member is the only voter of its cluster, [Open], [Node.Ready] and writes
 // then return this error. To resolve the conflict, select one of the clusters with [KeepData], and
@@ -92,8 +96,9 @@ func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 // while the member runs, and after Close.
 func (n *Node) Err() error { return n.member.Err() }
 
-// Close ends the member and releases its directory and ports. A leader hands over
-// leadership first. All acknowledged writes are already durable. Calls in progress
+// Close ends the member and releases its directory and ports. It first hands its vote to a ready
+// learner, within five election timeouts, and transfers the leadership. The member remains in the
+// cluster; Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress
 // return an error. Further calls of Close return the result of the first.
 func (n *Node) Close() error {
 	n.registry.Close()

@@ -169,6 +169,11 @@ func NewSecret() string { return secret.New() }
 // Rejoin needs the option [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
+// Heal lets a member whose data is damaged or outdated rejoin by itself, as 'concord serve' does. In contrast to
+// [Rejoin], [Open] first checks that the other voters have a leader and the committed entries that the member can
+// still read. It heals at most once per day, and needs feature level 4.
+func Heal() Option { return func(c *config) { c.Heal = true } }
+
 // KeepData resolves a conflict between two clusters that have the same name and secret. It declares
 // that the data of this member is the valid data. Start the members of the other cluster with
 // [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This

@@ -9,7 +9,7 @@ import (
 // ClusterAdmin is an optional interface of a [Cluster]. It describes the state of all
 // members, and removes this member from the cluster.
 type ClusterAdmin interface {
-	// Overview requests a report from all members in parallel and waits at most one second. It
+	// Overview requests a report from all members in parallel and waits about one election timeout. It
 	// needs no majority, and the result also contains the members that did not respond. It returns
 	// an error only if the caller lacks the permission or ctx is canceled.
 	Overview(ctx context.Context) (Overview, error)
@@ -17,9 +17,9 @@ type ClusterAdmin interface {
 	// current state, then each change. A slow reader can miss states, but receives the
 	// latest one. The sequence ends when ctx is canceled or the member stops.
 	Follow(ctx context.Context) iter.Seq[MembershipView]
-	// Leave removes this member from the cluster and stops it. If the member is the leader, it
-	// first transfers leadership. Leave returns an error and changes nothing if the other members
-	// would lose their majority, see [Overview.MayRemove].
+	// Leave removes this member from the cluster and stops it. It first hands its vote to a learner,
+	// and transfers the leadership. It repeats temporary failures until ctx ends; without a deadline, for 30
+	// election timeouts. It returns an error if the other members would lose their majority, see [Overview.MayRemove].
 	Leave(ctx context.Context) error
 }
 

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -51,11 +52,14 @@ func (o *Overview) Health() Health {
 	}
 	need := h.Voters/2 + 1
 	switch {
-	case h.Up < need:
+	case h.Up < need && !o.Commits:
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d are needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, absence(silent))
 		h.Next = "start " + join(names(silent), "or") +
 			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+		if i := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil }); i >= 0 {
+			h.Next = repairAdvice(silent[i:])
+		}
 		if slices.ContainsFunc(o.Members, stoppedByConflict) { // more old voters would stop the writes of a recovered cluster
 			h.Next = "select the data to keep before you start further members"
 		}
@@ -71,20 +75,85 @@ func (o *Overview) Health() Health {
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), o.label(o.Leader))
 		h.Next = "retry in a few seconds, or request the status from " + o.label(o.Leader)
 	default:
-		h.Survives = h.Up - need
-		h.Summary = fmt.Sprintf("%d of %d voters, survives %d %s", h.Up, h.Voters, h.Survives, verb(h.Survives, "failure", "failures"))
-		if len(silent) > 0 {
-			h.Summary += ": " + absence(silent)
-			h.Next = fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'",
-				join(names(silent), "and"), silent[0].Label())
-			if m := silent[0]; m.Up() {
-				h.Next = fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
-			}
-		} else if h.Voters < 3 {
-			h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
-		}
+		o.describeTolerance(&h, silent)
 	}
 	return h
+}
+
+func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
+	h.Survives = max(0, h.Up-h.Voters/2-1)
+	if o.Tolerance != nil {
+		h.Survives = min(h.Survives, max(0, *o.Tolerance))
+	}
+	h.Summary = fmt.Sprintf("%d of %d voters, survives %d %s", h.Up, h.Voters, h.Survives, verb(h.Survives, "failure", "failures"))
+	causes := o.brokenLinks(false)
+	switch {
+	case len(failed) > 0:
+		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed)
+	case len(causes) > 0:
+		h.Next = "check the firewall and the MTU between the peer addresses of these members"
+	case h.Voters < 3:
+		h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
+	}
+	if len(causes) > 0 {
+		h.Summary += ": " + strings.Join(causes, "; ")
+	}
+}
+
+// brokenLinks describes the missing links between voters, or those of the learners.
+func (o *Overview) brokenLinks(learners bool) (links []string) {
+	for i := range o.Members {
+		for k := range o.Members {
+			if m, other := &o.Members[i], &o.Members[k]; m.Learner == learners && (learners || i < k) && slices.Contains(m.Unlinked, other.ID) {
+				links = append(links, m.Label()+" cannot reach "+other.Label())
+			}
+		}
+	}
+	return links
+}
+
+func repairAdvice(failed []*MemberOverview) string {
+	m := failed[0]
+	if m.Report != nil {
+		if i := slices.IndexFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == "disk_writes" || c.Name == "disk_space" }); i >= 0 {
+			return m.Label() + ": " + m.Report.Wrong[i].Next
+		}
+	}
+	switch {
+	case m.Failure != "":
+		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
+	case m.Up():
+		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
+	}
+	return fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'", join(names(failed), "and"), m.Label())
+}
+
+func (m *MemberOverview) hasCondition(name string) bool {
+	return m.Report != nil && slices.ContainsFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == name })
+}
+
+// dataNotes describes the alarms and differences of the data.
+func (o *Overview) dataNotes() (notes []string) {
+	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
+	// The member that differs then has the better data, and its condition says so.
+	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
+	for _, a := range o.Alarms {
+		subject := "the cluster"
+		if a.Member != 0 {
+			subject = o.label(a.Member)
+		}
+		if a.Type != AlarmDataMismatch {
+			add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, subject)
+		} else if !lostWrites {
+			add("%s is quarantined because its data differs from that of a majority; stop it and %s", subject, rejoin)
+		}
+	}
+	if a, b := o.differing(); a != nil && !lostWrites {
+		add("the data of %s and %s differs after entry %d; stop the member with the wrong data and %s",
+			a.Label(), b.Label(), a.Report.Applied, rejoin)
+	}
+	return notes
 }
 
 func stoppedByConflict(m MemberOverview) bool {
@@ -104,29 +173,21 @@ func (c *Condition) nextStep() string {
 
 func (o *Overview) notes() (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	for _, a := range o.Alarms {
-		if a.Type == AlarmDataMismatch {
-			add("%s is quarantined because its data differs from that of a majority; stop it and start it with 'concord serve --rejoin'",
-				o.label(a.Member))
-			continue
-		}
-		subject := "the cluster"
-		if a.Member != 0 {
-			subject = o.label(a.Member)
-		}
-		add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, subject)
-	}
+	notes = append(o.dataNotes(), o.brokenLinks(true)...)
 	var versions []string
 	for i := range o.Members {
 		m := &o.Members[i]
 		if m.Report == nil {
 			switch {
-			case m.Connected:
+			case m.Connected && m.Failure == "":
 				add("%s is connected but does not respond: %s", m.Label(), m.Err)
 			case m.Learner:
 				add("learner %s %s", m.Label(), silence(m))
 			}
 			continue
+		}
+		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {
+			add("two running members have the name %s; restart one of them with another name", m.Name)
 		}
 		if m.Report.DiskFull {
 			add("the disk of %s is full, so it rejects puts; free disk space", m.Label())
@@ -156,10 +217,6 @@ func (o *Overview) notes() (notes []string) {
 		if v := m.Report.Version; !slices.Contains(versions, v) {
 			versions = append(versions, v)
 		}
-	}
-	if a, b := o.differing(); a != nil {
-		add("the data of %s and %s differs after entry %d; stop the member with the wrong data and start it with 'concord serve --rejoin'",
-			a.Label(), b.Label(), a.Report.Applied)
 	}
 	if len(versions) > 1 {
 		add("the members run versions %s; upgrade the older ones", join(versions, "and"))
@@ -272,8 +329,11 @@ func absence(silent []*MemberOverview) string {
 }
 
 func silence(m *MemberOverview) string {
+	if m.Failure != "" {
+		return "has failed (" + m.Failure + ")"
+	}
 	if m.Up() {
-		return "does not acknowledge the log of the leader"
+		return cmp.Or(m.Fault, "does not acknowledge the log of the leader")
 	}
 	if m.Silent < time.Second {
 		return "does not respond"

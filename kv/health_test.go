@@ -102,12 +102,12 @@ func TestHealthNotes(t *testing.T) {
 		"alarm CORRUPT was raised for 9;",
 		"n1 is quarantined",
 		"alarm NOSPACE was raised for the cluster;",
+		"the data of n2 and 3 differs after entry 7",
 		"the disk of n1 is full",
 		"the memory limit of n1 is reached",
 		"n1: the clock is wrong; set it",
 		"the disk of n2 does not finish its writes",
 		"3 is 12 entries (6s) behind the leader",
-		"the data of n2 and 3 differs after entry 7",
 		"the members run versions 1.0.0 and 0.9.0",
 	}
 	notes := o.Health().Notes

@@ -17,6 +17,11 @@ type Overview struct {
 	// Unconfirmed is true if no working leader has sent a report. Only the leader knows how many failures the
 	// cluster survives.
 	Unconfirmed bool
+	// Tolerance is the number of voters that can fail according to the leader, which also considers the links between them.
+	// It is -1 if the leader cannot commit, and nil if the leader has not reported it.
+	Tolerance *int
+	// Commits is true if the leader is known to have a majority, even if reports are missing or voters have faults.
+	Commits bool
 	// Members contains the members of the cluster, sorted by name and ID.
 	Members []MemberOverview
 	Alarms  []Alarm
@@ -31,9 +36,15 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Unacknowledged is true if the leader receives no acknowledgements for its log from the member. Such a voter does
-	// not help to form a majority, even if it sends a report.
+	// Unacknowledged is true unless the member works: it receives, stores and applies the log of the leader in time,
+	// and has its data directory. The cluster cannot count on such a voter, even if it sends a report.
 	Unacknowledged bool
+	// Fault is the reason for Unacknowledged, such as "has a full disk". Older leaders report none.
+	Fault string
+	// Unlinked contains the working voters with which this working member cannot exchange messages.
+	Unlinked []MemberID
+	// Failure is the error with which the member has ended, if it could tell another member.
+	Failure string
 	// Silent is how long no message from this member has arrived at the members that sent a report.
 	// It is 0 if this member itself sent a report, or if the time is unknown.
 	Silent time.Duration

@@ -68,7 +68,8 @@ func (m *MemberOverview) CurrentZone() string {
 }
 
 // Zones returns the zones of the members, and a sentence about the loss of a zone. Both are empty if no member
-// has a zone. The sentence is also empty if the cluster does not serve requests, or if its tolerance is unknown.
+// has a zone. The sentence is also empty if the cluster does not serve requests, if its tolerance is unknown,
+// or if voters cannot reach each other.
 func (o *Overview) Zones() (zones []Zone, summary string) {
 	members, level := make([]Member, len(o.Members)), uint32(0)
 	for i := range o.Members {
@@ -79,7 +80,7 @@ func (o *Overview) Zones() (zones []Zone, summary string) {
 		}
 	}
 	zones = ZonesOf(members, func(i int) bool { return o.Members[i].votes() })
-	if h := o.Health(); zones == nil || !h.Serving() || h.Unknown {
+	if h := o.Health(); zones == nil || !h.Serving() || h.Unknown || h.Up <= h.Voters/2 || len(o.brokenLinks(false)) > 0 {
 		return zones, ""
 	}
 	var critical []string

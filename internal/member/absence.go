@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -38,7 +36,11 @@ const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
-	leader := a.node.replica.Status().Leader
+	s := a.node.replica.Status()
+	if s.Failing { // the autopilot treats it like an absent member
+		return false
+	}
+	leader := s.Leader
 	return leader == uint64(a.node.id) || slices.ContainsFunc(a.node.transport.Peers(), func(p transport.PeerStatus) bool {
 		return p.ID == leader && p.Connected
 	})
@@ -97,7 +99,7 @@ func (a *absence) askCause(ctx context.Context) removalResponse {
 	}
 	for _, rejected := range a.rejections() {
 		var r removalResponse
-		short, cancel := context.WithTimeout(ctx, peercall.Timeout)
+		short, cancel := context.WithTimeout(ctx, peercall.Timeout(n.cfg.ElectionTimeout))
 		err := n.callPeer(short, rejected.Addr, removalRequest{n.id}, &r)
 		cancel()
 		switch {
@@ -142,11 +144,6 @@ func prepareRejoin(cfg *Config) error {
 	if err != nil {
 		return err
 	}
-	renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
-	if err != nil {
-		return err
-	}
-	cfg.Logger.Warn("the cluster removed this member while it was absent; joining with a new member ID", "old-data", renamed)
-	return memberfile.Save(cfg.Hooks.Files, cfg.Dir,
-		memberfile.File{ID: membership.RandomID(), Name: old.Name, ClusterName: old.ClusterName, RejoinAt: old.RejoinAt})
+	next := memberfile.File{Name: old.Name, ClusterName: old.ClusterName, RejoinAt: old.RejoinAt, HealedAt: old.HealedAt}
+	return cfg.discardData(next, "the cluster removed this member while it was absent; joining with a new member ID", nil)
 }

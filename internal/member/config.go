@@ -30,6 +30,7 @@ type Config struct {
 	Limits          kv.Limits
 	SnapshotBytes   int64
 	Rejoin          bool
+	Heal            bool
 	KeepData        bool
 	ServeConflict   bool
 	History         bool

@@ -301,7 +301,7 @@ func (n *Node) searchConflict(ctx context.Context) error {
 // an announcement that has this member's ID. That can also be an old announcement of this member,
 // so checkCopy records a conflict only if another process responds with this ID.
 func (n *Node) checkCopy(a discovery.Announcement) {
-	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)

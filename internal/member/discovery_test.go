@@ -161,6 +161,7 @@ func TestFormAndJoin(t *testing.T) {
 	cluster := f.nodes[0].Status().Cluster
 
 	old := f.nodes[1].id
+	f.nodes[1].closing.killed.Store(true) // a clean stop would hand over the vote
 	f.close(1)
 	f.removeData(1)
 	f.open(1)

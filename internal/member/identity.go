@@ -18,7 +18,7 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := n.checkNoData(); err != nil {
-			return f, err
+			return f, &damageError{err}
 		}
 		f = memberfile.File{ID: membership.RandomID()}
 	case err != nil:
@@ -44,9 +44,13 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 	}
 	f.Name = cmp.Or(n.cfg.Name, f.Name)
 	n.cfg.Name = f.Name
+	lost := f.LogLost && n.cfg.Heal && n.cfg.hasPeers()
 	f.LogLost = false // if entries are missing, the replica finds that again
 	f.StartCount++
-	return f, memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f)
+	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f); err != nil || !lost {
+		return f, err
+	}
+	return f, n.dataLossError(ErrLostEntries)
 }
 
 // checkClusterName returns an error if the data directory belongs to another cluster. If the directory
@@ -100,7 +104,7 @@ func memberFileError(err error) error {
 	case errors.As(err, &format):
 		return kv.Errorf(kv.FailedPrecondition, "%w", err)
 	case errors.As(err, &corrupt):
-		return kv.Errorf(kv.DataLoss, "%w", err)
+		return kv.Errorf(kv.DataLoss, "%w", &damageError{err})
 	}
 	return err
 }

@@ -152,7 +152,7 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 	hasID := func(other kv.Member) bool { return other.ID == m.ID }
 	majority := false
 	if slices.ContainsFunc(n.machine.Members(), hasID) {
-		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peercall.Timeout/2))
+		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peercall.Timeout(n.cfg.ElectionTimeout)/2))
 		majority = n.barrier(short, kv.Strong) == nil
 		cancel()
 	}

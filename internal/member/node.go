@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/peertls"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
@@ -45,6 +46,7 @@ type Node struct {
 	cfg       Config
 	log       *slog.Logger
 	id        kv.MemberID
+	healedAt  int64        // see memberfile.File
 	keys      *secret.Ring // nil without a cluster secret
 	peerTLS   *peertls.TLS // nil without TLS between members
 	wal       *wal.Log
@@ -201,15 +203,12 @@ func (n *Node) Ready(ctx context.Context) error {
 	}
 }
 
-// transferTimeout limits how long Close waits for another member to take over leadership.
-const transferTimeout = 500 * time.Millisecond
-
-// Close ends the member and releases its resources. A leader hands over leadership first. Further calls
+// Close ends the member and releases its resources. It first hands over its vote and the leadership. Further calls
 // return the result of the first.
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
 		if n.stopLoops != nil {
-			n.handOverLeadership()
+			n.handOver()
 			n.stopLoops()
 			<-n.done
 		}
@@ -225,14 +224,15 @@ func (n *Node) Close() error {
 	return n.closing.err
 }
 
-func (n *Node) handOverLeadership() {
+func (n *Node) handOver() {
 	if n.closing.killed.Load() {
 		return
 	}
+	n.Depart(asCluster(context.Background()), replica.Stopping)
 	if s := n.replica.Status(); n.transport == nil || s.Role != replica.Leader || len(s.Voters) < 2 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.Unit(n.cfg.ElectionTimeout)/2)
 	defer cancel()
 	if err := n.replica.TransferLeader(ctx, 0); err != nil {
 		n.log.Info("cannot transfer leadership before this member stops", "error", err)

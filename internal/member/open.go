@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/journaling"
-	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
@@ -44,23 +44,22 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("open member: %w", err)
 	}
 	for {
+		var healing *healingError
 		n, err := openMember(ctx, cfg)
 		switch exists := (*bootstrap.ClusterExistsError)(nil); {
 		case err == nil:
 			return n, nil
+		case errors.As(err, &healing):
+			if err := cfg.discardData(healing.next, "the data is damaged; joining with a new member ID", err); err != nil {
+				return nil, err
+			}
 		case errors.Is(err, ErrRemovedWhileAbsent):
 			if err := prepareRejoin(&cfg); err != nil {
 				return nil, err
 			}
 		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
-			cfg.Logger.Warn("the data directory cannot be used; renaming it", "error", err)
 			cfg.seekOtherHistory()
-			renamed, err := datadir.SetAside(cfg.Hooks.Files, cfg.Dir)
-			if err != nil {
-				return nil, err
-			}
-			cfg.Logger.Warn("data directory renamed", "from", cfg.Dir, "to", renamed)
-			if err := memberfile.Save(cfg.Hooks.Files, cfg.Dir, memberfile.File{ID: membership.RandomID(), JoinOnly: true}); err != nil {
+			if err := cfg.discardData(memberfile.File{JoinOnly: true}, "the data directory cannot be used; renaming it", err); err != nil {
 				return nil, err
 			}
 		case errors.As(err, &exists) && !cfg.JoinExisting:
@@ -93,12 +92,12 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.lockDir(); err != nil {
 		return nil, err
 	}
+	peers := newPeerHandler(cfg.ElectionTimeout)
 	id, err := n.loadIdentity()
 	if err != nil {
-		return nil, err
+		return nil, n.heal(ctx, id, peers, err)
 	}
 	n.logStart(id)
-	peers := newPeerHandler()
 	var members []kv.Member
 	if id.ClusterID == 0 && cfg.JoinExisting {
 		if id, members, err = n.claimMembership(ctx, id); err != nil {
@@ -116,15 +115,13 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 	}
 	if err := n.openState(id); err != nil {
-		return nil, err
+		return nil, n.heal(ctx, id, peers, err)
 	}
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
-	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
-		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
-		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
+	loops := n.commonLoops()
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
 		if err != nil {
@@ -145,6 +142,16 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		env.Member = hooks{n}
 	}
 	return n, nil
+}
+
+func (n *Node) commonLoops() []func(context.Context) error {
+	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
+		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
+		n.watchAlarms, n.ReportStatus, n.watches.Run, n.contactLoop(), n.endWhenSecretIsRetired)
+	if n.transport == nil {
+		loops = append(loops, n.warnWithoutPeers)
+	}
+	return append(loops, n.integrityLoops()...)
 }
 
 // logStart logs what the member does next, such as searching for its cluster, and which other members it
@@ -236,7 +243,7 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
-	n.id, n.memberFile.file = kv.MemberID(id.ID), id
+	n.id, n.healedAt, n.memberFile.file = kv.MemberID(id.ID), id.HealedAt, id
 	if n.snapshots, err = snapshot.Open(files, filepath.Join(dir, "snap"), snapshot.Options{}); err != nil {
 		return fmt.Errorf("open snapshots: %w", err)
 	}
@@ -271,6 +278,10 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	}
 	if n.transport != nil {
 		cfg.Transport = n.transport
+		cfg.Receiving = func(from uint64) bool {
+			_, _, copying := n.replica.Receiving()
+			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)
+		}
 	}
 	if n.transport != nil && !n.cfg.OperatorManaged {
 		cfg.Rank = func(voter uint64) int { return n.Rank(voter) } // the membership needs the replica, so it does not exist yet
@@ -328,8 +339,8 @@ func (n *Node) corruptionError(err error) error {
 
 func (n *Node) dataLossError(err error) error {
 	if n.cfg.hasPeers() {
-		return kv.Errorf(kv.DataLoss,
-			"%w; start this member with --rejoin: it renames its data directory and copies the data from the other members", err)
+		return kv.Errorf(kv.DataLoss, "%w; start this member with --rejoin (option Rejoin): "+
+			"it renames its data directory and copies the data from the other members", &damageError{err})
 	}
 	return withCause(ErrNoPeers, kv.Errorf(kv.DataLoss, "%w; restore a backup; "+
 		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))
@@ -339,7 +350,13 @@ func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
+		if n.announceFailure(ctx, err) {
+			return errCopy
+		}
 		return errors.Join(err, n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true }))
+	}
+	if err != nil {
+		n.announceFailure(ctx, err)
 	}
 	return err
 }
@@ -347,12 +364,14 @@ func (n *Node) runReplica(ctx context.Context) error {
 // newTransport returns a transport. It can make calls before its method Run is called.
 func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) *transport.Transport {
 	const overhead = 8 << 20
+	unit := peercall.Unit(n.cfg.ElectionTimeout)
 	return transport.New(transport.Config{
 		ID: id.ID, Cluster: id.ClusterID, Listener: l, Handler: h, Logger: n.log,
 		RoundTrip: func(peer uint64, took time.Duration) {
 			n.counters.RoundTrips.Add(peer, took)
 			n.events.Peer(observe.RoundTrip, peer, took)
 		},
+		PeerTimeout: 3 * unit, HandshakeTimeout: 5 * unit, CallTimeout: 5 * unit, StreamTimeout: 10 * unit,
 		Dial: n.dialPeer, MaxMessage: n.maxCommandBytes() + overhead,
 	})
 }

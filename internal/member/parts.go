@@ -2,15 +2,20 @@ package member
 
 import (
 	"context"
+	"path/filepath"
+	"time"
 
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/member/integrity"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/levels"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/internal/member/rules"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -41,6 +46,12 @@ func (n *Node) addStats(s *kv.Stats) {
 
 func (n *Node) addReport(r *kv.MemberReport) {
 	r.KeyIDs, r.Backups, r.NoValidator = n.Keys.Report(), n.Backups.Report(), n.cfg.CompileSchema == nil
+	if healedRecently(n.healedAt) {
+		r.Wrong = append(r.Wrong, kv.Condition{
+			Name: "healed", Minor: true, Next: "check its disk, and delete the renamed data directory",
+			Reason: "it replaced its damaged data by a new copy at " + time.Unix(n.healedAt, 0).UTC().Format(time.RFC3339),
+		})
+	}
 }
 
 func (n *Node) newMembership() *membership.Membership {
@@ -50,7 +61,24 @@ func (n *Node) newMembership() *membership.Membership {
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
 		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
 		Barrier: n.barrier, Propose: n.proposeHeader, ChangeSettings: n.changeSettings, MapError: mapError, PeerAddr: n.peerAddr,
-		AwaitHandover: n.journal.AwaitHandover, Conflict: n.conflictError, Quarantined: n.service.quarantined.Load,
+		AwaitHandover: n.journal.AwaitHandover, Conflict: n.conflictError,
+	})
+}
+
+func (n *Node) integrityLoops() []func(context.Context) error {
+	dir := n.cfg.Dir
+	if absolute, err := filepath.Abs(dir); err == nil && n.cfg.Hooks.Files == vfs.OS() {
+		dir = absolute
+	}
+	return integrity.Loops(integrity.Host{
+		Files: n.cfg.Hooks.Files, Dir: dir, ElectionTimeout: n.cfg.ElectionTimeout, WAL: n.wal, Snapshots: n.snapshots, Replica: n.replica,
+		Log: n.log, Quarantined: n.service.quarantined.Load,
+		SaveIdentity: func() error { return n.updateMemberFile(func(*memberfile.File) {}) },
+		OthersServe: func(ctx context.Context) bool {
+			o, err := n.Overview(ctx)
+			h := o.Health()
+			return err == nil && o.Leader != n.id && !h.Unknown && h.Up > h.Voters/2
+		},
 	})
 }
 

@@ -104,6 +104,8 @@ var peerMethods = []struct {
 	{"join-never-vote", handler(func(n *Node, ctx context.Context, r neverVoteRequest) (joinResponse, error) {
 		return n.serveJoin(ctx, joinRequest(r))
 	})},
+	{"depart", handler((*Node).ServeDeparture)},
+	{"failure", handler((*Node).serveFailure)},
 	{"lead", handler((*Node).ServeLead)},
 	{"removal", handler(func(n *Node, _ context.Context, r removalRequest) (removalResponse, error) {
 		return removalResponse{n.machine.RemovalOf(r.Member), n.machine.Settings().DeadAfter}, nil
@@ -149,7 +151,7 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, n.knownMembers()) {
 		return encodeError(errOtherHistory)
 	}
-	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peercall.Timeout)
+	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peercall.Timeout(n.cfg.ElectionTimeout))
 	defer cancel()
 	for _, m := range peerMethods {
 		if value := fields[m.name]; value == nil || string(value) == "null" {
@@ -202,9 +204,20 @@ func (c bootstrapClient) Call(ctx context.Context, addr string, payload []byte) 
 }
 
 func (n *Node) peerClient() peercall.Client {
-	c := peercall.Client{Addrs: n.peerAddrs}
+	c := peercall.Client{Addrs: n.peerAddrs, Limit: n.callLimit}
 	if n.transport != nil {
 		c.Call = n.callPeer
 	}
 	return c
+}
+
+// callLimit allows for the round trips of a new connection. An absent member does not get that long.
+func (n *Node) callLimit(id kv.MemberID) time.Duration {
+	const roundTrips = 6
+	for _, p := range n.transport.Peers() {
+		if kv.MemberID(p.ID) == id && p.Connected {
+			return peercall.Unit(n.cfg.ElectionTimeout) + roundTrips*min(p.RoundTrip, n.cfg.ElectionTimeout/4)
+		}
+	}
+	return time.Second
 }

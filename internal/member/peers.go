@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/reports"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -23,11 +25,16 @@ type peerHandler struct {
 	discovery    atomic.Pointer[peerDiscovery]
 	node         atomic.Pointer[Node]
 	serving      chan struct{} // closed by serve
+	timeout      time.Duration
+	// callerAddrs are the peer addresses of the last member that has sent its card before serve.
+	callerAddrs atomic.Pointer[[]string]
 }
 
 var _ transport.Handler = (*peerHandler)(nil)
 
-func newPeerHandler() *peerHandler { return &peerHandler{serving: make(chan struct{})} }
+func newPeerHandler(electionTimeout time.Duration) *peerHandler {
+	return &peerHandler{serving: make(chan struct{}), timeout: peercall.Timeout(electionTimeout)}
+}
 
 func (h *peerHandler) serve(n *Node) {
 	h.node.Store(n)
@@ -52,7 +59,7 @@ func (h *peerHandler) ReceiveStream(from uint64, header []byte, body io.Reader) 
 	select {
 	case <-h.serving:
 		return h.node.Load().replica.ReceiveStream(from, header, body)
-	case <-time.After(peercall.Timeout):
+	case <-time.After(h.timeout):
 		return errStarting
 	}
 }
@@ -68,6 +75,10 @@ func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 		return b.HandleQuery(payload[1:])
 	case payload[0] == callRequest && n != nil:
 		return n.servePeerCall(payload[1:])
+	case payload[0] == callRequest:
+		if m := new(contactMessage); json.Unmarshal(payload[1:], m) == nil && m.Card != nil {
+			h.callerAddrs.Store(&m.Card.Address.Addrs)
+		}
 	}
 	return nil, errStarting
 }
@@ -92,7 +103,7 @@ func (h *peerHandler) PeerDown(id uint64) {
 // inOtherHistory reports whether a member of another history of this cluster responds at one of addrs. It first waits
 // until this member is ready.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), peercall.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), h.timeout)
 	defer cancel()
 	select {
 	case <-h.serving:
@@ -191,4 +202,25 @@ func (n *Node) configuredAddrs() []string {
 		}
 	}
 	return addrs
+}
+
+// warnWithoutPeers is the loop of a member without a transport.
+func (n *Node) warnWithoutPeers(ctx context.Context) error {
+	for {
+		changed := n.machine.ConfigChanged()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(n.cfg.ElectionTimeout): // the log is being replayed
+		}
+		if s := n.replica.Status(); s.Leader == 0 && len(s.Voters)+len(s.Learners) > 1 {
+			n.log.Error(reports.NoPeersReason + "; " + reports.NoPeersAdvice)
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/peercall"
@@ -124,15 +123,15 @@ func (n *Node) checkServing() error {
 	}
 }
 
-// watchAlarms quarantines the member while the cluster has a data mismatch alarm for it. A quarantined leader
-// hands over leadership.
+// watchAlarms quarantines the member while the cluster has a data mismatch alarm for it.
 func (n *Node) watchAlarms(ctx context.Context) error {
 	alarm := kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch}
 	for {
 		changed := n.machine.ConfigChanged()
-		var retry <-chan time.Time
 		raised := slices.Contains(n.machine.Alarms(), alarm)
 		switch quarantined := n.service.quarantined.Load(); {
+		case raised && !quarantined && n.replica.Status().LostIndex != 0: // the replica has logged the cause
+			n.stopServing(true)
 		case raised && !quarantined:
 			n.stopServing(true)
 			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
@@ -144,19 +143,10 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 		if err := n.saveMismatch(); err != nil {
 			return err
 		}
-		if raised {
-			if n.replica.Leadership().Term != 0 {
-				short, cancel := context.WithTimeout(ctx, n.cfg.ElectionTimeout)
-				_ = n.replica.TransferLeader(short, 0) // repeated until it succeeds
-				cancel()
-			}
-			retry = time.After(n.cfg.ElectionTimeout)
-		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-retry:
 		}
 	}
 }

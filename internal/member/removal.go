@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -54,10 +56,9 @@ func (n *Node) Leave(ctx context.Context) error {
 		return err
 	}
 	n.closing.left.Store(true) // from now on, being removed is not a failure
-	// ErrMemberNotFound is not a failure. It means that an earlier request has removed this member,
-	// but the response to that request was lost.
-	if err := kv.Retire(ctx, n, n.id); err != nil && !errors.Is(err, kv.ErrMemberNotFound) {
+	if err := n.retire(ctx); err != nil {
 		n.closing.left.Store(false)
+		n.replica.SetDeparture(replica.Staying)
 		return err
 	}
 	n.log.Info("left the cluster", "id", n.id, "cluster", n.machine.Cluster())
@@ -67,4 +68,34 @@ func (n *Node) Leave(ctx context.Context) error {
 		return fmt.Errorf("the member has left the cluster, but this could not be saved in its data directory: %w", err)
 	}
 	return nil
+}
+
+// retire hands over the vote, and removes this member. Other members that leave at the same time make attempts fail.
+func (n *Node) retire(ctx context.Context) error {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
+		defer cancel()
+	}
+	for {
+		unfinished := n.Depart(ctx, replica.Leaving)
+		err := kv.Retire(ctx, n, n.id)
+		// The response to an earlier request may have been lost.
+		if err == nil || errors.Is(err, kv.ErrMemberNotFound) || n.machine.Removed(n.id) || n.savedMemberFile().Left {
+			return nil
+		}
+		if code := kv.CodeOf(err); code != kv.Unavailable && code != kv.Internal && !unfinished || n.replica.Status().Leaderless {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-n.done:
+			if n.savedMemberFile().Left {
+				return nil
+			}
+			return err
+		case <-time.After(n.cfg.Heartbeat):
+		}
+	}
 }

@@ -163,7 +163,7 @@ func TestRemovedSecretClosesConnections(t *testing.T) {
 	ring := newRing(t, old+"\n"+next) // the first secret is the one that a client uses
 	node := r.nodes[0]
 	client := transport.New(transport.Config{
-		ID: 999, Cluster: uint64(node.Status().Cluster), Listener: newListener(t), Handler: newPeerHandler(),
+		ID: 999, Cluster: uint64(node.Status().Cluster), Listener: newListener(t), Handler: newPeerHandler(time.Second),
 		Dial: dialWith(TLSConfig{Client: ring.Client}),
 	})
 	ctx, stop := context.WithCancel(t.Context())

@@ -56,19 +56,11 @@ func (n *Node) ChangeSettings(ctx context.Context, edit func(*Settings)) error {
 		return err
 	}
 	return n.changeSettings(ctx, machine.SettingsChange{
-		LeaderReads: unless(c.LeaderReads, old.LeaderReads), Retention: unless(c.Retention, old.Retention),
-		HistoryBytes: unless(c.HistoryBytes, old.HistoryBytes), Autopilot: unless(c.Autopilot, old.Autopilot),
-		Voters: unless(c.Voters, old.Voters), DeadAfter: unless(c.DeadAfter, old.DeadAfter),
-		RemoveAfter: unless(c.RemoveAfter, old.RemoveAfter), LeaderZone: unless(c.LeaderZone, old.LeaderZone),
+		LeaderReads: membership.Unless(c.LeaderReads, old.LeaderReads), Retention: membership.Unless(c.Retention, old.Retention),
+		HistoryBytes: membership.Unless(c.HistoryBytes, old.HistoryBytes), Autopilot: membership.Unless(c.Autopilot, old.Autopilot),
+		Voters: membership.Unless(c.Voters, old.Voters), DeadAfter: membership.Unless(c.DeadAfter, old.DeadAfter),
+		RemoveAfter: membership.Unless(c.RemoveAfter, old.RemoveAfter), LeaderZone: membership.Unless(c.LeaderZone, old.LeaderZone),
 	})
-}
-
-// unless returns p, or nil if it points to the value old.
-func unless[T comparable](p *T, old T) *T {
-	if p != nil && *p == old {
-		return nil
-	}
-	return p
 }
 
 // settingsChange checks s, and returns a change of all settings.

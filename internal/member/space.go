@@ -49,6 +49,14 @@ func (n *Node) checkBlocked() error {
 	return nil
 }
 
+// checkDirectory rejects a write that would wait for a lost data directory.
+func (n *Node) checkDirectory() error {
+	if n.replica.Fault() == replica.FaultNoDirectory {
+		return &kv.Error{Code: kv.Unavailable, Err: kv.ErrNoLeader, Message: "this member has lost its data directory; nothing was done"}
+	}
+	return nil
+}
+
 // hasPut reports whether a branch of t puts a key.
 func hasPut(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
@@ -64,8 +72,7 @@ func hasPut(t *kv.Txn) bool {
 // diskPoll is the interval at which the member checks whether a full disk has space again.
 const diskPoll = time.Second / 4
 
-// watchDiskSpace logs when the disk becomes full and when it has space again. A leader with a full disk
-// hands over leadership.
+// watchDiskSpace logs when the disk becomes full and when it has space again.
 func (n *Node) watchDiskSpace(ctx context.Context) error {
 	full := false
 	for {
@@ -88,12 +95,6 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 				"dir", n.cfg.Dir, "error", n.wal.AllocationError())
 		}
 		n.wal.RetryAllocation()
-		if s := n.replica.Status(); s.Role != replica.Leader || len(s.Voters) == 1 {
-			continue
-		}
-		short, cancel := context.WithTimeout(ctx, diskPoll)
-		_ = n.replica.TransferLeader(short, 0) // repeated until it succeeds
-		cancel()
 	}
 }
 

@@ -58,7 +58,7 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	if n.service.quarantined.Load() {
 		return nil, kv.ErrQuarantined
 	}
-	if err := cmp.Or(n.machine.CheckProposable(cmd), n.checkBlocked()); err != nil {
+	if err := cmp.Or(n.machine.CheckProposable(cmd), n.checkBlocked(), n.checkDirectory()); err != nil {
 		return nil, err
 	}
 	result, timing, err := n.replica.ProposeTimed(ctx, cmd, delay)

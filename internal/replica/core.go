@@ -28,6 +28,8 @@ type CoreConfig struct {
 	Options Options
 	// Rank is the same as in [Config].
 	Rank func(voter uint64) int
+	// Receiving is the same as in [Config].
+	Receiving func(from uint64) bool
 	// Logger receives the messages of raft. It may be nil.
 	Logger *slog.Logger
 }
@@ -39,6 +41,7 @@ type Core struct {
 	id, incarnation uint64
 	options         Options
 	rank            func(voter uint64) int // may be nil
+	receiving       func(from uint64) bool
 	node            *raft.RawNode
 	storage         *raftStorage
 
@@ -55,6 +58,7 @@ type Core struct {
 
 	conf       configuration
 	contacts   contacts
+	health     health
 	writes     logWrites
 	comparison diskComparison
 	tasks      taskQueue
@@ -71,6 +75,7 @@ type Core struct {
 	// The following fields are only used by the leader.
 
 	forwarded forwardedGroups
+	tenure    tenure
 	// termStart is the index of the first entry of this leader's term, or noIndex.
 	termStart uint64
 }
@@ -128,6 +133,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if c.clock.logged, err = c.lastLogTime(); err != nil {
 		return nil, err
 	}
+	c.startHealth(cfg.Receiving)
 	c.startElections(cfg.Seed)
 	return c, nil
 }
@@ -176,6 +182,10 @@ func (c *Core) Step(in Input) {
 		}
 	case InputSetReadLease:
 		c.options.ReadLease = in.OK
+	case InputFault:
+		c.health.fault, c.health.checkAt = Fault(in.ID), never
+	case InputDeparture:
+		c.health.departure, c.health.checkAt = Departure(in.ID), never
 	case InputAdvanceTime:
 		c.clock.advance(c.now, in.Time)
 	default:
@@ -187,6 +197,7 @@ func (c *Core) Step(in Input) {
 func (c *Core) Take() Output {
 	c.offerSnapshot()
 	c.observeRaft()
+	c.checkHealth()
 	for {
 		c.propose()
 		c.forwardGroups()
@@ -311,6 +322,7 @@ func (c *Core) leaderChanged(old State) {
 	case c.isLeader():
 		c.conf.lastChange = c.writes.lastIndex
 		c.startClock()
+		c.startTenure()
 	case c.state.Role == Candidate && c.election.campaignAt == 0 && !c.conf.isOnlyVoter(c.id):
 		// This campaign follows an election timeout. Schedule a retry now, so that a split vote
 		// does not cost another election timeout.
@@ -359,6 +371,9 @@ func (c *Core) receive(from uint64, payload []byte) error {
 	case wireRaft, wireHeartbeat, wireHeartbeatResp:
 		return c.receiveRaft(from, m)
 	case wireForward:
+		if m.fields[0] == 0 {
+			return c.receiveHealth(from, m)
+		}
 		return c.receiveForward(from, m)
 	case wireForwardStatus:
 		return c.receiveForwardStatus(from, m)
@@ -391,7 +406,9 @@ func (c *Core) send(m *raftpb.Message) {
 	case raftpb.MsgHeartbeatResp:
 		header = c.heartbeatRespHeader(m)
 	}
-	c.out.Messages = append(c.out.Messages, Message{m.GetTo(), ch, encodeRaft(header, m)})
+	payload := encodeRaft(header, m)
+	c.noteSize(payload)
+	c.out.Messages = append(c.out.Messages, Message{m.GetTo(), ch, payload})
 }
 
 func (c *Core) sendPeerMessage(to uint64, ch Channel, m peerMessage) {

@@ -15,8 +15,10 @@ import (
 )
 
 type configuration struct {
-	state  *raftpb.ConfState
-	voters quorum.JointConfig
+	state   *raftpb.ConfState
+	voters  quorum.JointConfig
+	members []uint64 // voters and learners, sorted
+	index   uint64   // of the last change that this process has applied
 	// local contains the configuration changes that were requested on this member and
 	// are not applied yet.
 	local []localChange
@@ -45,6 +47,7 @@ func (f *configuration) set(cs *raftpb.ConfState) {
 		cs = &raftpb.ConfState{}
 	}
 	f.state = cs
+	f.members = slices.Compact(slices.Sorted(slices.Values(slices.Concat(cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing()))))
 	majority := func(ids []uint64) quorum.MajorityConfig {
 		m := make(quorum.MajorityConfig, len(ids))
 		for _, id := range ids {
@@ -83,12 +86,7 @@ func (f *configuration) hasMemberNotIn(cs *raftpb.ConfState) bool {
 	known := func(id uint64) bool {
 		return slices.Contains(cs.GetVoters(), id) || slices.Contains(cs.GetLearners(), id) || slices.Contains(cs.GetVotersOutgoing(), id)
 	}
-	for _, ids := range [...][]uint64{f.state.GetVoters(), f.state.GetVotersOutgoing(), f.state.GetLearners(), f.state.GetLearnersNext()} {
-		if slices.ContainsFunc(ids, func(id uint64) bool { return !known(id) }) {
-			return true
-		}
-	}
-	return false
+	return !slices.Equal(filter(f.members, known), f.members)
 }
 
 func checkConfState(cs *raftpb.ConfState) error {
@@ -265,7 +263,7 @@ func (c *Core) checkProposal(p *changeProposal) error {
 	return c.checkMajorityAfter(p.change)
 }
 
-// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters stores entries.
+// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
 // raft does not check this, and a check before the request misses concurrent changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := slices.Clone(c.conf.state.GetVoters()), false
@@ -277,21 +275,18 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 			voters, takesVote = slices.Delete(voters, at, at+1), true
 		}
 	}
-	storing, unknown, recent := 0, 0, 2*c.options.ElectionTimeout
-	for _, id := range voters {
-		if id == c.id || c.acknowledgedWithin(id, recent) {
-			storing++
-		} else if c.silentFor(id) < recent { // for example, after an election or a pause of this process
-			unknown++
-		}
-	}
-	switch {
-	case !takesVote || storing > len(voters)/2:
+	// A change that does not make a bad state worse is allowed, because a repair can need several steps.
+	if !takesVote || len(filter(voters, c.stores)) > len(voters)/2 && c.margin(voters) >= min(0, c.margin(c.conf.state.GetVoters())) {
 		return nil
-	case storing+unknown > len(voters)/2:
+	}
+	// After an election, a new connection or a pause of this process, the state of a voter is unknown for a moment.
+	if slices.ContainsFunc(voters, func(id uint64) bool {
+		return c.faultOf(id) >= FaultSilent && c.within(1, max(c.peer(id).workedAt, c.contacts.leaderSince))
+	}) {
 		return ErrChangePending
 	}
-	return fmt.Errorf("%w: only %d of the %d remaining voters store entries", ErrInvalidChange, storing, len(voters))
+	return fmt.Errorf("%w: only %d of the %d remaining voters work and reach each other",
+		ErrInvalidChange, c.margin(voters)+len(voters)/2+1, len(voters))
 }
 
 func (c *Core) rejectChange(p *changeProposal, err error) {

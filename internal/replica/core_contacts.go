@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 )
 
@@ -20,7 +19,13 @@ type Peers struct {
 	// ChangePending means that no configuration change can be proposed now, because
 	// another change or a leadership transfer is in progress.
 	ChangePending bool
-	// List contains the other members, ordered by ID.
+	// Settled means that all working voters have applied the last configuration change.
+	Settled bool
+	// Tolerance is the number of voters that can stop, whichever they are, so that the others still commit entries.
+	// It is -1 if this leader cannot commit.
+	Tolerance int
+	// Self describes the leader. List contains the other members, ordered by ID.
+	Self Peer
 	List []Peer
 }
 
@@ -34,9 +39,16 @@ type Peer struct {
 	Lag uint64
 	// CaughtUp means that the member would not delay commits if it were a voter.
 	CaughtUp bool
-	// Acknowledges means that the member has confirmed in the last two election timeouts that it has stored new
-	// entries, or all committed ones. Other messages do not show that it receives the log.
-	Acknowledges bool
+	// Fault is NoFault if the member works. FailedFor is the time since it last worked for this leader.
+	Fault     Fault
+	FailedFor time.Duration
+	// AbsentFor is the time since any member has heard the member, also before this leader's term, or 0 if it is unknown.
+	AbsentFor time.Duration
+	Departure Departure
+	// Unlinked contains the working voters to which this working member has no link.
+	Unlinked []uint64
+	// CanLead means that the member would be as good a leader as this one.
+	CanLead bool
 }
 
 // Peers returns the state of the other members after the last Step.
@@ -44,14 +56,25 @@ func (c *Core) Peers() (p Peers) {
 	if c.state.LeaderSince == 0 || c.state.DiskStalled {
 		return p
 	}
-	p.Term = c.state.Term
-	p.ChangePending = c.changePending()
+	p = Peers{Term: c.state.Term, ChangePending: c.changePending(), Settled: true, Tolerance: c.tolerance()}
+	working := filter(c.conf.state.GetVoters(), func(id uint64) bool { return c.faultOf(id) == NoFault })
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id != c.id {
-			lag := c.state.Commit - min(pr.Match, c.state.Commit)
-			p.List = append(p.List, Peer{ID: id, SilentFor: c.silentFor(id), Lag: lag, CaughtUp: c.isCaughtUp(id, &pr)})
-			p.List[len(p.List)-1].Acknowledges = c.acknowledgedWithin(id, 2*c.options.ElectionTimeout)
+		peer, h := Peer{ID: id, Fault: c.faultOf(id), Departure: c.departureOf(id)}, c.peer(id)
+		if id == c.id {
+			p.Self = peer
+			return
 		}
+		peer.SilentFor, peer.Lag, peer.CaughtUp = c.silentFor(id), c.state.Commit-min(pr.Match, c.state.Commit), c.isCaughtUp(id, &pr)
+		if h.report.member != 0 {
+			peer.AbsentFor = time.Duration(c.runTime() - h.report.at)
+		}
+		if peer.Fault == NoFault {
+			peer.Unlinked, peer.CanLead = filter(working, func(v uint64) bool { return !c.linked(id, v) }), c.mayFollowAsLeader(id)
+			p.Settled = p.Settled && (pr.IsLearner || h.applied >= c.conf.index || c.isOlderProgram(id))
+		} else {
+			peer.FailedFor = time.Duration(c.runTime() - max(h.workedAt, c.contacts.leaderSince))
+		}
+		p.List = append(p.List, peer)
 	})
 	slices.SortFunc(p.List, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 	return p
@@ -64,35 +87,6 @@ type contacts struct {
 	paused      int64 // total time in which the process was paused
 	leaderSince int64 // when this member became leader, in run time
 	last        map[uint64]contact
-	// acks contains the last acknowledgement of each member that this member has received as the leader.
-	acks map[uint64]acknowledgement
-}
-
-type acknowledgement struct {
-	term uint64
-	time int64
-}
-
-func (c *Core) acknowledgedWithin(id uint64, d time.Duration) bool {
-	last := c.contacts.acks[id]
-	return last.term == c.state.Term && c.now-last.time < int64(d)
-}
-
-// recordAck processes a response to entries or to a heartbeat. A member with a blocked disk still responds to
-// heartbeats, so these count only if the member has all committed entries.
-func (c *Core) recordAck(m *raftpb.Message) {
-	from := m.GetFrom()
-	if !c.isLeader() || m.GetTerm() != c.state.Term || m.GetReject() || c.acknowledgedWithin(from, c.options.HeartbeatInterval/2) {
-		return
-	}
-	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id == from && (m.GetType() == raftpb.MsgAppResp || pr.Match >= c.state.Commit) {
-			if c.contacts.acks == nil {
-				c.contacts.acks = map[uint64]acknowledgement{}
-			}
-			c.contacts.acks[id] = acknowledgement{c.state.Term, c.now}
-		}
-	})
 }
 
 // contact is the arrival time of a message on two clocks. The clock of the field runTime stops
@@ -130,18 +124,18 @@ func (c *Core) silentFor(id uint64) time.Duration {
 // updateContacts makes c.contacts match the Raft configuration. A new member is recorded as if its
 // last message had arrived one election timeout ago.
 func (c *Core) updateContacts() {
-	cs, old, timeout := c.conf.state, c.contacts.last, int64(c.options.ElectionTimeout)
+	old, timeout := c.contacts.last, int64(c.options.ElectionTimeout)
 	c.contacts.last = map[uint64]contact{}
-	for _, ids := range [...][]uint64{cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing()} {
-		for _, id := range ids {
-			last, ok := old[id]
-			if !ok {
-				last = contact{c.runTime() - timeout, c.now - timeout}
-			}
-			c.contacts.last[id] = last
+	for _, id := range c.conf.members {
+		last, ok := old[id]
+		if !ok {
+			last = contact{c.runTime() - timeout, c.now - timeout}
+			c.peer(id).workedAt = c.runTime()
 		}
+		c.contacts.last[id] = last
 	}
-	maps.DeleteFunc(c.contacts.acks, func(id uint64, _ acknowledgement) bool {
+	c.reportSoon()
+	maps.DeleteFunc(c.health.peers, func(id uint64, _ *peerHealth) bool {
 		_, isMember := c.contacts.last[id]
 		return !isMember
 	})
@@ -160,25 +154,24 @@ func (c *Core) learnerReady(id uint64) (ready bool) {
 	c.node.WithProgress(func(peer uint64, _ raft.ProgressType, pr tracker.Progress) {
 		ready = ready || peer == id && c.isCaughtUp(id, &pr)
 	})
-	return ready
+	p := c.peer(id)
+	declines := c.within(workLimit, p.noticeAt) && (p.notice.fault != NoFault || p.notice.departure != Staying)
+	return ready && (!declines || c.options.UncheckedRemovals)
 }
 
 // successor returns the voter that is the best next leader, other than this member. These criteria
-// apply in order: a message within the last election timeout, replication without delay, the lowest
-// rank, and the longest log.
+// apply in order: a message within the last election timeout, the grade, no departure,
+// replication without delay, the lowest rank, and the longest log.
 func (c *Core) successor() uint64 {
 	const maxLag = 1024 // the transfer must end within an election timeout
-	best, bestScore := raft.None, [4]int64{}
+	best, bestScore := raft.None, [6]int64{}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
 			return
 		}
-		score := [4]int64{3: int64(pr.Match)}
-		if c.silentFor(id) < c.options.ElectionTimeout {
-			score[0] = 1
-		}
+		score := [6]int64{oneIf(c.silentFor(id) < c.options.ElectionTimeout), c.grade(id), oneIf(c.departureOf(id) == Staying), 5: int64(pr.Match)}
 		if c.rank != nil && pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit {
-			score[1], score[2] = 1, -int64(c.rank(id))
+			score[3], score[4] = 1, -int64(c.rank(id))
 		}
 		if best == raft.None || slices.Compare(score[:], bestScore[:]) > 0 {
 			best, bestScore = id, score

@@ -86,11 +86,13 @@ func (c *Core) checkElectionTimeout() {
 		return
 	}
 	c.election.timerStart = c.runTime()
-	_ = c.node.Campaign()
+	c.campaign()
 }
 
 // peerUp resends requests to the leader when the connection to the leader is open again.
 func (c *Core) peerUp(peer uint64) {
+	c.peer(peer).downAt = never
+	c.reportSoon()
 	if peer == c.election.lostLeader {
 		c.election.lostLeader = raft.None
 	}
@@ -105,6 +107,8 @@ func (c *Core) peerUp(peer uint64) {
 // runs, the members that are connected to it ignore the pre-vote. If this member has promised to
 // respect a read lease of the leader, it campaigns only after the lease has expired.
 func (c *Core) peerDown(peer uint64) {
+	p := c.peer(peer)
+	p.downAt, p.probeAt, p.stores, c.health.checkAt = c.runTime(), never, unknownPeer.stores, never
 	c.observeRaft()
 	if peer != c.state.Leader || peer == c.id || !c.conf.isVoter(c.id) {
 		return
@@ -152,7 +156,7 @@ func (c *Core) checkCampaign() {
 	if c.state.Leader != raft.None { // its read lease has expired, and there was no contact since peerDown
 		_ = c.node.ForgetLeader()
 	}
-	_ = c.node.Campaign()
+	c.campaign()
 	c.planRetry()
 }
 
@@ -172,6 +176,7 @@ func (c *Core) planRetry() {
 func (c *Core) replaying() bool { return c.state.Applied < c.election.replayTo }
 
 func (c *Core) replayDone() {
+	c.health.checkAt = never
 	c.resetElectionTimeout()
 	if !c.conf.isOnlyVoter(c.id) && c.election.campaignAt != 0 {
 		c.election.campaignAt = max(c.election.campaignAt, c.now+c.campaignOrder(raft.None)*int64(c.options.HeartbeatInterval)/2)

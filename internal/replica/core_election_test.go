@@ -65,6 +65,7 @@ func TestCandidateWritesItsTermFirst(t *testing.T) {
 	for seed := range uint64(20) {
 		s := newSimulation(t, seed, 3, Options{})
 		s.run(10 * time.Second)
+		s.lossless = true // a second request to campaign would be rejected
 		old, slow := s.find(Leader), s.find(Follower)
 		slow.diskBusy = s.now + int64(150*time.Millisecond)
 		old.step(Input{Kind: InputTransferLeader, Peer: slow.id})

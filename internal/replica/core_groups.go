@@ -150,6 +150,7 @@ func (c *Core) forwardGroups() {
 }
 
 func (c *Core) sendGroup(g *Group) {
+	c.noteSize(g.Data)
 	c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{
 		kind:   wireForward,
 		fields: [5]uint64{g.sentTerm, c.incarnation, g.stream, g.Seq, uint64(g.Count)},
@@ -200,6 +201,7 @@ type forwardedGroups struct {
 	groups     []encodedGroup
 	count      int   // of commands
 	bytes      int64 // of groups
+	full       bool  // a group was dropped since the last proposal
 }
 
 // streamKey identifies one process of a member.
@@ -230,6 +232,7 @@ func (c *Core) receiveForward(from uint64, m peerMessage) error {
 			return err
 		}
 		if f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes) || len(f.nextStream) >= maxStreams && next == 1 {
+			f.full = true
 			return nil // the follower sends it again later
 		}
 		f.setNext(key, next+1)
@@ -240,7 +243,7 @@ func (c *Core) receiveForward(from uint64, m peerMessage) error {
 		if known || len(f.nextStream) < maxStreams {
 			f.setNext(key, stream+1)
 		}
-	case stream >= next || stream == 0:
+	case stream >= next && !f.full || stream == 0: // each response to a gap makes the follower send all its groups again
 		c.sendPeerMessage(from, transport.Append, peerMessage{kind: wireForwardStatus, fields: [5]uint64{term, incarnation, next}})
 	}
 	return nil
@@ -260,7 +263,7 @@ func (f *forwardedGroups) remove(n int) {
 		f.bytes -= int64(len(f.groups[i].data))
 		f.groups[i] = encodedGroup{}
 	}
-	f.groups = f.groups[n:]
+	f.groups, f.full = f.groups[n:], false
 }
 
 // checkGroup returns an error if a forwarded group of commands cannot be decoded, or if

@@ -86,6 +86,8 @@ func newSimulation(t *testing.T, seed uint64, n int, options Options) *simulatio
 		m := &simMember{sim: s, id: id, log: newMemLog(), snaps: newMemSnapshots()}
 		writeBootstrapState(t, m.log, m.snaps, voters)
 		s.members = append(s.members, m)
+	}
+	for _, m := range s.members {
 		m.start()
 	}
 	return s

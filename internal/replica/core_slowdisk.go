@@ -79,7 +79,7 @@ func (c *Core) finishComparison(seq uint64) {
 			continue
 		}
 		d.scores[id] = min(d.scores[id]+1, slowDiskScore)
-		if d.scores[id] == slowDiskScore && (best == raft.None || ack < d.acks[best]) {
+		if d.scores[id] == slowDiskScore && c.mayFollowAsLeader(id) && (best == raft.None || ack < d.acks[best]) {
 			best = id
 		}
 	}

@@ -78,8 +78,9 @@ func (c *Core) truncateLog() {
 	if limit == 0 {
 		limit = max(c.options.SnapshotBytes, c.snapshots.lastSize)
 	}
+	damaged := c.health.fault == FaultDamaged
 	retainFrom := func(i uint64) {
-		if i < first && c.storage.bytesFrom(i) <= limit {
+		if i < first && !damaged && c.storage.bytesFrom(i) <= limit {
 			first = i
 		}
 	}
@@ -93,7 +94,7 @@ func (c *Core) truncateLog() {
 			}
 		})
 	}
-	if first <= c.storage.first || c.writes.installsSnapshot(first) { // a pending write replaces the log
+	if first <= c.storage.first && !damaged || c.writes.installsSnapshot(first) { // a pending write replaces the log
 		return
 	}
 	if err := c.storage.compact(first); err != nil {

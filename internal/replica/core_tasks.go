@@ -92,10 +92,12 @@ func (c *Core) taskDone(done *Applied) {
 	q.issued[0] = Task{}
 	q.issued = q.issued[1:]
 	replaying := c.replaying()
+	c.health.appliedAt, c.state.Stuck = c.runTime(), false
 	switch n := len(task.Entries); {
 	case task.Install.Index != 0:
 		c.state.Applied = task.Install.Index
 		c.abandonRequests()
+		c.reportSoon()
 	case n > 0:
 		last := task.Entries[n-1]
 		if done.Index != last.GetIndex() {
@@ -105,7 +107,11 @@ func (c *Core) taskDone(done *Applied) {
 			q.changing = false
 			if done.ConfChanged {
 				c.conf.set(c.node.ApplyConfChange(decodeChange(last)))
+				c.conf.index = last.GetIndex()
 				c.updateContacts()
+				if c.conf.isOnlyVoter(c.id) && !c.isLeader() { // the leader has handed over the only vote
+					c.election.campaignAt = max(c.now, 1)
+				}
 			} else if c.writes.removal == last.GetIndex() {
 				c.writes.removal = 0 // the removal was rejected
 			}

@@ -60,6 +60,10 @@ const (
 	// InputAdvanceTime: if this member is the leader, it advances the cluster time to
 	// at least Time. Tests use this to reach deadlines.
 	InputAdvanceTime
+	// InputFault: ID is the [Fault] that the member has found outside of the core.
+	InputFault
+	// InputDeparture: ID is the [Departure] of this member.
+	InputDeparture
 )
 
 // Input is an event for a [Core]. Kind determines which other fields are used.
@@ -245,6 +249,15 @@ type State struct {
 	// DiskHandover is when this member last gave up leadership because of its slow or stalled disk, on the
 	// clock of Input.Now, or 0.
 	DiskHandover int64
+	// Resigned is when this member last stepped down because it could not commit. Yielded is when it last began a
+	// transfer because of a fault or of missing links. Both are like DiskHandover.
+	Resigned, Yielded int64
+	// Stuck means that this member has waited for five election timeouts to apply the next entry of its log.
+	Stuck bool
+	// Failing means that this member has a fault, or no link to its leader.
+	Failing bool
+	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
+	LostIndex uint64
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds
 	timeOffset int64 // cluster time minus Input.Now on a leader, in nanoseconds
@@ -255,13 +268,14 @@ type State struct {
 // on the clock of Input.Now. The next log entry gets the returned time or a later one.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
 
-// diskHandoverPause is the number of election timeouts for which [State.HadSlowDisk] is true.
+// diskHandoverPause is the number of election timeouts for which [State.FailedAsLeader] is true.
 const diskHandoverPause = 600
 
-// HadSlowDisk reports whether the disk is stalled, or has recently made this member give up leadership.
+// FailedAsLeader reports whether the disk is stalled, or whether this member has recently been unable to lead.
 // now is the current time on the clock of Input.Now.
-func (s *State) HadSlowDisk(now int64, electionTimeout time.Duration) bool {
-	return s.DiskStalled || s.DiskHandover != 0 && now-s.DiskHandover < diskHandoverPause*int64(electionTimeout)
+func (s *State) FailedAsLeader(now int64, electionTimeout time.Duration) bool {
+	last := max(s.DiskHandover, s.Resigned)
+	return s.DiskStalled || last != 0 && now-last < diskHandoverPause*int64(electionTimeout)
 }
 
 // Role is a member's role in Raft.

@@ -39,6 +39,7 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 	case raftpb.MsgApp:
 		if currentTerm {
 			c.election.timerStart = c.runTime()
+			c.checkCommitted(m)
 		}
 	case raftpb.MsgHeartbeat:
 		if currentTerm {
@@ -151,4 +152,21 @@ func checkReadContext(m *raftpb.Message, limit uint64) error {
 		return fmt.Errorf("invalid ReadIndex context %x in a heartbeat message: must be an 8-byte number of at most %d", ctx, limit)
 	}
 	return nil
+}
+
+// checkCommitted sets State.LostIndex if the leader sends other entries than this member has committed. Raft assumes
+// that they are equal, which is false if another voter has returned to an old copy of its disk.
+func (c *Core) checkCommitted(m *raftpb.Message) {
+	check := func(index, term uint64) {
+		if c.state.LostIndex != 0 || index > c.state.Applied || len(c.writes.pending) > 0 && index > c.election.replayTo {
+			return
+		}
+		if own, err := c.storage.Term(index); err == nil && own != term {
+			c.state.LostIndex = index
+		}
+	}
+	check(m.GetIndex(), m.GetLogTerm())
+	for _, e := range m.GetEntries() {
+		check(e.GetIndex(), e.GetTerm())
+	}
 }

@@ -169,30 +169,6 @@ func (c *Core) deliverResponses(responses []*raftpb.Message) {
 	}
 }
 
-// checkDisk makes a leader with a stalled disk transfer leadership. If the transfer fails, the
-// leader steps down. Without this check, the leader would keep its role by sending heartbeats,
-// although it may be unable to commit entries. Other Raft implementations had that problem:
-// hashicorp/raft#503, cockroachdb/cockroach#41691, tarantool/tarantool#9399.
-func (c *Core) checkDisk() {
-	duration := time.Duration(0) // of the oldest write in progress
-	if len(c.writes.pending) > 0 {
-		duration = time.Duration(c.now - c.writes.pending[0].started)
-	}
-	c.state.DiskStalled = duration > c.options.ElectionTimeout
-	other := c.conf.otherVoter(c.id)
-	if !c.state.DiskStalled || !c.isLeader() || other == raft.None {
-		return
-	}
-	c.state.DiskHandover = c.now
-	if duration > 2*c.options.ElectionTimeout {
-		// Step down by passing raft an artificial message with a higher term. The new term is not
-		// written to disk now; it becomes durable before this member votes.
-		_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(other), To: new(c.id), Term: new(c.state.Term + 1)})
-	} else if !c.conf.transferring {
-		c.transferLeader(raft.None)
-	}
-}
-
 // installsSnapshot reports whether a pending write replaces the log by a snapshot that
 // contains the entry at index.
 func (d *logWrites) installsSnapshot(index uint64) bool {

@@ -73,7 +73,7 @@ func TestDiskFull(t *testing.T) {
 	})
 }
 
-// A leader with a stalled disk steps down and accepts no proposals.
+// A leader with a stalled disk steps down, unless the other disks are no better.
 func TestDiskStalls(t *testing.T) {
 	t.Parallel()
 	for _, all := range []bool{false, true} {
@@ -92,15 +92,15 @@ func TestDiskStalls(t *testing.T) {
 				term := leader.Status().Term
 				done := make(chan struct{})
 				go func() { defer close(done); c.propose(leader, "during") }()
-				c.waitFor("the leader to step down", func() bool { return leader.Status().Role != Leader })
+				time.Sleep(5 * time.Second)
 				if leader.LeaderRead() {
-					t.Error("LeaderRead is true after the leader has stepped down")
+					t.Error("LeaderRead is true with a stalled disk")
 				}
 				if l := leader.Leadership(); l != (Leadership{}) {
-					t.Errorf("Leadership is %+v after the leader has stepped down, want the zero value", l)
+					t.Errorf("Leadership is %+v with a stalled disk, want the zero value", l)
 				}
-				if s := leader.Status(); !s.DiskStalled || s.Term <= term {
-					t.Errorf("DiskStalled is %v and the term is %d, want true and a term after %d", s.DiskStalled, s.Term, term)
+				if s := leader.Status(); !s.DiskStalled || (s.Term == term) != all || (s.Role == Leader) != all {
+					t.Errorf("DiskStalled is %v and the term is %d, want true and, unless all disks stall, a term after %d", s.DiskStalled, s.Term, term)
 				}
 				if !all {
 					c.propose(c.after(leader), "new leader")

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,9 +108,7 @@ func (r *Replica) dispatch(o Output) {
 		if r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload) {
 			continue
 		}
-		// Do not report a lost message on the control channel to the core. This channel carries
-		// votes, heartbeats and read requests, which are repeated anyway.
-		if m.Channel != transport.Control {
+		if m.Channel == transport.Append { // the messages of the other channels are repeated anyway
 			r.inbox.put(Input{Kind: InputUnreachable, Peer: m.To})
 		}
 	}
@@ -220,6 +219,17 @@ func (r *Replica) publishState(s State) {
 		r.cfg.Logger.Warn("disk stalled: a log write is taking longer than the election timeout; "+
 			"if this member is the leader, it transfers the leadership", "role", s.Role.String())
 	}
+	if s.Resigned != old.Resigned {
+		r.cfg.Logger.Warn("leadership given up: heartbeats are answered, but log entries do not reach a majority; " +
+			"check the network of this member, in particular its MTU")
+	}
+	if s.Yielded != old.Yielded {
+		r.cfg.Logger.Warn("leadership is transferred, because this member " + cmp.Or(r.core.health.own.fault.String(), "cannot reach all voters"))
+	}
+	if s.LostIndex != old.LostIndex {
+		r.cfg.Logger.Error("acknowledged writes were lost: this member has committed entries that the leader lacks; keep its data directory",
+			"index", s.LostIndex)
+	}
 	if s.SlowWrite != 0 && old.SlowWrite == 0 {
 		r.cfg.Logger.Warn("disk too slow: leadership is transferred to a voter with a much faster disk", "write", s.SlowWrite)
 	}
@@ -282,6 +292,13 @@ func (r *Replica) writeLog() error {
 // appendLog writes the batches to the log. If the disk is full, it waits until there is
 // space. Meanwhile, this member gives up leadership.
 func (r *Replica) appendLog(batches []Batch) error {
+	for r.Fault() == FaultNoDirectory { // a write to a deleted file would succeed
+		select {
+		case <-r.stopped():
+			return context.Canceled
+		case <-time.After(r.cfg.Options.HeartbeatInterval):
+		}
+	}
 	err := r.cfg.Log.Append(batches...)
 	if errors.Is(err, wal.ErrNoSpace) {
 		r.cfg.Logger.Error("disk full: cannot write the log; free some space", "error", err)

@@ -69,9 +69,9 @@ func (r *Replica) Status() Status {
 	return s
 }
 
-// HadSlowDisk returns [State.HadSlowDisk].
-func (r *Replica) HadSlowDisk() bool {
-	return r.state.Load().HadSlowDisk(r.cfg.Now(), r.cfg.Options.ElectionTimeout)
+// FailedAsLeader returns [State.FailedAsLeader].
+func (r *Replica) FailedAsLeader() bool {
+	return r.state.Load().FailedAsLeader(r.cfg.Now(), r.cfg.Options.ElectionTimeout)
 }
 
 // Term returns the current term. It is faster than Status.

@@ -38,6 +38,9 @@ type Config struct {
 	// Rank orders the voters for a leadership transfer without a target. Among the voters that are up to date,
 	// the one with the lowest rank becomes the leader. Rank may be nil, and must not block.
 	Rank func(voter uint64) int
+	// Receiving reports whether parts of a large message from a member are arriving. It distinguishes a slow link from
+	// a broken one. It may be nil, and must not block.
+	Receiving func(from uint64) bool
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Observer may be the zero value.
@@ -66,6 +69,7 @@ type Replica struct {
 	tasks         *workQueue[applyWork]
 	// truncateBefore is the index of the first log entry that is still needed, or 0.
 	truncateBefore atomic.Uint64
+	fault          atomic.Uint32 // see SetFault
 
 	// Calls in progress.
 	proposals *proposals
@@ -118,7 +122,7 @@ func New(cfg Config) (*Replica, error) {
 	incarnation := binary.LittleEndian.Uint64(random[:])
 	core, err := NewCore(CoreConfig{
 		ID: cfg.ID, Incarnation: incarnation, Seed: binary.LittleEndian.Uint64(random[8:]), Now: cfg.Now(),
-		Snapshot: snapshot, Log: cfg.Log, Options: opt, Rank: cfg.Rank, Logger: cfg.Logger,
+		Snapshot: snapshot, Log: cfg.Log, Options: opt, Rank: cfg.Rank, Receiving: cfg.Receiving, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -183,6 +187,9 @@ func (r *Replica) spawn(task string, f func() error) {
 
 // fail stops the replica. Run returns the error of the first call of fail.
 func (r *Replica) fail(err error) { r.running.cancel(err) }
+
+// Stopped reports whether the replica has stopped or failed.
+func (r *Replica) Stopped() bool { return r.running.ctx.Err() != nil }
 
 func (r *Replica) stopped() <-chan struct{} { return r.running.ctx.Done() }
 

@@ -12,8 +12,8 @@ import (
 var GetStatus = Endpoint[None, Status]{
 	Method: http.MethodGet, Path: "/v1/cluster/status", Right: kv.AnyUser, Lenient: true,
 	Summary: "Get the status of all members and a summary.",
-	Description: `The member requests the status of all other members and waits for at most
-one second. It does not need a quorum.`,
+	Description: `The member requests the status of all other members and waits for about
+one election timeout. It does not need a quorum.`,
 }
 
 // Status describes a cluster and all its members.
@@ -56,7 +56,8 @@ type MemberStatus struct {
 	Error           string `json:"error,omitempty" doc:"The reason why the member did not respond."`
 	SilentMillis    int64  `json:"silent_ms" doc:"The time since another member last received a message from this member."`
 	Connected       bool   `json:"connected" doc:"Whether the leader is connected to this member."`
-	Unacknowledged  bool   `json:"unacknowledged,omitempty" doc:"True if the leader receives no acknowledgements from this member."`
+	Unacknowledged  bool   `json:"unacknowledged,omitempty" doc:"True if the member does not receive, store and apply the log in time."`
+	Fault           string `json:"fault,omitempty" doc:"The reason for unacknowledged, for example: has a full disk."`
 	LagEntries      uint64 `json:"lag_entries" doc:"The number of entries that the leader has committed and the member has not applied."`
 	LagMillis       int64  `json:"lag_ms" doc:"The age of the oldest of these entries, with a precision of 0.1 s."`
 	RoundTripMicros int64  `json:"round_trip_us" doc:"The round-trip time from the leader; 0 if unknown."`
@@ -139,7 +140,7 @@ func fromMemberOverview(m *kv.MemberOverview) MemberStatus {
 	f := MemberStatus{
 		Member: FromMember(&m.Member), FeatureLevel: m.Level,
 		Answered: m.Report != nil, Error: m.Err, SilentMillis: m.Silent.Milliseconds(), Connected: m.Connected, Unacknowledged: m.Unacknowledged,
-		LagEntries: uint64(m.Lag), LagMillis: m.Behind.Milliseconds(), RoundTripMicros: m.RoundTrip.Microseconds(),
+		Fault: m.Fault, LagEntries: uint64(m.Lag), LagMillis: m.Behind.Milliseconds(), RoundTripMicros: m.RoundTrip.Microseconds(),
 	}
 	f.Zone = m.CurrentZone()
 	if r := m.Report; r != nil {

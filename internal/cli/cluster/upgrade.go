@@ -67,6 +67,9 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 			return cmp.Or(m.Name, m.ID) + " " + problem
 		}
 	}
+	if s.Health.Survives < (s.Health.Voters-1)/2 {
+		return s.Health.Summary
+	}
 	if s.Health.Survives < 1 {
 		return "a cluster with fewer than three voters rejects requests while a voter restarts"
 	}
@@ -78,6 +81,9 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 	switch {
 	case m.Report == nil:
 		return "does not respond"
+	case m.Fault != "":
+		return m.Fault
+	// A leader of an older version reports no faults.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
 	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():

@@ -47,6 +47,7 @@ type Member struct {
 	Traces     traceSettings
 	TLS        tlsSettings
 
+	path string // of the settings file, or empty
 	// File contains the text of each setting in the settings file. Load sets it.
 	File map[string]string
 
@@ -123,7 +124,7 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 // Load sets the settings that are not in the flags of AddFlags, from the environment and from the file at path,
 // which can be empty.
 func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
-	s.Log.configured = configuredLogLevel(flags, path)
+	s.Log.configured, s.path = configuredLogLevel(flags, path), path
 	s.File, err = loadSettings(flags, s, path)
 	return err
 }
@@ -258,6 +259,7 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	} else {
 		opts = append(opts, concord.EnableHistory())
 	}
+	opts = append(opts, concord.Heal())
 	if s.Peers.Rejoin {
 		opts = append(opts, concord.Rejoin())
 	}

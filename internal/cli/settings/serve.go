@@ -8,11 +8,13 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"strings"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/daemon"
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
 
@@ -45,6 +47,9 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
+			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && strings.Contains(err.Error(), "--rejoin") { // join and init have no such flag
+				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
+			}
 			return p.waitAfterRemoval(ctx, s, err)
 		}
 		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) { // Open logs the other case
@@ -109,7 +114,7 @@ func (p *memberProcess) run(ctx context.Context, s Member) (again bool, err erro
 	if !opened {
 		return s.Cluster.findPorts && errors.Is(err, backup.ErrInUse), err
 	}
-	if errors.Is(err, concord.ErrRemovedWhileAbsent) {
+	if errors.Is(err, concord.ErrRemovedWhileAbsent) || errors.Is(err, concord.ErrLostEntries) {
 		return true, err
 	}
 	return s.Cluster.Name != "" && !wasReady && errors.Is(err, concord.ErrRemoved), err

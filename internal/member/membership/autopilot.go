@@ -9,40 +9,30 @@ import (
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
 var _ autopilot.Cluster = (*Membership)(nil)
 
 func (ms *Membership) View(ctx context.Context) (v autopilot.View, leads bool) {
+	v, leads = ms.localView(ctx)
+	ms.askSuccessors(ctx, &v)
+	return v, leads
+}
+
+func (ms *Membership) localView(ctx context.Context) (v autopilot.View, leads bool) {
 	peers, err := ms.host.Replica.Peers(ctx)
 	if err != nil || peers.Term == 0 {
 		return v, false
 	}
-	inRaft := map[kv.MemberID]replica.Peer{}
-	for _, p := range peers.List {
-		inRaft[kv.MemberID(p.ID)] = p
-	}
-	v = autopilot.View{
-		Term: kv.Term(peers.Term), Self: ms.host.ID, ContactTimeout: ms.host.ElectionTimeout, ChangePending: peers.ChangePending,
-	}
-	v.ReadSettings(ms.host.Machine)
-	for _, m := range ms.host.Machine.Members() {
-		p, ok := inRaft[m.ID]
-		if !ok && m.ID != ms.host.ID {
-			v.ChangePending = true // Raft has not applied the change of the member list yet
-		}
-		delete(inRaft, m.ID)
-		v.Members = append(v.Members, autopilot.Member{Member: m, SilentFor: p.SilentFor, CaughtUp: p.CaughtUp, Lag: p.Lag})
-		if last := &v.Members[len(v.Members)-1]; m.Learner {
-			last.Unfit = ms.unfit.reason(m.ID)
-			last.CaughtUp = last.CaughtUp && last.Unfit == ""
+	v = autopilot.NewView(ms.host.Machine, &peers, ms.host.ElectionTimeout)
+	for i := range v.Members {
+		if m := &v.Members[i]; m.Learner {
+			m.Unfit = cmp.Or(m.Unfit, ms.unfit.reason(m.ID))
+			m.CaughtUp = m.CaughtUp && m.Unfit == ""
 		}
 	}
-	v.ChangePending = v.ChangePending || len(inRaft) > 0
 	ms.addRoundTrips(&v)
-	ms.askSuccessors(ctx, &v)
 	return v, true
 }
 
@@ -50,7 +40,7 @@ func (ms *Membership) addRoundTrips(v *autopilot.View) {
 	for _, p := range ms.host.Transport.Peers() {
 		for i := range v.Members {
 			if v.Members[i].ID == kv.MemberID(p.ID) {
-				v.Members[i].RoundTrip = p.RoundTrip
+				v.Members[i].RoundTrip = p.Distance
 			}
 		}
 	}
@@ -62,19 +52,18 @@ func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	for _, m := range v.Successors() {
 		group.Go(func() {
 			r, err := peercall.Member(ctx, ms.host.Peers, m.Member, leadRequest{true}, func(r *leadResponse) kv.MemberID { return r.Member })
-			m.CannotLead = err != nil || !r.CanLead
+			m.CannotLead = m.CannotLead || err != nil || !r.CanLead
 		})
 	}
 	group.Wait()
 }
 
-// canLead is false for some time after a handover because of the disk. Otherwise the leadership would move
-// between this member and a faster one again and again.
+// canLead adds to what the leader knows. It is false for some time after a handover because of the disk or the network.
+// Otherwise the leadership would move between this member and a better one again and again.
 func (ms *Membership) canLead() bool {
-	hinders := func(c kv.Condition) bool {
-		return c.Reason != "" && (!c.Minor || c.Name == "disk_latency" || c.Name == "disk_space")
-	}
-	return !ms.host.Replica.HadSlowDisk() && !ms.host.Quarantined() && !slices.ContainsFunc(ms.host.Reports.Conditions(), hinders)
+	hinders := func(c kv.Condition) bool { return c.Reason != "" && (!c.Minor || c.Name == "disk_latency") }
+	return !ms.host.Replica.FailedAsLeader() && ms.host.Replica.Fault() == replica.NoFault &&
+		!slices.ContainsFunc(ms.host.Reports.Conditions(), hinders)
 }
 
 // Rank orders the voters for an election.
@@ -100,13 +89,7 @@ func (ms *Membership) Autopilot(ctx context.Context) (kv.AutopilotStatus, error)
 	if err := ms.host.Access.Authorize(ctx, kv.AnyUser); err != nil {
 		return kv.AutopilotStatus{}, err
 	}
-	s := ms.host.Machine.Settings()
-	out := kv.AutopilotStatus{Autopilot: kv.Autopilot{
-		Enabled: s.Autopilot && !ms.host.OperatorManaged, Voters: ms.host.Machine.VoterTarget(), DeadAfter: s.DeadAfter,
-	}}
-	if s.Level >= machine.Level3 {
-		out.RemoveAfter, out.LeaderZone = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), s.LeaderZone
-	}
+	out := kv.AutopilotStatus{Autopilot: ms.settings()}
 	if leader, r := ms.autopilotReport(ctx); r.Term != 0 {
 		out.Leader, out.Judgement = leader, r.Explanation
 	}
@@ -119,13 +102,13 @@ func (ms *Membership) autopilotReport(ctx context.Context) (kv.MemberID, autopil
 	if r := ms.LastDecision(); r.Term != 0 {
 		return ms.host.ID, r
 	}
-	ctx, cancel := context.WithTimeout(ctx, peercall.StatusTimeout)
-	defer cancel()
 	leader := kv.MemberID(ms.host.Replica.Status().Leader)
 	addr := ms.leaderAddr()
 	if addr == "" || leader == ms.host.ID {
 		return 0, autopilot.Report{}
 	}
+	ctx, cancel := context.WithTimeout(ctx, ms.host.Peers.Limit(leader))
+	defer cancel()
 	var response autopilotResponse
 	if err := ms.host.Peers.Call(ctx, addr, autopilotRequest{true}, &response); err != nil || response.Report == nil {
 		return 0, autopilot.Report{}

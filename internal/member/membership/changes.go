@@ -182,7 +182,7 @@ func (ms *Membership) changeAsLeader(ctx context.Context, term kv.Term, changes 
 // autopilot has requested, because such a change is valid in only one term. The autopilot retries
 // it itself.
 func (ms *Membership) proposeConfChange(ctx context.Context, conf replica.ConfChange) (any, error) {
-	timeout := time.After(peercall.Timeout)
+	timeout := time.After(peercall.Timeout(ms.host.ElectionTimeout))
 	for {
 		result, err := ms.host.Replica.ProposeConfChange(ctx, conf)
 		temporary := errors.Is(err, replica.ErrChangePending) || errors.Is(err, replica.ErrNoLeader)

@@ -44,8 +44,7 @@ type Host struct {
 	// AwaitHandover waits until the history can do without a member.
 	AwaitHandover func(context.Context, kv.MemberID) error
 	// Conflict returns an error while a conflict of clusters stops the writes.
-	Conflict    func() error
-	Quarantined func() bool
+	Conflict func() error
 }
 
 // Membership changes the member list. It is safe for concurrent use.

@@ -48,7 +48,7 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	if !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
 	// The member may be replaying its log, or the level may have risen while the member was stopped.
 	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {

@@ -9,21 +9,46 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+func (ms *Membership) settings() kv.Autopilot {
+	s := ms.host.Machine.Settings()
+	a := kv.Autopilot{Enabled: s.Autopilot && !ms.host.OperatorManaged, Voters: ms.host.Machine.VoterTarget(), DeadAfter: s.DeadAfter}
+	if s.Level >= machine.Level3 {
+		a.RemoveAfter, a.LeaderZone = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), s.LeaderZone
+	}
+	return a
+}
+
 func (ms *Membership) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
+	return ms.ChangeAutopilot(ctx, func(old *kv.Autopilot) { *old = a })
+}
+
+// ChangeAutopilot stores only the settings that edit changes, so that concurrent changes of others are not lost.
+func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopilot)) error {
 	if ms.host.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")
 	}
-	if err := ValidateAutopilot(a.Voters, &a.DeadAfter); err != nil {
+	if err := ms.host.Barrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	change := machine.SettingsChange{Autopilot: &a.Enabled, DeadAfter: &a.DeadAfter}
-	if a.Voters != ms.host.Machine.VoterTarget() { // an unchanged value is not saved, so that the default remains in effect
-		change.Voters = &a.Voters
-	}
-	if err := AddPlacement(ms.host.Machine, &change, a.RemoveAfter, a.LeaderZone); err != nil {
+	old := ms.settings()
+	a := old
+	edit(&a)
+	var c machine.SettingsChange
+	if err := cmp.Or(ValidateAutopilot(a.Voters, &a.DeadAfter), AddPlacement(ms.host.Machine, &c, a.RemoveAfter, a.LeaderZone)); err != nil {
 		return err
 	}
-	return ms.host.ChangeSettings(ctx, change)
+	return ms.host.ChangeSettings(ctx, machine.SettingsChange{
+		Autopilot: Unless(&a.Enabled, old.Enabled), Voters: Unless(&a.Voters, old.Voters), DeadAfter: Unless(&a.DeadAfter, old.DeadAfter),
+		RemoveAfter: Unless(c.RemoveAfter, old.RemoveAfter), LeaderZone: Unless(c.LeaderZone, old.LeaderZone),
+	})
+}
+
+// Unless returns p, or nil if it points to the value old.
+func Unless[T comparable](p *T, old T) *T {
+	if p != nil && *p == old {
+		return nil
+	}
+	return p
 }
 
 // AddPlacement checks the settings of the autopilot that need feature level 3, and adds them to c.

@@ -10,16 +10,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Timeout limits a request that waits for the log, and StatusTimeout one that a member answers from its memory.
-const (
-	Timeout       = 5 * time.Second
-	StatusTimeout = time.Second
-)
+// Unit is the base of all deadlines between members: the election timeout, but at least a second.
+func Unit(electionTimeout time.Duration) time.Duration { return max(time.Second, electionTimeout) }
+
+// Timeout limits a request that waits for the log.
+func Timeout(electionTimeout time.Duration) time.Duration { return 5 * Unit(electionTimeout) }
 
 // Client sends requests. A request is a JSON object, and the name of its first field identifies its type.
 type Client struct {
 	// Addrs returns the addresses at which a member may be reachable.
 	Addrs func(kv.Member) []string
+	// Limit returns the time for a request that a member answers from its memory.
+	Limit func(kv.MemberID) time.Duration
 	// Call sends a request to one address. It is nil for a member without peers.
 	Call func(ctx context.Context, addr string, request, response any) error
 }
@@ -36,7 +38,8 @@ func Member[Response any](
 	if len(addrs) == 0 || c.Call == nil {
 		return nil, errNoAddr
 	}
-	ctx, cancel := context.WithTimeout(ctx, StatusTimeout)
+	limit := c.Limit(m.ID)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	type result struct {
 		response *Response
@@ -49,7 +52,7 @@ func Member[Response any](
 			err := c.Call(ctx, addr, request, response)
 			switch from := member(response); {
 			case errors.Is(err, context.DeadlineExceeded):
-				err = fmt.Errorf("no response from %s within %v", addr, StatusTimeout)
+				err = fmt.Errorf("no response from %s within %v", addr, limit.Round(100*time.Millisecond))
 			case err != nil:
 			case from == 0:
 				err = kv.Errorf(kv.Unsupported, "the member runs a version that does not support this request; run the same version on all members")

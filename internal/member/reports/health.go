@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,6 +19,10 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	diskWrites := kv.Condition{Name: "disk_writes", Next: "check the disk of the data directory, or move the member to another disk"}
 	if s.DiskStalled {
 		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", rep.host.ElectionTimeout)
+	}
+	if rep.host.Replica.Fault() == replica.FaultNoDirectory {
+		diskWrites.Reason = "the data directory was deleted, moved or replaced"
+		diskWrites.Next = "move it back; if it is gone, and no other member has the data, run 'concord dump' before you stop this member"
 	}
 	diskSpace := kv.Condition{
 		Name: "disk_space", Minor: true,
@@ -53,6 +58,12 @@ func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	return nil
 }
 
+// These texts describe a member of a larger cluster that runs without a transport.
+const (
+	NoPeersReason = "the cluster has other members, but this member was started without their addresses"
+	NoPeersAdvice = "start it with --peers (option Peers), as before"
+)
+
 func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 	c := kv.Condition{
 		Name: "leader",
@@ -65,6 +76,9 @@ func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 	c.Reason = "no leader is known"
 	if d := rep.history.LeaderlessFor(now); d > 0 {
 		c.Reason = "no leader for " + kv.FormatDuration(d)
+	}
+	if rep.host.Transport == nil && len(s.Voters)+len(s.Learners) > 1 {
+		c.Reason, c.Next = c.Reason+"; "+NoPeersReason, NoPeersAdvice
 	}
 	if rep.host.Transport == nil || len(s.Voters) < 2 {
 		return c

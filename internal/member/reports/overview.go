@@ -28,6 +28,9 @@ type StatusResponse struct {
 
 // ServeStatus responds to another member.
 func (rep *Reporter) ServeStatus(context.Context, StatusRequest) (StatusResponse, error) {
+	if rep.host.Replica.Stopped() {
+		return StatusResponse{}, kv.ErrClosed
+	}
 	return StatusResponse{rep.memberStatus()}, nil
 }
 
@@ -44,33 +47,11 @@ type memberStatus struct {
 	Commits []stats.CommitSample `json:"marks"`
 	// Members is the member list. Older programs send neither it nor Acknowledging.
 	Members []kv.Member `json:"members,omitempty"`
-	// Acknowledging contains the leader and the members that acknowledge its log. It is empty unless the member is a
-	// working leader.
+	// Acknowledging contains the leader and the working members, for older programs. Only a leader sends it and Verdict.
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
-}
-
-// acknowledging returns this member and the connected members that acknowledge its log, or nil unless it is a working leader.
-func (rep *Reporter) acknowledging() []kv.MemberID {
-	s := rep.host.Replica.Status()
-	if s.Role != replica.Leader {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), peercall.StatusTimeout/2)
-	defer cancel()
-	peers, err := rep.host.Replica.Peers(ctx)
-	if (err != nil || peers.Term == 0) && (len(s.Voters) > 1 || s.DiskStalled) { // the only voter needs no acknowledgements
-		return nil
-	}
-	ids := []kv.MemberID{rep.host.ID}
-	if rep.host.Transport == nil {
-		return ids
-	}
-	for _, link := range rep.host.Transport.Peers() {
-		if link.Connected && slices.ContainsFunc(peers.List, func(p replica.Peer) bool { return p.ID == link.ID && p.Acknowledges }) {
-			ids = append(ids, kv.MemberID(link.ID))
-		}
-	}
-	return ids
+	Verdict       *verdict      `json:"verdict,omitempty"`
+	// Failures contains the errors with which other members have ended.
+	Failures map[kv.MemberID]string `json:"failures,omitempty"`
 }
 
 // leads reports whether the member was a working leader.
@@ -112,7 +93,21 @@ func (rep *Reporter) memberStatus() *memberStatus {
 			r.Peers = append(r.Peers, kv.PeerReport{Member: kv.MemberID(p.ID), Connected: p.Connected, RoundTrip: p.RoundTrip, Silent: p.Silent})
 		}
 	}
-	return &memberStatus{Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Acknowledging: rep.acknowledging()}
+	if index := rep.host.Replica.Status().LostIndex; index != 0 {
+		r.Wrong = append(r.Wrong, kv.Condition{
+			Name: "lost_writes", Reason: fmt.Sprintf("acknowledged writes were lost: it has committed entry %d, which the leader lacks", index),
+			Next: "another voter has probably returned to an old copy of its disk; keep the data directory of this member, which has these writes",
+		})
+	}
+	s := &memberStatus{
+		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
+	}
+	for _, m := range s.Members {
+		if s.Verdict != nil && (m.ID == rep.host.ID || s.Verdict.works(m.ID)) {
+			s.Acknowledging = append(s.Acknowledging, m.ID)
+		}
+	}
+	return s
 }
 
 type statusResult struct {
@@ -131,8 +126,12 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 	default:
 	}
 	// Wait for the current member list. Without a majority, use the local list, which can be old.
-	short, cancel := context.WithTimeout(ctx, peercall.StatusTimeout/2)
-	_ = rep.host.Barrier(short, kv.Strong)
+	wait := time.Second / 2
+	if rep.hearsLeader() {
+		wait = peercall.Unit(rep.host.ElectionTimeout) / 2
+	}
+	short, cancel := context.WithTimeout(ctx, wait)
+	read := rep.host.Barrier(short, kv.Strong) == nil
 	cancel()
 	if err := ctx.Err(); err != nil {
 		return kv.Overview{}, err
@@ -143,6 +142,9 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 	}
 	o := newOverview(members, results)
 	o.Cluster, o.Asked, o.Alarms = rep.host.Cluster, rep.host.ID, rep.host.Machine.Alarms()
+	if s := rep.host.Replica.Status(); o.Unconfirmed && !s.Stuck && rep.host.Replica.Fault() != replica.FaultNoDirectory {
+		o.Commits = read || rep.hearsLeader()
+	}
 	return o, nil
 }
 
@@ -213,6 +215,9 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 	}
 	leader := byID[o.Leader]
 	o.Unconfirmed = !leader.leads()
+	if !o.Unconfirmed && leader.Verdict != nil {
+		o.Tolerance, o.Commits = &leader.Verdict.Tolerance, leader.Verdict.Tolerance >= 0
+	}
 	for i, m := range members {
 		view := kv.MemberOverview{Member: m}
 		if leader != nil {
@@ -222,6 +227,10 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			}
 		}
 		view.Unacknowledged = !o.Unconfirmed && !leader.acknowledgedBy(m.ID)
+		if o.Tolerance != nil {
+			view.Fault, view.Unlinked = leader.Verdict.Members[m.ID].Fault, leader.Verdict.Members[m.ID].Unlinked
+			view.Unacknowledged = !leader.Verdict.works(m.ID)
+		}
 		if s := byID[m.ID]; s != nil {
 			view.Report = &s.Report
 			if leader != nil && leader.Report.Committed > s.Report.Applied && m.ID != o.Leader {
@@ -232,6 +241,9 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			view.Err = fmt.Sprint(results[i].err)
 			view.OtherSecret = errors.Is(results[i].err, peertls.ErrOtherSecret)
 			view.Silent = silentFor(byID, m.ID)
+			for _, s := range byID {
+				view.Failure = max(view.Failure, s.Failures[m.ID])
+			}
 		}
 		o.Members = append(o.Members, view)
 	}

@@ -4,6 +4,7 @@ package reports
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -47,8 +48,9 @@ type Host struct {
 
 // Reporter creates the reports. It changes no replicated state, and is safe for concurrent use.
 type Reporter struct {
-	host    Host
-	history stats.History
+	host     Host
+	history  stats.History
+	failures sync.Map // of failure, by member ID
 
 	// Set by the server or the program around the member.
 	serverStats   atomic.Pointer[func() kv.ServerStats]

@@ -1,8 +1,8 @@
 package reports
 
 import (
+	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/stats"
@@ -54,6 +54,7 @@ func (rep *Reporter) SampleStats(ctx context.Context) error {
 func (rep *Reporter) Figures() kv.Stats {
 	c, s := rep.host.Counters, rep.host.Replica.Status()
 	waiting, waitingBytes := rep.host.Replica.Pending()
+	v := cmp.Or(rep.verdict(), &verdict{Tolerance: -1})
 	access := rep.host.Machine.AuthTables()
 	out := kv.Stats{
 		LeaderChanges: c.LeaderChanges.Load(), BadMessages: c.InvalidMessages.Load(),
@@ -71,12 +72,12 @@ func (rep *Reporter) Figures() kv.Stats {
 		Access: kv.AuthStats{
 			Enabled: access.Enabled(), Users: int64(len(access.Users())), Roles: int64(len(access.Roles())),
 		},
-		Peers:  rep.peerStats(),
+		Peers:  rep.peerStats(v),
 		Alarms: rep.host.Machine.Alarms(),
 		Quotas: rep.host.Machine.Quotas(),
 		Memory: rep.MemoryUsage(),
 	}
-	out.Members = rep.membershipStats(&s, out.Peers)
+	out.Members = rep.membershipStats(&s, out.Peers, v)
 	rep.host.AddStats(&out)
 	return out
 }
@@ -86,19 +87,22 @@ func (rep *Reporter) MemoryUsage() (m kv.MemoryStats) {
 	return m
 }
 
-func (rep *Reporter) membershipStats(s *replica.Status, peers []kv.PeerStats) kv.MembershipStats {
+func (rep *Reporter) membershipStats(s *replica.Status, peers []kv.PeerStats, v *verdict) kv.MembershipStats {
 	connected := map[uint64]bool{uint64(rep.host.ID): true}
 	for _, p := range peers {
 		connected[uint64(p.Member)] = p.Connected
 	}
-	out := kv.MembershipStats{Voters: int64(len(s.Voters)), Learners: int64(len(s.Learners))}
+	out := kv.MembershipStats{Voters: int64(len(s.Voters)), Learners: int64(len(s.Learners)), Tolerance: int64(v.Tolerance)}
 	for _, id := range s.Voters {
 		if connected[id] {
 			out.Reached++
 		}
 	}
 	members := rep.host.Machine.Members()
-	for _, z := range kv.ZonesOf(members, func(i int) bool { return connected[uint64(members[i].ID)] }) {
+	up := func(i int) bool {
+		return v.works(members[i].ID) || v.Members == nil && connected[uint64(members[i].ID)]
+	}
+	for _, z := range kv.ZonesOf(members, up) {
 		if z.Voters+z.Spares > 0 {
 			out.Zones++
 		}
@@ -106,22 +110,16 @@ func (rep *Reporter) membershipStats(s *replica.Status, peers []kv.PeerStats) kv
 			out.CriticalZones++
 		}
 	}
-	votes := slices.DeleteFunc(rep.acknowledging(), func(id kv.MemberID) bool { return !slices.Contains(s.Voters, uint64(id)) })
-	out.Tolerance = int64(max(-1, len(votes)-len(s.Voters)/2-1))
 	return out
 }
 
-func (rep *Reporter) peerStats() (out []kv.PeerStats) {
+func (rep *Reporter) peerStats(v *verdict) (out []kv.PeerStats) {
 	if rep.host.Transport == nil {
 		return nil
 	}
 	names := map[kv.MemberID]string{}
 	for _, m := range rep.host.Machine.Members() {
 		names[m.ID] = m.Name
-	}
-	var lags map[uint64]uint64
-	if len(names) > 1 {
-		lags = rep.peerLags()
 	}
 	isPeer := map[uint64]bool{}
 	for _, p := range rep.host.Transport.Peers() {
@@ -133,32 +131,11 @@ func (rep *Reporter) peerStats() (out []kv.PeerStats) {
 		for _, bytes := range p.Queued {
 			s.Queued += bytes
 		}
-		if lag, known := lags[p.ID]; known {
-			s.Lag = int64(lag)
+		if m, known := v.Members[s.Member]; known {
+			s.Lag = int64(m.lag)
 		}
 		out = append(out, s)
 	}
 	rep.host.Counters.RoundTrips.Retain(func(peer uint64) bool { return isPeer[peer] })
 	return out
-}
-
-// lagTimeout limits how long peerLags waits for a response from the replica.
-const lagTimeout = 100 * time.Millisecond
-
-// peerLags returns how many log entries each other member is missing. It returns nil on a follower.
-func (rep *Reporter) peerLags() map[uint64]uint64 {
-	if rep.host.Replica.Status().Role != replica.Leader {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), lagTimeout)
-	defer cancel()
-	peers, err := rep.host.Replica.Peers(ctx)
-	if err != nil {
-		return nil
-	}
-	lags := map[uint64]uint64{}
-	for _, p := range peers.List {
-		lags[p.ID] = p.Lag
-	}
-	return lags
 }

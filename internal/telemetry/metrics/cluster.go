@@ -91,7 +91,7 @@ var clusterFamilies = []Family{
 	},
 	{
 		Name: "concord_failures_tolerated", Kind: Gauge, Topic: topicCluster,
-		Help:  "Number of voters that can still fail, counting only voters that acknowledge the log. NaN on all members except the leader.",
+		Help:  "Number of voters that can still fail, counting only working voters that reach each other. NaN except on the leader.",
 		value: func(s *sample) float64 { return nanIfNegative(s.member.Members.Tolerance) },
 	},
 	{

@@ -110,15 +110,25 @@ func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wi
 	if err != nil {
 		return out, err
 	}
-	s, err := p.Autopilot(ctx)
-	if err != nil {
-		return out, err
-	}
-	c.Apply(&s.Autopilot)
-	if err := p.SetAutopilot(ctx, s.Autopilot); err != nil {
+	if err := changeAutopilot(ctx, p, c.Apply); err != nil {
 		return out, err
 	}
 	return a.autopilot(ctx, nil)
+}
+
+// changeAutopilot loses no concurrent change, unless a program has replaced the member's implementation of p.
+func changeAutopilot(ctx context.Context, p kv.AutopilotAdmin, edit func(*kv.Autopilot)) error {
+	if member, ok := p.(interface {
+		ChangeAutopilot(context.Context, func(*kv.Autopilot)) error
+	}); ok {
+		return member.ChangeAutopilot(ctx, edit)
+	}
+	s, err := p.Autopilot(ctx)
+	if err != nil {
+		return err
+	}
+	edit(&s.Autopilot)
+	return p.SetAutopilot(ctx, s.Autopilot)
 }
 
 func (a *api) add(ctx context.Context, p *wire.NewMember) (wire.MemberChange, error) {

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Cluster gives an Autopilot access to the cluster. Only one goroutine calls its methods.
+// Cluster gives an Autopilot access to the cluster.
 type Cluster interface {
 	// View returns the state of the cluster. ok is false if this member is not the leader.
 	View(ctx context.Context) (v View, ok bool)
@@ -59,6 +59,7 @@ type Autopilot struct {
 	contacts Contacts
 	started  time.Time
 
+	wake   chan struct{}
 	report atomic.Pointer[Report] // written by Run
 }
 
@@ -70,13 +71,21 @@ func New(cfg Config) *Autopilot {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	a := &Autopilot{cfg: cfg, started: time.Now()}
+	a := &Autopilot{cfg: cfg, started: time.Now(), wake: make(chan struct{}, 1)}
 	a.report.Store(&Report{})
 	return a
 }
 
 // Report returns the last report. It is safe for concurrent use.
 func (a *Autopilot) Report() Report { return *a.report.Load() }
+
+// Wake starts the next decision early. It does not block.
+func (a *Autopilot) Wake() {
+	select {
+	case a.wake <- struct{}{}:
+	default:
+	}
+}
 
 // Run manages the membership until ctx ends, and returns the error of ctx.
 func (a *Autopilot) Run(ctx context.Context) error {
@@ -87,6 +96,7 @@ func (a *Autopilot) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timer.C:
+		case <-a.wake:
 		}
 		timer.Reset(a.step(ctx))
 	}
@@ -112,7 +122,7 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 		a.failures = 0
 		return a.cfg.Interval
 	}
-	changeCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+	changeCtx, cancel := context.WithTimeout(ctx, max(changeTimeout, 10*a.cfg.Interval))
 	defer cancel()
 	if err := a.cfg.Cluster.Change(changeCtx, v.Term, *action); err != nil {
 		if ctx.Err() == nil {

@@ -7,56 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
-
-// View is the state of the cluster from the leader's point of view. It is the only
-// input of [Decide].
-type View struct {
-	// Term is the current term. Self is the ID of the leader.
-	Term kv.Term
-	Self kv.MemberID
-	// Enabled is true if the autopilot is on. If it is off, Decide returns no action.
-	Enabled bool
-	// TargetVoters is the desired number of voters, which is always an odd number.
-	TargetVoters int
-	// ContactTimeout is the time without a message after which a member is no longer in
-	// contact with the leader. It is equal to the election timeout.
-	ContactTimeout time.Duration
-	// DeadAfter is the time without a message after which a member counts as dead.
-	DeadAfter time.Duration
-	// RemoveAfter is the time without a message after which a dead learner is removed.
-	RemoveAfter time.Duration
-	// CanDemote is true if the cluster level permits demotions. Otherwise a voter loses its vote only by its removal.
-	CanDemote bool
-	// LeaderZone is the zone in which the leader should be, or empty.
-	LeaderZone string
-	// LastPromoted is the newest voter, or 0. An operator may have just promoted it, so it is demoted last.
-	LastPromoted kv.MemberID
-	// ChangePending means that an earlier membership change is still in progress.
-	ChangePending bool
-	Members       []Member
-}
-
-// Member is a member of the cluster.
-type Member struct {
-	kv.Member
-	// SilentFor is the time since the leader last received a message from the member.
-	// It does not include time before the leader's term. It is 0 for the leader itself.
-	SilentFor time.Duration
-	// CaughtUp means that the learner has received enough of the log to become a voter.
-	CaughtUp bool
-	// Lag is the number of committed entries that the member has not acknowledged.
-	Lag uint64
-	// RoundTrip is the round-trip time from the leader, or 0 if it is unknown.
-	RoundTrip time.Duration
-	// Steady means that the member has been in contact for some time; see [Contacts].
-	Steady bool
-	// CannotLead means that the member has a problem, such as a slow disk. Only [View.Successors] need it.
-	CannotLead bool
-	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
-	Unfit string
-}
 
 // Action is a single membership change, which is made completely or not at all, or a leadership transfer.
 type Action struct {
@@ -88,13 +41,14 @@ type Decision struct {
 //     configuration is joint. The only exception is a lower target.
 //   - A learner with the name and address of a voter is a member that has lost its
 //     data. When it has caught up, it replaces its old identity immediately.
+//   - A voter that stops or leaves hands its vote to a learner; see handover.go.
 //   - Another learner replaces a voter if the voter is dead. The dead voter becomes a learner.
 //     A learner with the name of a silent voter replaces only this voter.
 //   - One or two learners are promoted at a time, up to the target, so that the number
 //     of voters is odd.
 //   - A dead voter without a replacement remains a voter.
 //   - Voters above the target are demoted, so that the number of voters is odd.
-//   - While all voters are in contact, votes move to spread them over the zones.
+//   - While all voters work, votes move to spread them over the zones.
 //   - Dead learners are removed after RemoveAfter.
 //   - The leadership moves to the leader zone.
 //
@@ -106,12 +60,13 @@ func Decide(v View) Decision {
 	case v.ChangePending:
 		d.explain("an earlier membership change is not complete")
 		return d
-	case c.votersInContact < quorum(len(c.voters)):
-		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.votersInContact, len(c.voters))
+	case c.responding < quorum(len(c.voters)):
+		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.responding, len(c.voters))
 		return d
 	}
 	rules := [...]func(*Decision) *Action{
-		c.restoreVote, c.reduceVoters, c.replaceDeadVoter, c.promoteLearners, c.moveVote, c.removeDeadLearner, c.moveLeader,
+		c.restoreVote, c.handOver, c.reduceVoters, c.replaceDeadVoter, c.promoteLearners, c.moveVote,
+		c.removeFormerMembers, c.removeDeadLearner, c.moveLeader,
 	}
 	for _, rule := range rules {
 		if action := rule(&d); action != nil && c.keepsFaultTolerance(action) {
@@ -133,10 +88,10 @@ func (d *Decision) explain(format string, args ...any) {
 
 type cluster struct {
 	*View
-	voters, learners []*Member
-	votersInContact  int
-	deadVoters       []*Member // longest silence first
-	promotable       []*Member // learners that can replace any voter, smallest lag first
+	voters, learners          []*Member
+	workingVoters, responding int       // numbers of voters
+	deadVoters                []*Member // longest silence first
+	promotable                []*Member // learners that can replace any voter, smallest lag first
 	// namesakes are learners with the name of a silent voter, but another address. Each can replace only that voter.
 	namesakes map[*Member]*Member // by voter
 }
@@ -150,8 +105,9 @@ func newCluster(v *View) *cluster {
 			continue
 		}
 		c.voters = append(c.voters, m)
-		if v.inContact(m) {
-			c.votersInContact++
+		c.responding += oneIf(v.inContact(m))
+		if v.works(m) {
+			c.workingVoters++
 		}
 		if v.isDead(m) {
 			c.deadVoters = append(c.deadVoters, m)
@@ -183,7 +139,20 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-func (v *View) isDead(m *Member) bool { return v.outOfContact(m) && m.SilentFor >= v.DeadAfter }
+func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
+
+// downFor returns the time that counts towards DeadAfter. A learner that runs does no harm, and may be copying the data.
+func (v *View) downFor(m *Member) time.Duration {
+	switch {
+	case m.ID == v.Self:
+		return 0
+	case m.Learner:
+		return m.SilentFor
+	}
+	return max(m.SilentFor, m.FailedFor)
+}
+
+func (v *View) isDead(m *Member) bool { return v.downFor(m) >= max(2*v.ContactTimeout, v.DeadAfter) }
 
 func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
 
@@ -290,7 +259,7 @@ func (c *cluster) removeExtraVoters(d *Decision) *Action {
 
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	for _, m := range c.voters {
-		if c.outOfContact(m) && !c.isDead(m) && !c.isRejoining(m) {
+		if c.downFor(m) >= 2*c.ContactTimeout && !c.isDead(m) && !c.isRejoining(m) {
 			d.explain("%s; after %s, a learner can replace it", formatSilence([]*Member{m}), kv.FormatDuration(c.DeadAfter))
 		}
 	}
@@ -369,7 +338,7 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 			dead = append(dead, m)
 		case m.Demoted:
 			d.explain("%s; it remains a member, because an operator has demoted it", formatSilence([]*Member{m}))
-		case m.SilentFor >= c.RemoveAfter:
+		case max(m.SilentFor, m.AbsentFor) >= c.RemoveAfter:
 			dead = append(dead, m)
 		default:
 			d.explain("%s; it is a learner, and is removed after %s", formatSilence([]*Member{m}), kv.FormatDuration(c.RemoveAfter))
@@ -384,9 +353,9 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 // keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
 // action as before. The joint configuration during the change needs no separate check. It needs a
 // majority of both the old and the new voters, so it tolerates as many failures as the weaker of
-// these two sets. A step towards a lower target is also accepted if all remaining voters are in contact.
+// these two sets. A step towards a lower target is also accepted if all remaining voters work.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
-	voters, inContact := len(c.voters), c.votersInContact
+	voters, working := len(c.voters), c.workingVoters
 	for i := range c.Members {
 		m := &c.Members[i]
 		change := 0
@@ -397,14 +366,17 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			change--
 		}
 		voters += change
-		if c.inContact(m) {
-			inContact += change
+		if c.works(m) {
+			working += change
 		}
 	}
-	if len(a.Demote) > 0 && voters >= c.TargetVoters && inContact == voters {
+	if len(a.Remove) > 0 && c.workingVoters < quorum(len(c.voters)) {
+		return false // a removed member is disconnected at once, but the joint configuration may need it
+	}
+	if len(a.Demote) > 0 && voters >= c.TargetVoters && working == voters {
 		return true
 	}
-	return voters > 0 && inContact-quorum(voters) >= c.votersInContact-quorum(len(c.voters))
+	return voters > 0 && working-quorum(voters) >= c.workingVoters-quorum(len(c.voters))
 }
 
 func without(members []*Member, omitted ...*Member) []*Member {
@@ -442,6 +414,10 @@ func labels(members []*Member, singular, plural string) string {
 // contains only the SilentFor value of the last member in the slice. This must be the shortest
 // value, so the caller must sort the members by SilentFor in descending order.
 func formatSilence(members []*Member) string {
+	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
+		return fmt.Sprintf("%s not worked for %s (%s %v)",
+			labels(members, "has", "have"), kv.FormatDuration(m.FailedFor.Truncate(time.Second)), m.Name, m.Fault)
+	}
 	return labels(members, "has", "have") + " not responded for " + kv.FormatDuration(members[len(members)-1].SilentFor.Truncate(time.Second))
 }
 

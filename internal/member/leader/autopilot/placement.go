@@ -55,7 +55,7 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 	})
 	return lowest(candidates, func(m *Member) []int {
 		return []int{
-			-oneIf(c.isDead(m)), oneIf(c.inContact(m)), -oneIf(m.NeverVote), -inZone(voters, m.Zone),
+			-oneIf(c.isDead(m)), oneIf(c.works(m)), -oneIf(m.NeverVote), -inZone(voters, m.Zone),
 			oneIf(c.inLeaderZone(m)), oneIf(m.ID == c.LastPromoted), -distance(m),
 		}
 	})
@@ -65,7 +65,7 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 // the earlier ones unchanged, so the moves end: the number of voters that should never vote, the spread over the
 // zones, and the presence of a voter in the leader zone.
 func (c *cluster) moveVote(d *Decision) *Action {
-	if !c.CanDemote || c.votersInContact < len(c.voters) {
+	if !c.CanDemote || c.workingVoters < len(c.voters) {
 		return nil
 	}
 	if from, to, why := c.betterVoter(slices.DeleteFunc(slices.Clone(c.promotable), func(m *Member) bool { return !m.Steady })); to != nil {
@@ -141,7 +141,7 @@ func (c *cluster) moveLeader(d *Decision) *Action {
 		d.explain("%s, and no voter of that zone responds", why)
 	case next == nil:
 	case next.CannotLead:
-		d.explain("%s, but %s is not healthy, or has recently given up the leadership because of its disk", why, label(next))
+		d.explain("%s, but %s is not healthy, or has recently given up the leadership because of its disk or network", why, label(next))
 	case !next.Steady || !next.CaughtUp:
 		d.explain("%s: %s takes over when it has responded for %s and has caught up", why, label(next), kv.FormatDuration(c.steadyAfter()))
 	default:
@@ -174,7 +174,7 @@ func (c *Contacts) Update(v *View, now time.Duration) {
 	since := map[kv.MemberID]time.Duration{}
 	for i := range v.Members {
 		m := &v.Members[i]
-		if m.Steady = false; !v.inContact(m) {
+		if m.Steady = false; !v.works(m) {
 			continue
 		}
 		start, ok := c.since[m.ID]

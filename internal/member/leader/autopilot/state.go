@@ -2,10 +2,100 @@ package autopilot
 
 import (
 	"cmp"
+	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
+
+// View is the state of the cluster from the leader's point of view. It is the only
+// input of [Decide].
+type View struct {
+	// Term is the current term. Self is the ID of the leader.
+	Term kv.Term
+	Self kv.MemberID
+	// Enabled is true if the autopilot is on. If it is off, Decide returns no action.
+	Enabled bool
+	// TargetVoters is the desired number of voters, which is always an odd number.
+	TargetVoters int
+	// ContactTimeout is the time without a message after which a member is no longer in
+	// contact with the leader. It is equal to the election timeout.
+	ContactTimeout time.Duration
+	// DeadAfter is the time after which a silent member, or a voter that does not work, counts as dead.
+	DeadAfter time.Duration
+	// RemoveAfter is the time without a message after which a dead learner is removed.
+	RemoveAfter time.Duration
+	// CanDemote is true if the cluster level permits demotions. Otherwise a voter loses its vote only by its removal.
+	CanDemote bool
+	// LeaderZone is the zone in which the leader should be, or empty.
+	LeaderZone string
+	// LastPromoted is the newest voter, or 0. An operator may have just promoted it, so it is demoted last.
+	LastPromoted kv.MemberID
+	// ChangePending means that an earlier membership change is still in progress.
+	ChangePending bool
+	// Unsettled means that a working voter has not applied the last change yet.
+	Unsettled bool
+	Members   []Member
+}
+
+// Member is a member of the cluster.
+type Member struct {
+	kv.Member
+	// SilentFor is the time since the leader last received a message from the member.
+	// It does not include time before the leader's term. It is 0 for the leader itself.
+	SilentFor time.Duration
+	// These fields are the same as in [replica.Peer].
+	Fault                replica.Fault
+	FailedFor, AbsentFor time.Duration
+	Departure            replica.Departure
+	// CaughtUp means that the learner has received enough of the log to become a voter.
+	CaughtUp bool
+	// Lag is the number of committed entries that the member has not acknowledged.
+	Lag uint64
+	// RoundTrip is the round-trip time from the leader, or 0 if it is unknown.
+	RoundTrip time.Duration
+	// Steady means that the member has been in contact for some time; see [Contacts].
+	Steady bool
+	// CannotLead means that the member has a problem, such as a slow disk.
+	CannotLead bool
+	// Unfit is the reason why a learner cannot become a voter even with the whole log, or "". CaughtUp is then false.
+	Unfit string
+}
+
+// NewView returns the view of a leader, without the round-trip times.
+func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Duration) View {
+	v := View{
+		Term: kv.Term(peers.Term), Self: kv.MemberID(peers.Self.ID), ContactTimeout: electionTimeout,
+		ChangePending: peers.ChangePending, Unsettled: !peers.Settled,
+	}
+	v.ReadSettings(m)
+	inRaft := map[kv.MemberID]replica.Peer{v.Self: peers.Self}
+	for _, p := range peers.List {
+		inRaft[kv.MemberID(p.ID)] = p
+	}
+	members := m.Members()
+	for _, entry := range members {
+		p, ok := inRaft[entry.ID]
+		v.ChangePending = v.ChangePending || !ok || len(inRaft) != len(members) // Raft has not applied the change of the list yet
+		member := Member{
+			Member: entry, SilentFor: p.SilentFor, AbsentFor: p.AbsentFor, Fault: p.Fault, FailedFor: p.FailedFor, Departure: p.Departure,
+			Lag: p.Lag, CannotLead: !p.CanLead,
+		}
+		switch {
+		case !entry.Learner:
+		case p.Fault != replica.NoFault && p.Fault != replica.FaultLog:
+			member.Unfit = "it " + p.Fault.String()
+		case p.Departure != replica.Staying:
+			member.Unfit = "it stops"
+		case len(p.Unlinked) > 0:
+			member.Unfit = "it cannot reach all voters"
+		}
+		member.CaughtUp = p.CaughtUp && p.Fault == replica.NoFault && member.Unfit == ""
+		v.Members = append(v.Members, member)
+	}
+	return v
+}
 
 // ReadSettings sets the fields of v that the replicated state determines, except the members.
 func (v *View) ReadSettings(m *machine.Machine) {

@@ -36,7 +36,7 @@ interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];
   answered: boolean; connected: boolean; error?: string; silent_ms: number; lag_entries: number;
-  unacknowledged?: boolean; copy?: { received_bytes: number; size_bytes: number };
+  unacknowledged?: boolean; fault?: string; copy?: { received_bytes: number; size_bytes: number };
   role?: string; revision?: number; version?: string; up_ms?: number;
   zone?: string; never_vote?: boolean; demoted?: boolean; cluster_level?: number;
   disk?: { free_bytes: number };

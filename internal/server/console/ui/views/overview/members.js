@@ -68,7 +68,8 @@ function stateOf(member) {
   const wrong = member.wrong ?? [];
   if (member.unacknowledged && !member.copy) {
     return html`<div>
-      <${State} tone="bad">Cut off from the leader<//>
+      <${State} tone="bad">${member.fault ? "Does not work" : "Cut off from the leader"}<//>
+      ${member.fault && html`<p class="muted small">It ${member.fault}.</p>`}
       ${wrong.map(({ reason }) => html`<p class="muted small">${reason}</p>`)}
     </div>`;
   }

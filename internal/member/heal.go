@@ -1,0 +1,213 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
+)
+
+// A member that fails tells the others why. If its data is damaged, it also asks whether they can do without that data.
+
+// ErrLostEntries ends a member whose log lacks entries that it has acknowledged.
+var ErrLostEntries = replica.ErrLostEntries
+
+var errCopy = kv.Errorf(kv.FailedPrecondition, "the data directory is a copy of that of a running member, as on a cloned machine: "+
+	"start this member with another name and an empty data directory")
+
+const (
+	// healPause is the time in which a second damage needs an operator, because the disk is probably broken.
+	healPause = 24 * time.Hour
+	// healWait limits the search for the cluster, in election timeouts.
+	healWait = 12
+)
+
+// damageError is a failed start that a new copy of the data would repair.
+type damageError struct{ error }
+
+func (e *damageError) Unwrap() error { return e.error }
+
+// healingError makes Open discard the data, and continue with the identity next.
+type healingError struct {
+	error
+	next memberfile.File
+}
+
+type (
+	failureRequest struct {
+		Cause   string       `json:"failure"`
+		Cluster kv.ClusterID `json:"cluster,string"`
+		Member  kv.MemberID  `json:"member,string"`
+		// Committed is the last committed entry that is readable. It is nil unless the member wants to heal.
+		Committed *wal.Position `json:"committed,omitempty"`
+		// Recovery identifies the history of the member.
+		Recovery uint64 `json:"recovery,string"`
+	}
+	failureResponse struct {
+		// Copy means that another process runs with the ID of the member.
+		Copy bool `json:"copy,omitempty"`
+		// Addrs are the peer addresses of the other members.
+		Addrs []string `json:"addrs,omitempty"`
+	}
+)
+
+func lastRecovery(all []memberfile.Recovery) uint64 {
+	if len(all) == 0 {
+		return 0
+	}
+	return all[len(all)-1].ID
+}
+
+func newFailureRequest(id memberfile.File, cause error) failureRequest {
+	if damage, ok := errors.AsType[*damageError](cause); ok {
+		cause = damage // without the advice
+	}
+	return failureRequest{Cause: cause.Error(), Cluster: kv.ClusterID(id.ClusterID), Member: kv.MemberID(id.ID)}
+}
+
+// announceFailure lets the status of the other members show why this running member ends.
+func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
+	if n.transport == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*peercall.Unit(n.cfg.ElectionTimeout))
+	defer cancel()
+	request := newFailureRequest(n.savedMemberFile(), cause)
+	for _, p := range n.transport.Peers() {
+		if response := new(failureResponse); p.Connected && n.callPeer(ctx, p.Addr, request, response) == nil {
+			return response.Copy
+		}
+	}
+	return false
+}
+
+// heal returns a *healingError if cause is damage that the member may repair by joining again. Otherwise it returns cause,
+// with the obstacle.
+func (n *Node) heal(ctx context.Context, id memberfile.File, peers *peerHandler, cause error) error {
+	cfg := &n.cfg
+	damage, damaged := errors.AsType[*damageError](cause)
+	if !damaged || !cfg.Heal || cfg.Rejoin || cfg.KeepData || !cfg.hasPeers() || cfg.OperatorManaged {
+		return cause
+	}
+	if id.ID == 0 {
+		id, _ = memberfile.LoadPrevious(cfg.Hooks.Files, cfg.Dir)
+		id.StartCount++
+		cfg.Name = cmp.Or(cfg.Name, id.Name)
+	}
+	branches, err := memberfile.LoadBranches(cfg.Hooks.Files, cfg.Dir)
+	if err != nil || id.ClusterID == 0 || id.DataMismatch || len(branches.Others) > 0 {
+		return cause
+	}
+	if n.transport == nil {
+		if err := n.startTransport(id, peers); err != nil {
+			return errors.Join(cause, err)
+		}
+	}
+	n.log.Error("the data is damaged; asking the other members whether they can replace it", "error", damage)
+	request := newFailureRequest(id, cause)
+	request.Committed, request.Recovery = n.lastReadableCommit(), lastRecovery(branches.Recoveries)
+	response, err := n.askToHeal(ctx, request, peers)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; it does not do this by itself: %v", cause, err)
+	case response.Copy:
+		return errCopy
+	case healedRecently(id.HealedAt):
+		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
+	}
+	return &healingError{damage, memberfile.File{
+		Name: id.Name, ClusterName: id.ClusterName, RejoinAt: response.Addrs, JoinOnly: true, HealedAt: time.Now().Unix(),
+	}}
+}
+
+func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healPause }
+
+func (n *Node) lastReadableCommit() *wal.Position {
+	log, _ := wal.Verify(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal")) // covers the part before the damage
+	last := wal.Position{Index: log.State.Commit, Term: log.CommitTerm}
+	if n.snapshots != nil {
+		if list := n.snapshots.List(); len(list) > 0 && list[0].Index > last.Index {
+			last = wal.Position{Index: list[0].Index, Term: list[0].Term}
+		}
+	}
+	return &last
+}
+
+// askToHeal also tries the members that contact this one, because the damaged data contained their addresses.
+func (n *Node) askToHeal(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
+	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
+	defer cancel()
+	for {
+		for _, addr := range slices.Concat(*cmp.Or(peers.callerAddrs.Load(), new([]string)), n.configuredAddrs()) {
+			err = n.callPeer(ctx, addr, request, &response)
+			if code := kv.CodeOf(err); err == nil || code == kv.FailedPrecondition || code == kv.Unsupported {
+				return response, err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return response, errors.New("no other member with a leader responds, so this data may be needed")
+		case <-time.After(n.cfg.ElectionTimeout / 2):
+		}
+	}
+}
+
+// serveFailure records the cause of a failure. For a member that wants to heal, it succeeds only if that loses nothing.
+func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
+	if r.Cluster != n.machine.Cluster() || r.Committed != nil && r.Recovery != lastRecovery(n.histories.Recoveries()) {
+		return response, kv.Errorf(kv.FailedPrecondition, "the other members belong to a new, restored or recovered cluster")
+	}
+	known := n.machine.RemovalOf(r.Member) == machine.RemovedWhileAbsent
+	for _, m := range n.machine.Members() {
+		if m.ID != r.Member {
+			response.Addrs = append(response.Addrs, n.peerAddrs(m)...)
+			continue
+		}
+		if known = true; n.ReportOf(ctx, m) != nil { // a failed member sends no report
+			return failureResponse{Copy: true}, nil
+		}
+		n.RecordFailure(m.ID, r.Cause)
+	}
+	if r.Committed == nil {
+		return response, nil
+	}
+	// The sender runs no Raft, so this read proves that the other voters have a leader without it.
+	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
+		return response, err
+	}
+	term, err := n.wal.Term(r.Committed.Index)
+	switch {
+	case !known:
+		return response, kv.Errorf(kv.FailedPrecondition, "it is no member of the cluster any more")
+	case r.Committed.Index > n.replica.Status().Commit || err == nil && r.Committed.Term != 0 && term != r.Committed.Term:
+		return response, kv.Errorf(kv.FailedPrecondition, "it has committed entries that the cluster lacks; save its data first")
+	}
+	return response, nil
+}
+
+// discardData renames the data, and saves the identity next with a new ID. cause may be nil.
+func (c *Config) discardData(next memberfile.File, message string, cause error) error {
+	renamed, err := datadir.SetAside(c.Hooks.Files, c.Dir)
+	if err != nil {
+		return err
+	}
+	log := c.Logger
+	if cause != nil {
+		log = log.With("error", cause)
+	}
+	log.Warn(message, "old-data", renamed)
+	next.ID = membership.RandomID()
+	return memberfile.Save(c.Hooks.Files, c.Dir, next)
+}

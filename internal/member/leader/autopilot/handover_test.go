@@ -1,0 +1,65 @@
+package autopilot
+
+import (
+	"cmp"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/kv"
+)
+
+// viewWithLearners has the voters 1 to 3 in the zones a to c, and learners in zone c.
+func viewWithLearners(count int) View {
+	v := View{Self: 1, Enabled: true, TargetVoters: 3, ContactTimeout: time.Second, DeadAfter: time.Minute, RemoveAfter: time.Hour}
+	v.CanDemote = true
+	for i := range 3 + count {
+		entry := kv.Member{ID: kv.MemberID(i + 1), Name: fmt.Sprint("n", i+1), Zone: string(rune('a' + min(i, 2))), Learner: i > 2}
+		v.Members = append(v.Members, Member{Member: entry, CaughtUp: true})
+	}
+	return v
+}
+
+func TestStopKeepsTheShape(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit  func(other, voter, learner *Member)
+		moves bool
+	}{
+		"same zone":         {func(_, _, _ *Member) {}, true},
+		"worse zone":        {func(_, _, l *Member) { l.Zone = "a" }, false},
+		"majority at stake": {func(o, _, l *Member) { l.Zone, o.SilentFor = "a", 3*time.Second }, true},
+		"distant":           {func(_, _, l *Member) { l.RoundTrip = 80 * time.Millisecond }, false},
+		"distant, leaves":   {func(_, v, l *Member) { l.RoundTrip, v.Departure = 80*time.Millisecond, replica.Leaving }, true},
+		"never votes":       {func(_, _, l *Member) { l.NeverVote = true }, false},
+		"stops too":         {func(_, _, l *Member) { l.Departure = replica.Stopping }, false},
+	} {
+		v := viewWithLearners(1)
+		v.Members[2].Departure = replica.Stopping
+		c.edit(&v.Members[1], &v.Members[2], &v.Members[3])
+		if a := Decide(v).Action; (a != nil) != c.moves || v.Needs(3) != c.moves {
+			t.Errorf("%s: action %+v, needed: %v; want a handover: %v", name, a, v.Needs(3), c.moves)
+		}
+	}
+}
+
+func TestFormerMembersAreRemoved(t *testing.T) {
+	for _, c := range []struct {
+		count   int
+		how     replica.Departure
+		absent  time.Duration
+		removed int
+	}{
+		{2, replica.Stopping, time.Minute, 0}, {3, replica.Stopping, time.Minute, 3}, {3, replica.Staying, time.Minute, 0},
+		{3, replica.Stopping, 3 * time.Second, 0}, {6, replica.Stopping, 3 * time.Second, 6}, {1, replica.Staying, time.Hour, 1},
+	} {
+		v := viewWithLearners(c.count)
+		for i := range c.count {
+			m := &v.Members[3+i]
+			m.Departure, m.SilentFor, m.AbsentFor = c.how, min(c.absent, time.Minute), c.absent
+		}
+		if a := cmp.Or(Decide(v).Action, &Action{}); len(a.Remove) != c.removed {
+			t.Errorf("%+v: action %+v", c, a)
+		}
+	}
+}

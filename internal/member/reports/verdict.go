@@ -1,0 +1,86 @@
+package reports
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/kv"
+)
+
+// verdict is the part of [replica.Peers] that the status and the metrics show.
+type verdict struct {
+	Tolerance int                           `json:"tolerance"`
+	Members   map[kv.MemberID]memberVerdict `json:"members"`
+}
+
+type memberVerdict struct {
+	Fault    string        `json:"fault,omitempty"`
+	Unlinked []kv.MemberID `json:"unlinked,omitempty"`
+	lag      uint64
+}
+
+func (v *verdict) works(id kv.MemberID) bool {
+	m, known := v.Members[id]
+	return known && m.Fault == ""
+}
+
+// verdict returns nil unless this member is the leader.
+func (rep *Reporter) verdict() *verdict {
+	s := rep.host.Replica.Status()
+	if s.Role != replica.Leader {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), peercall.Unit(rep.host.ElectionTimeout)/2)
+	defer cancel()
+	peers, err := rep.host.Replica.Peers(ctx)
+	if (err != nil || peers.Term == 0) && (len(s.Voters) > 1 || s.DiskStalled) { // the only voter needs no acknowledgements
+		return nil
+	}
+	v := &verdict{peers.Tolerance, map[kv.MemberID]memberVerdict{rep.host.ID: {Fault: peers.Self.Fault.String()}}}
+	for _, p := range peers.List {
+		m := memberVerdict{Fault: p.Fault.String(), lag: p.Lag}
+		for _, id := range p.Unlinked {
+			m.Unlinked = append(m.Unlinked, kv.MemberID(id))
+		}
+		v.Members[kv.MemberID(p.ID)] = m
+	}
+	return v
+}
+
+// hearsLeader reports whether this member is connected to another one that leads.
+func (rep *Reporter) hearsLeader() bool {
+	leader := rep.host.Replica.Status().Leader
+	return rep.host.Transport != nil &&
+		slices.ContainsFunc(rep.host.Transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == leader && p.Connected })
+}
+
+type failure struct {
+	cause string
+	at    time.Time
+}
+
+// RecordFailure stores the error with which another member ends.
+func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
+	rep.failures.Store(id, failure{fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), time.Now()})
+}
+
+// knownFailures omits the members that have run again.
+func (rep *Reporter) knownFailures() map[kv.MemberID]string {
+	if rep.host.Transport == nil {
+		return nil
+	}
+	causes := map[kv.MemberID]string{}
+	for _, p := range rep.host.Transport.Peers() {
+		stored, _ := rep.failures.Load(kv.MemberID(p.ID))
+		if f, ok := stored.(failure); ok && time.Since(f.at)-p.Silent < peercall.Timeout(rep.host.ElectionTimeout) {
+			causes[kv.MemberID(p.ID)] = f.cause
+		}
+	}
+	return causes
+}
