@@ -1,7 +1,6 @@
 package simulator
 
 import (
-	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
@@ -11,8 +10,12 @@ import (
 )
 
 func (p *process) runAutopilot() {
+	p.after(p.member.sim.settings.election, p.runAutopilot)
+	p.stepAutopilot()
+}
+
+func (p *process) stepAutopilot() {
 	s := p.member.sim
-	p.after(s.settings.election, p.runAutopilot)
 	view, leads := p.autopilotView()
 	p.contacts.Update(&view, time.Duration(p.member.clock()))
 	if !leads || p.proposals.autopilotBusy || s.clientsStopped {
@@ -40,26 +43,11 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 		return v, false
 	}
 	s := p.member.sim
-	v = autopilot.View{
-		Term: kv.Term(peers.Term), Self: kv.MemberID(p.member.id), ContactTimeout: s.settings.election, ChangePending: peers.ChangePending,
-	}
-	v.ReadSettings(p.machine)
+	v = autopilot.NewView(p.machine, &peers, s.settings.election)
 	v.DeadAfter = s.settings.autopilot.deadAfter
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone, v.RemoveAfter = shape.voters, shape.leaderZone, shape.removeAfter
 	}
-	for _, m := range p.machine.Members() {
-		member := autopilot.Member{Member: m}
-		i := slices.IndexFunc(peers.List, func(peer replica.Peer) bool { return kv.MemberID(peer.ID) == m.ID })
-		if i >= 0 {
-			peer := peers.List[i]
-			member.SilentFor, member.CaughtUp, member.Lag = peer.SilentFor, peer.CaughtUp, peer.Lag
-		} else if m.ID != v.Self {
-			v.ChangePending = true
-		}
-		v.Members = append(v.Members, member)
-	}
-	v.ChangePending = v.ChangePending || len(v.Members) != len(peers.List)+1
 	return v, true
 }
 
@@ -70,16 +58,7 @@ func (p *process) executeAction(term kv.Term, a *autopilot.Action) {
 		p.step(replica.Input{Kind: replica.InputTransferLeader, Peer: uint64(a.Leader)})
 		return
 	}
-	change := &replica.ConfChange{Term: uint64(term)}
-	kinds := map[machine.MemberOp]replica.ChangeKind{
-		machine.PromoteMember: replica.AddVoter, machine.DemoteMember: replica.AddLearner,
-		machine.RemoveMember: replica.RemoveMember, machine.RemoveAbsentMember: replica.RemoveMember,
-	}
-	members := a.Changes(p.machine)
-	for _, c := range members {
-		change.Members = append(change.Members, replica.MemberChange{Kind: kinds[c.Op], ID: uint64(c.Member.ID)})
-	}
-	change.Context = machine.EncodeMembers(nil, members...)
+	change := confChange(term, a.Changes(p.machine)...)
 	s, generation := p.member.sim, p.generation
 	s.logf("%s: autopilot: %s", p.member, a.Reason)
 	p.proposals.autopilotBusy = true
@@ -95,4 +74,17 @@ func (p *process) executeAction(term kv.Term, a *autopilot.Action) {
 			s.stats.autopilotChanges++
 		}
 	})
+}
+
+func confChange(term kv.Term, members ...machine.MemberChange) *replica.ConfChange {
+	change := &replica.ConfChange{Term: uint64(term)}
+	kinds := map[machine.MemberOp]replica.ChangeKind{
+		machine.PromoteMember: replica.AddVoter, machine.DemoteMember: replica.AddLearner,
+		machine.RemoveMember: replica.RemoveMember, machine.RemoveAbsentMember: replica.RemoveMember,
+	}
+	for _, c := range members {
+		change.Members = append(change.Members, replica.MemberChange{Kind: kinds[c.Op], ID: uint64(c.Member.ID)})
+	}
+	change.Context = machine.EncodeMembers(nil, members...)
+	return change
 }

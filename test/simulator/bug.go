@@ -55,4 +55,6 @@ type replicaBug struct {
 	addVoters bool
 	// skipJournalSync completes snapshots without a sync of the journal.
 	skipJournalSync bool
+	// uncheckedRemovals makes the leader accept each removal and demotion.
+	uncheckedRemovals bool
 }

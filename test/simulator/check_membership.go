@@ -50,11 +50,16 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 		m := s.memberByID(uint64(id))
 		newVoters = slices.DeleteFunc(newVoters, func(v uint64) bool { return v == m.id })
 		silence := time.Duration(s.loop.now - max(p.member.contacts.received[m.id], p.member.contacts.leaderSince))
+		for _, peer := range p.core.Peers().List {
+			if peer.ID == m.id && slices.Contains(conf.GetVoters(), m.id) {
+				silence = max(silence, peer.FailedFor)
+			}
+		}
 		minSilence := s.settings.autopilot.deadAfter
 		if slices.ContainsFunc(a.Promote, func(id kv.MemberID) bool { return s.memberByID(uint64(id)).name() == m.name() }) {
 			minSilence = 2 * s.settings.election
 		}
-		if float64(silence) < 0.9*float64(minSilence) {
+		if float64(silence) < 0.9*float64(minSilence) && !m.stopping {
 			violate("%s removes %s, which sent its last message %v ago (leader since %v)", p.member, m, silence, time.Duration(p.member.contacts.leaderSince))
 		}
 	}
@@ -98,7 +103,7 @@ func (s *simulation) checkVoters(conf *raftpb.ConfState) {
 		}
 		names[name] = true
 	}
-	if len(conf.GetVoters())%2 == 0 {
+	if len(conf.GetVoters())%2 == 0 && !s.options.Lasting {
 		violate("even number of voters: %x", conf.GetVoters())
 	}
 }

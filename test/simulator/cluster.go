@@ -96,6 +96,7 @@ func (s *simulation) replicaOptions() replica.Options {
 		CatchUpBytes:      l.catchUpBytes,
 		CacheBytes:        l.cacheBytes,
 		MaxEntryBytes:     l.entryBytes,
+		UncheckedRemovals: s.bug().replica.uncheckedRemovals,
 		SnapshotTimeout:   10 * s.settings.election,
 	}
 }

@@ -36,6 +36,8 @@ type disk struct {
 	powerFailsIn, errorIn int
 	nextError             error
 
+	delay time.Duration // added to each write
+
 	powerLost     bool  // the power has failed, and the process must end
 	returnedError bool  // the disk has returned an error since the start of the process
 	damaged       bool  // a bit was flipped
@@ -112,7 +114,7 @@ func (d *disk) writeLatency(writes int) time.Duration {
 	if d.slowUntil > s.loop.now {
 		t += s.latencyRand.between(s.settings.election*2/10, s.settings.election*9/20)
 	}
-	t *= time.Duration(writes)
+	t = (t + d.delay) * time.Duration(writes)
 	if wait := d.stalledUntil - s.loop.now; wait > 0 {
 		t += time.Duration(wait)
 	}

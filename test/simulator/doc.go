@@ -23,6 +23,7 @@
 //   - clientHistory: the operations of all clients, whose linearizability is checked.
 //
 // With Options.Shape, a run also checks that the autopilot restores the planned shape (make shape).
+// With Options.Lasting, it checks progress, the status and planned changes during failures that never end (make lasting).
 //
 // [RunFormation] simulates the bootstrap of clusters by processes without data.
 //

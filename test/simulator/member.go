@@ -19,6 +19,8 @@ type member struct {
 	process    *process
 	retired    bool // never starts again, because its disk is damaged or lost, or because it was removed
 	paused     bool
+	failed     bool // has a failure that lasts
+	stopping   bool // has announced a clean stop
 	deferred   []func()
 
 	// state is the last state that the running process has published.

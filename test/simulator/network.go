@@ -29,7 +29,10 @@ type link struct {
 	connection  uint64 // incremented by a reset, which drops all messages of the old connection
 	lastArrival int64  // arrival time of the newest message
 	inFlight    int
-	held        [][]byte // messages that wait for the end of a cut
+	// maxBytes, if not 0, is the size above which a message is lost. If blocks is true, all later messages are lost too, as with TCP.
+	maxBytes int
+	blocks   bool
+	held     [][]byte // messages that wait for the end of a cut
 }
 
 // cutMode determines what happens to messages while the network between two members is interrupted.
@@ -90,7 +93,11 @@ func (n *network) send(r route, payload []byte) bool {
 
 func (n *network) transmit(r route, payload []byte) {
 	l := n.link(r)
-	if n.cuts[r.from][r.to] == cutDrop || len(l.held) >= n.settings.queue {
+	tooLarge := l.maxBytes != 0 && len(payload) > l.maxBytes
+	if tooLarge && l.blocks {
+		l.maxBytes = 1
+	}
+	if tooLarge || n.cuts[r.from][r.to] == cutDrop || len(l.held) >= n.settings.queue {
 		n.stats.lost++
 		return
 	}

@@ -24,6 +24,8 @@ type Options struct {
 	Faults []string
 	// Shape selects a run with few requests, in which the autopilot must restore the planned shape; see shape.go.
 	Shape bool
+	// Lasting selects a run whose failures never end; see lasting.go.
+	Lasting bool
 }
 
 // Result is the result of a simulation. Err is not nil if an invariant was violated.

@@ -205,7 +205,7 @@ func (p *process) send(m *replica.Message) {
 	to := s.memberByID(m.To)
 	s.trace.add(m.To, uint64(m.Channel))
 	s.trace.addBytes(m.Payload)
-	if (to == nil || !s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)) && m.Channel != transport.Control {
+	if (to == nil || !s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)) && m.Channel == transport.Append {
 		p.after(0, func() { p.step(replica.Input{Kind: replica.InputUnreachable, Peer: m.To}) })
 	}
 }

@@ -39,12 +39,18 @@ func (set *runSettings) drawShape(o *Options) {
 	shape := &shapeSettings{level: 1, voters: 3, spares: r.IntN(4)}
 	set.members, set.election, set.tick = pick(r, 3, 3, 5), time.Second, 100*time.Millisecond
 	set.autopilot = autopilotSettings{enabled: true, deadAfter: time.Duration(3+r.IntN(4)) * set.election, shape: shape}
+	if o.Lasting {
+		set.members = pick(r, 3, 3, 3, 5, 5, 7)
+	}
 	if shape.voters = set.members; r.chance(0.8) {
 		shape.level, shape.zones, shape.voters = machine.Level3, pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
 		shape.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
 		if shape.zones > 0 {
 			shape.leaderZone = pick(r, "", "a", "b")
 		}
+	}
+	if o.Lasting {
+		shape.voters, shape.spares, shape.removeAfter = set.members, pick(r, 0, 0, 1, 2), time.Hour
 	}
 	l := &set.workload
 	l.clients, l.pause, l.watchers, l.leaseHolders, l.valueBytes, l.compactInterval, l.authInterval = 1, 2*time.Second, 0, 0, 0, 0, 0

@@ -79,6 +79,9 @@ func newSimulation(o Options) *simulation {
 	if o.HealthyTime == 0 {
 		o.HealthyTime = 15 * time.Second
 	}
+	if o.Lasting {
+		o.Shape, o.FaultTime = true, 1
+	}
 	swarm := newRandom(o.Seed, "swarm")
 	s := &simulation{
 		options: o, settings: drawSettings(&o, swarm), faults: drawFaults(swarm, o.Faults),
@@ -113,6 +116,10 @@ func (s *simulation) run() {
 	s.startWorkload()
 	s.loop.run(int64(s.options.FaultTime))
 	s.endFaults()
+	if s.options.Lasting {
+		s.runLasting()
+		return
+	}
 	if s.options.Shape {
 		s.checkShape()
 	} else {
@@ -148,7 +155,9 @@ func (s *simulation) endFaults() {
 			m.start()
 		}
 	}
-	s.checkProgress()
+	if !s.options.Lasting {
+		s.checkProgress()
+	}
 }
 
 func (s *simulation) summary() string {

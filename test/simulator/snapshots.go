@@ -107,7 +107,7 @@ func (p *process) sendSnapshot(s replica.SnapshotTransfer) {
 	sim.loop.after(latency, func() {
 		stream := body.Bytes()
 		broken := sim.network.cuts[m.number][to.number] != cutNone || sim.network.links[m.number][to.number][channelBulk].connection != connection
-		if broken || !sim.faultsEnded && sim.faultRand.chance(0.05) {
+		if broken || sim.network.links[m.number][to.number][channelBulk].maxBytes != 0 || !sim.faultsEnded && sim.faultRand.chance(0.05) {
 			broken = true
 			stream = stream[:sim.faultRand.IntN(len(stream))]
 		}

@@ -21,6 +21,9 @@ sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, fr
 
 FORMS ?= 1000
 
+lasting: ## check progress, the status and planned changes in SEEDS (1000) simulated clusters whose failures never end
+	go test ./test/simulator -run '^TestLasting$$' -count=1 -timeout 0 -sim.start=$(START) -sim.seeds=$(SEEDS)
+
 shape: ## check that SEEDS (1000) simulated clusters return to their planned shape after outages, from seed START (1)
 	go test ./test/simulator -run '^TestShape$$' -count=1 -timeout 0 -sim.start=$(START) -sim.seeds=$(SEEDS)
 
@@ -55,6 +58,9 @@ clients: ## run Go, Python, TypeScript and shell clients together during FAULTS 
 formations: ## form FORMATIONS (20) clusters of processes in network namespaces, lose a disk and change all addresses, with seed SEED (1); needs root and iproute2
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED)
 	go -C test/programs run ./bootstrap -rounds $(FORMATIONS) -seed $(SEED) -processes 3 -expect 1
+
+deployments: ## replace three copies of an embedding program under load, 20 times one by one and 20 times all at once
+	go test -tags long ./examples/cluster -run TestDeployments -count=1 -v -deployments 20
 
 soak: ## check that seven members in zones return to their planned shape after FAULTS (30) failures, with seed SEED (1); needs root, iproute2 and nftables
 	go -C test/programs run ./soak -faults $(or $(FAULTS),30) -seed $(SEED)

@@ -33,6 +33,8 @@ type member struct {
 	host     int // index in the network
 	zone, ip string
 	dir      string
+	disk     *cluster.Disk
+	thaw     func() error // ends a fault of the disk; may be nil
 	paused   bool
 	client   atomic.Pointer[client.Client] // uses only this member; replaced after a change of ip
 }
@@ -61,6 +63,11 @@ func (c *testCluster) start(ctx context.Context) error {
 		m := &member{host: i, zone: strings.TrimRight(name, "12"), ip: cluster.Addr(0, i), dir: filepath.Join(c.Dir, name)}
 		m.Member = cluster.Member{Name: name, Program: c.Program, LogFile: m.dir + ".log", Namespace: c.network.Hosts[i]}
 		c.members = append(c.members, m)
+		disk, err := cluster.NewDisk("ext4", m.dir+".img", m.dir, diskBytes)
+		if err != nil {
+			return err
+		}
+		m.disk, m.dir = disk, filepath.Join(m.dir, "member")
 		m.Args = []string{"join", token, "--dir", m.dir}
 		if i == 0 {
 			m.Args = []string{"init", "--start", m.dir, "--cluster", "soak"}
@@ -71,7 +78,7 @@ func (c *testCluster) start(ctx context.Context) error {
 		if err := m.Start(); err != nil {
 			return err
 		}
-		_, err := m.WaitFor(regexp.MustCompile("Started " + name + "|" + name + " joined"))
+		_, err = m.WaitFor(regexp.MustCompile("Started " + name + "|" + name + " joined"))
 		if err == nil && i == 0 {
 			token, err = c.configure(m)
 		}
@@ -126,7 +133,11 @@ func (c *testCluster) connect(m *member) error {
 func (c *testCluster) close() error {
 	var errs []error
 	for _, m := range c.members {
+		errs = append(errs, thaw(c, m)) // a process that waits for a frozen disk cannot end
 		m.Kill()
+		if m.disk != nil {
+			errs = append(errs, m.disk.Remove())
+		}
 		if client := m.client.Load(); client != nil {
 			errs = append(errs, client.Close())
 		}

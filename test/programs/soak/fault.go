@@ -25,6 +25,8 @@ const (
 	oneMember scope = iota
 	oneZone
 	distantSite
+	theLeader
+	twoVoters // both work, but only one of them counts for the tolerance
 )
 
 // length selects the end of a fault.
@@ -62,8 +64,14 @@ var kinds = []kind{
 	{name: "site-link", scope: distantSite, length: untilEither, begin: cut, end: heal},
 	{name: "move-stopped", begin: each(kill), end: each(move, start)},
 	{name: "move-running", begin: each(move), mayRecover: true},
-	// A voter that receives nothing still sends pre-votes, so the autopilot does not replace it.
-	{name: "one-way", length: untilDead, begin: blockIncoming, end: heal},
+	{name: "one-way", length: untilDemoted, begin: blockIncoming, end: heal},
+	{name: "mtu", length: untilDemoted, begin: dropLarge, end: heal},
+	{name: "leader-mtu", scope: theLeader, length: untilDemoted, begin: dropLarge, end: heal},
+	{name: "one-link", scope: twoVoters, length: untilDead, begin: cutBetween, end: heal},
+	{name: "hung-disk", length: untilDemoted, begin: each(freeze), end: each(thaw)},
+	{name: "leader-hung", scope: theLeader, length: untilDemoted, begin: each(freeze), end: each(thaw)},
+	{name: "slow-disk", length: untilDemoted, begin: each(slowDown), end: each(thaw)},
+	{name: "full-disk", length: untilDemoted, begin: each(fill), end: each(empty)},
 	{name: "disk", begin: each(kill, eraseData, start)},
 }
 
@@ -89,6 +97,14 @@ func parseKinds(names string) (selected []kind, err error) {
 func cut(c *testCluster, members []*member) error { return c.network.cut(members) }
 
 func blockIncoming(c *testCluster, members []*member) error { return c.network.blockIncoming(members) }
+
+func dropLarge(c *testCluster, members []*member) error {
+	return c.network.drop("iifname "+ports(members)+" meta length gt 1400", "oifname "+ports(members)+" meta length gt 1400")
+}
+
+func cutBetween(c *testCluster, members []*member) error {
+	return c.network.drop("iifname " + ports(members) + " oifname " + ports(members))
+}
 
 func heal(c *testCluster, _ []*member) error { return c.network.drop() }
 
@@ -140,9 +156,10 @@ func eraseData(_ *testCluster, m *member) error {
 
 type fault struct {
 	kind
-	victims []*member
-	labels  []string // names and roles of the victims
-	failed  []string // member IDs that cannot acknowledge the log during the fault
+	victims  []*member
+	majority []*member // voters through which writes must resume
+	labels   []string  // names and roles of the victims
+	failed   []string  // member IDs that cannot acknowledge the log during the fault
 }
 
 // newFault selects the victims in a cluster that has the planned shape. Two of three faults of one member hit a voter.
@@ -157,12 +174,22 @@ func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Ra
 		zone, learner = distantZone, true
 	}
 	for _, s := range shape.Members {
-		if s.Zone != zone || k.scope == oneMember && s.Learner != learner {
+		selected := s.Zone == zone && (k.scope != oneMember || s.Learner == learner)
+		switch k.scope {
+		case theLeader:
+			selected = s.ID == shape.Leader
+		case twoVoters:
+			selected = s.Zone != zone && !s.Learner
+		}
+		if !s.Learner && (!selected || k.scope == twoVoters) {
+			f.majority = append(f.majority, c.members[slices.Index(memberNames, s.Name)])
+		}
+		if !selected {
 			continue
 		}
 		f.victims = append(f.victims, c.members[slices.Index(memberNames, s.Name)])
 		f.labels = append(f.labels, label(&s, shape.Leader))
-		if !k.mayRecover {
+		if !k.mayRecover && (k.scope != twoVoters || f.failed == nil) {
 			f.failed = append(f.failed, s.ID)
 		}
 	}
@@ -185,6 +212,8 @@ func (c *testCluster) inject(ctx context.Context, f *fault) error {
 		return err
 	}
 	begin, checked := time.Now(), c.claims
+	progress := make(chan error, 1)
+	go func() { progress <- c.checkProgress(ctx, f.majority) }()
 	for wait := claimDelay; ; wait = time.Second {
 		if err := cluster.Pause(ctx, wait); err != nil {
 			return err
@@ -200,8 +229,8 @@ func (c *testCluster) inject(ctx context.Context, f *fault) error {
 			return fmt.Errorf("no status, or no reaction of the autopilot, within %v; the members are %v", timeout, members)
 		}
 	}
-	if f.end == nil {
-		return nil
+	if err := <-progress; err != nil || f.end == nil {
+		return err
 	}
 	return f.end(c, f.victims)
 }

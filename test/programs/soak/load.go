@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
@@ -43,4 +44,18 @@ func (c *testCluster) checkWrites(ctx context.Context) error {
 		}
 	}
 	return c.checkProcesses()
+}
+
+// checkProgress writes a value that needs several packets through each of the members.
+func (c *testCluster) checkProgress(ctx context.Context, members []*member) error {
+	return cluster.Retry(ctx, progressLimit, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, electionTimeout)
+		defer cancel()
+		for _, m := range members {
+			if _, err := kv.Put(ctx, m.client.Load(), "large", make([]byte, 4096)); err != nil {
+				return fmt.Errorf("write through %s: %w", m.Name, err)
+			}
+		}
+		return nil
+	})
 }

@@ -4,15 +4,16 @@
 // 'concord init --start' and 'concord join', each in its own network namespace: two in each of three
 // zones, and one without a vote at a distant site. The network forwards no multicast.
 //
-// While clients write, the program injects one failure after another. During each failure, no member
-// may claim more tolerance than the cluster has. After it, the cluster must return to its planned
+// While clients write, the program injects one failure after another. During each failure, writes
+// must resume through the other voters, and no member may claim more tolerance than the cluster has.
+// After it, the cluster must return to its planned
 // shape. The program starts killed processes again, as a service manager does, but sends no command
 // of an operator after the setup. At the end, each member must return all acknowledged writes.
 //
 //	sudo go -C test/programs run ./soak -faults 30 -seed 1
 //	sudo go -C test/programs run ./soak -faults 2 -kinds zone-cut,disk -binary bin/concord
 //
-// The program needs root, the commands ip and nft, and /dev/net/tun.
+// The program needs root, the commands ip, nft, mkfs.ext4 and fsfreeze, loop devices and /dev/net/tun.
 package main
 
 import (
@@ -35,6 +36,8 @@ const (
 	electionTimeout = 1500 * time.Millisecond
 	// claimDelay is the time after a failure from which the status must be true.
 	claimDelay = 3 * electionTimeout
+	// progressLimit is the time after a failure in which writes must resume.
+	progressLimit = 10 * electionTimeout
 	// deadAfter leaves time to check the status before a learner restores the tolerance.
 	deadAfter   = 8 * time.Second
 	removeAfter = 16 * time.Second

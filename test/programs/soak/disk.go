@@ -1,0 +1,78 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/cluster"
+)
+
+// diskBytes leaves room for the renamed data directories of a member that joins again and again.
+const diskBytes = 1 << 30
+
+func freeze(_ *testCluster, m *member) error {
+	m.thaw = func() error { return fsfreeze("--unfreeze", m) }
+	return fsfreeze("--freeze", m)
+}
+
+// slowDown lets the disk work for a moment every two election timeouts.
+func slowDown(_ *testCluster, m *member) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	m.thaw = func() error { cancel(); return <-done }
+	go func() {
+		var err error
+		for err == nil && cluster.Pause(ctx, 10*time.Millisecond) == nil {
+			err = fsfreeze("--freeze", m)
+			_ = cluster.Pause(ctx, 2*electionTimeout)
+			err = errors.Join(err, fsfreeze("--unfreeze", m))
+		}
+		done <- err
+	}()
+	return nil
+}
+
+func thaw(_ *testCluster, m *member) (err error) {
+	if m.thaw != nil {
+		err, m.thaw = m.thaw(), nil
+	}
+	return err
+}
+
+func fsfreeze(flag string, m *member) error {
+	_, err := cluster.Run("fsfreeze", flag, m.disk.Dir)
+	return err
+}
+
+// fill takes all free space, and then uses up the space that the log has allocated in advance.
+func fill(c *testCluster, m *member) error {
+	f, err := os.Create(filepath.Join(m.disk.Dir, "filler"))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	size := int64(0)
+	return c.await(context.Background(), func(ctx context.Context) error {
+		for step := int64(diskBytes); step >= 4096; step /= 2 {
+			for syscall.Fallocate(int(f.Fd()), 0, size, step) == nil {
+				size += step
+			}
+		}
+		for range 4 {
+			_, err := kv.Put(ctx, m.client.Load(), "large", make([]byte, 1<<20))
+			if errors.Is(err, kv.ErrNoSpace) {
+				return nil
+			}
+		}
+		return errors.New("the member does not report a full disk")
+	})
+}
+
+func empty(_ *testCluster, m *member) error { return os.Remove(filepath.Join(m.disk.Dir, "filler")) }

@@ -1,0 +1,197 @@
+package simulator
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// A run with Options.Lasting checks the guarantees "Progress", "True status" and "Safe changes". A run whose failures end
+// cannot do that. Source of the method: tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
+
+// These limits of the guarantees are in election timeouts.
+const (
+	progressLimit = 10
+	truthLimit    = 5
+	stopLimit     = 5
+)
+
+func (s *simulation) runLasting() {
+	s.require(100, "the cluster does not reach its shape", func() bool { return s.shapeProblem() == "" && s.confIsKnown() })
+	s.wait(1 + s.faultRand.Float64())
+	scenario := pick(s.faultRand, s.checkMajorityServes, s.checkMajorityServes, s.checkMajorityServes, s.checkTruth, s.checkTruth,
+		s.checkConcurrentChanges, s.checkDeployment, s.checkSlowCluster)
+	scenario()
+}
+
+func (s *simulation) wait(timeouts float64) {
+	s.loop.run(s.loop.now + int64(timeouts*float64(s.settings.election)))
+}
+
+// require continues the run until done returns true, for at most this number of election timeouts.
+func (s *simulation) require(timeouts int, problem string, done func() bool) {
+	for i := 0; !done(); i++ {
+		if i == 4*timeouts {
+			violate("%s within %d election timeouts; the leader is %v, the voters are %v", problem, timeouts, s.leader(), s.voters())
+		}
+		s.wait(0.25)
+	}
+}
+
+// voters returns the voters in random order. The leader is the first more often than the others.
+func (s *simulation) voters() (voters []*member) {
+	for _, i := range s.faultRand.Perm(len(s.conf.GetVoters())) {
+		voters = append(voters, s.memberByID(s.conf.GetVoters()[i]))
+	}
+	if i := slices.Index(voters, s.leader()); i >= 0 && s.faultRand.chance(0.5) {
+		voters[0], voters[i] = voters[i], voters[0]
+	}
+	return voters
+}
+
+// requireWrites checks that count of the members acknowledge a write that is larger than a jumbo frame.
+func (s *simulation) requireWrites(problem string, members []*member, count, timeouts int) {
+	pending, done := map[*member]bool{}, map[*member]bool{}
+	s.require(timeouts, fmt.Sprintf("%s: no write through %d of %v", problem, count, members), func() bool {
+		for _, m := range members {
+			if pending[m] || !m.running() {
+				continue
+			}
+			pending[m] = true
+			put := kv.Op{Kind: kv.OpPut, Key: []byte("large1"), Value: fmt.Appendf(make([]byte, 9100), "%v %d", m, s.loop.now)}
+			m.propose(s.registerCommand(&command{txn: &kv.Txn{Success: []kv.Op{put}}}), func(_ any, err error) {
+				if pending[m] = err == nil; err == nil {
+					done[m] = true
+				}
+			})
+		}
+		return len(done) >= count
+	})
+}
+
+// checkMajorityServes also checks that the leadership comes to rest, and that spares replace the voters that do not work.
+func (s *simulation) checkMajorityServes() {
+	majority, broken := s.failMinority()
+	s.requireWrites("progress", majority, len(majority), progressLimit)
+	before := s.stats
+	for range 5 {
+		s.wait(5)
+		// A vote can move to a better zone, and the guarantee does not cover learners.
+		majority = slices.DeleteFunc(majority, func(m *member) bool { return !slices.Contains(s.conf.GetVoters(), m.id) })
+		s.requireWrites("progress", majority, len(majority), progressLimit)
+	}
+	if n := s.stats.elections - before.elections; n > 3 {
+		violate("progress: the leader has changed %d more times", n)
+	}
+	s.require(20, "no spare replaces a voter that does not work", func() bool {
+		isSpare := func(m *member) bool {
+			return !m.failed && !m.place.neverVote && slices.Contains(s.conf.GetLearners(), m.id)
+		}
+		return !slices.ContainsFunc(s.members, isSpare) ||
+			!slices.ContainsFunc(broken, func(m *member) bool { return slices.Contains(s.conf.GetVoters(), m.id) })
+	})
+}
+
+// checkTruth stops the voters that the status calls dispensable.
+func (s *simulation) checkTruth() {
+	majority, _ := s.failMinority()
+	s.requireWrites("progress", majority, len(majority), progressLimit)
+	s.wait(truthLimit + 5*s.faultRand.Float64())
+	var peers replica.Peers
+	s.require(progressLimit, "no leader reports the tolerance", func() bool {
+		if leader := s.leader(); leader != nil {
+			peers = leader.process.core.Peers()
+		}
+		return peers.Term != 0
+	})
+	if peers.Tolerance < 0 {
+		violate("truth: the status reports a lost majority")
+	}
+	for _, m := range s.voters()[:peers.Tolerance] {
+		m.loseData()
+	}
+	s.requireWrites(fmt.Sprintf("truth: the status promised %d failures", peers.Tolerance), s.voters(), 1, progressLimit)
+}
+
+// checkConcurrentChanges requests the removal or demotion of most voters at the same time, beside failed ones.
+func (s *simulation) checkConcurrentChanges() {
+	majority, _ := s.failMinority()
+	s.requireWrites("progress", majority, len(majority), progressLimit)
+	s.wait(truthLimit)
+	op := machine.RemoveMember
+	if s.settings.autopilot.shape.level >= machine.Level3 && s.faultRand.chance(0.5) {
+		op = machine.DemoteMember
+	}
+	for range 12 {
+		for _, m := range majority {
+			if leader := s.leader(); leader != nil && leader != m && slices.Contains(s.conf.GetVoters(), m.id) {
+				entry := kv.Member{ID: kv.MemberID(m.id), Demoted: op == machine.DemoteMember}
+				leader.proposeConfChange(confChange(0, machine.MemberChange{Op: op, Member: entry}), func(error) {})
+			}
+		}
+		s.wait(0.25)
+	}
+	s.requireWrites("safe changes", s.members, 1, progressLimit)
+}
+
+// checkDeployment replaces all members by new ones, one at a time or all at once.
+func (s *simulation) checkDeployment() {
+	old := slices.Clone(s.members)
+	if s.settings.autopilot.shape.level < machine.Level3 || len(old) > 5 {
+		s.checkTruth()
+		return
+	}
+	for batch := range slices.Chunk(old, pick(s.faultRand, 1, 2, len(old))) {
+		var added []*member
+		for _, m := range batch {
+			next := s.addMember()
+			next.place.neverVote, added = m.place.neverVote, append(added, next)
+			next.start()
+			s.requestJoin(next)
+		}
+		s.requireWrites("a new member", added, len(added), 30)
+		for _, m := range batch {
+			m.stopCleanly(s.loop.now + stopLimit*int64(s.settings.election))
+		}
+		s.require(stopLimit+1, "a stop does not end", func() bool { return !slices.ContainsFunc(batch, (*member).running) })
+		s.requireWrites("clean stops", added, len(added), progressLimit)
+	}
+}
+
+// stopCleanly does the work of Membership.Depart, and then deletes the data.
+func (m *member) stopCleanly(deadline int64) {
+	s, needed := m.sim, true
+	m.stopping = true
+	m.process.step(replica.Input{Kind: replica.InputDeparture, ID: uint64(replica.Stopping)})
+	if leader := s.leader(); leader != nil {
+		v, leads := leader.process.autopilotView()
+		needed = !leads || v.Needs(kv.MemberID(m.id))
+		leader.process.stepAutopilot()
+	}
+	if needed && s.loop.now < deadline {
+		s.loop.after(s.settings.election/20, func() { m.stopCleanly(deadline) })
+		return
+	}
+	m.crash(crashKill)
+	m.retired = true
+}
+
+// checkSlowCluster checks that a cluster whose disks are all slow keeps its leader.
+func (s *simulation) checkSlowCluster() {
+	delay, before := s.faultRand.between(s.settings.election/4, 4*s.settings.election), s.stats.elections
+	s.logf("all disks need %v", delay)
+	for _, m := range s.members {
+		m.disk.delay = delay
+	}
+	for range 3 {
+		s.requireWrites("slow disks", s.voters(), 1, 40)
+		s.wait(3 * s.faultRand.Float64())
+	}
+	if s.stats.elections != before {
+		violate("a cluster whose disks all need %v has changed its leader", delay.Round(time.Millisecond))
+	}
+}

@@ -1,0 +1,73 @@
+package simulator
+
+import (
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/replica"
+)
+
+// failMinority gives the voters outside of a random majority failures that never end. It also returns those of them that can
+// work with no leader.
+func (s *simulation) failMinority() (majority, broken []*member) {
+	voters := s.voters()
+	outside := (len(voters) - 1) / 2
+	for _, m := range voters[:1+s.faultRand.IntN(outside)] {
+		if m.failed = true; s.failForGood(m, voters) {
+			broken = append(broken, m)
+		}
+	}
+	return voters[outside:], broken
+}
+
+func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
+	r, forever := s.faultRand, s.loop.now+int64(time.Hour)
+	kind := pick(r, "crash", "pause", "hung disk", "slow disk", "full disk", "blocked appends", "links", "links", "links", "links", "links")
+	s.logf("%s fails for good: %s", m, kind)
+	switch kind {
+	case "crash":
+		m.crash(pick(r, crashKill, crashPowerLoss))
+		m.retired = true
+	case "pause":
+		m.pause()
+	case "hung disk":
+		m.disk.stalledUntil = forever
+	case "slow disk":
+		m.disk.delay = r.logUniform(s.settings.election/5, 8*s.settings.election)
+		return false
+	case "full disk":
+		m.disk.fill(forever)
+		m.process.step(replica.Input{Kind: replica.InputFault, ID: uint64(replica.FaultFull)})
+	case "blocked appends":
+		for to := range maxMembers {
+			s.network.links[m.number][to][channelAppend].maxBytes = 1
+		}
+	default:
+		others, all := slices.DeleteFunc(slices.Clone(voters), func(*member) bool { return r.chance(0.5) }), r.chance(0.3)
+		if all {
+			others = s.members
+		}
+		s.failLinks(m, others)
+		return all
+	}
+	return true
+}
+
+// failLinks drops all messages or the large ones, in one direction or in both.
+func (s *simulation) failLinks(m *member, others []*member) {
+	r := s.faultRand
+	maxBytes, blocks, directions := pick(r, 0, 0, 1400, 8500), r.chance(0.5), pick(r, []int{0}, []int{1}, []int{0, 1})
+	s.logf("links of %s to %v: directions %v lose messages above %d bytes (blocking: %v)", m, others, directions, maxBytes, blocks)
+	for _, other := range others {
+		ends := [2]int{m.number, other.number}
+		for _, d := range directions {
+			if maxBytes == 0 {
+				s.network.cut(ends[d], ends[1-d], cutDrop)
+			}
+			for channel := range channelCount {
+				l := s.network.link(route{ends[d], ends[1-d], channel})
+				l.maxBytes, l.blocks = maxBytes, blocks
+			}
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package simulator
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/member/leader/autopilot"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+// TestLasting checks progress, the status and planned changes during failures that never end.
+func TestLasting(t *testing.T) {
+	for i := range uint64(cmp.Or(*flagSeeds, 20)) {
+		o := Options{Seed: *flagStart + i, Lasting: true}
+		if *flagTrace {
+			o.Trace = os.Stderr
+		}
+		report(t, Run(o), fmt.Sprintf("go test ./test/simulator -run 'TestLasting$' -sim.start=%d -sim.seeds=1 -sim.trace", o.Seed))
+	}
+}
+
+// TestLastingDetectsBugs removes one mechanism at a time. Without notices and probes, the members judge each other by their responses.
+func TestLastingDetectsBugs(t *testing.T) {
+	need.Long(t)
+	silent := &Bug{Output: func(_ *process, out *replica.Output) {
+		forwardWithoutTerm := append([]byte{4}, make([]byte, 8)...)
+		out.Messages = slices.DeleteFunc(out.Messages, func(m replica.Message) bool { return bytes.HasPrefix(m.Payload, forwardWithoutTerm) })
+	}}
+	blind := &Bug{AutopilotView: func(_ *process, v *autopilot.View) {
+		for i := range v.Members {
+			v.Members[i].FailedFor, v.Members[i].Departure = 0, replica.Staying
+		}
+	}}
+	for bug, wanted := range map[*Bug][]string{
+		silent: {"progress:", "truth:", "has changed its leader"},
+		blind:  {"no spare replaces", "clean stops:"},
+		{replica: replicaBug{uncheckedRemovals: true}}: {"safe changes:"},
+	} {
+		for seed := uint64(1); seed <= 500 && len(wanted) > 0; seed++ {
+			result := Run(Options{Seed: seed, Lasting: true, Bug: bug}).String()
+			if i := slices.IndexFunc(wanted, func(want string) bool { return strings.Contains(result, want) }); i >= 0 {
+				t.Log(result)
+				wanted = slices.Delete(wanted, i, i+1)
+			}
+		}
+		if len(wanted) > 0 {
+			t.Errorf("no seed fails with %q", wanted)
+		}
+	}
+}
