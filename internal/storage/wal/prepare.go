@@ -153,7 +153,7 @@ func (p *preparer) prepare() {
 	p.obsolete = nil
 	next, reserve := len(p.ready) == 0 && p.err == nil, p.needsReserve() && p.err == nil
 	p.mu.Unlock()
-	err := p.removeFiles(trash, true)
+	err := p.removeFiles(trash)
 	if err == nil && next {
 		err = p.makeNext()
 	}
@@ -289,22 +289,20 @@ func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 
 // throttle limits the rate at which the next segment is filled with zeros. Before the zeros at
 // offset off are written, it waits until the current segment is full enough. If the log is idle,
-// this wait never ends, so throttle also removes obsolete segments while it waits. It keeps one of
-// them for reuse.
+// this wait never ends, so throttle also removes obsolete segments while it waits.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.zeroAt = float64(off-zeroLead) / float64(2*size)
 	for !p.stop && p.urgent == 0 && p.canWait() {
-		last := len(p.obsolete) - 1
-		if last < 1 {
+		if len(p.obsolete) == 0 {
 			p.cond.Wait()
 			continue
 		}
-		trash := p.obsolete[:last]
-		p.obsolete = p.obsolete[last:]
+		trash := p.obsolete
+		p.obsolete = nil
 		p.mu.Unlock()
-		err = p.removeFiles(trash, false) // the segment in preparation can have the name for a reused file
+		err = p.removeFiles(trash)
 		p.mu.Lock()
 		if err != nil {
 			return false, err
@@ -481,16 +479,16 @@ func (p *preparer) discard(segs []*segment) error {
 	return p.failure()
 }
 
-// removeFiles removes the files of the given segments. If the argument reuse is true, it may keep
-// one file for a later segment, but not a file that a reader still uses.
-func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
+// removeFiles removes the files of the given segments. It may keep one that no reader uses for a later
+// segment, under a name that Open does not read.
+func (p *preparer) removeFiles(segs []*segment) error {
 	for _, seg := range segs {
 		last, err := seg.release()
 		if err != nil {
 			return err
 		}
 		p.mu.Lock()
-		keep := reuse && last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize && p.averageWrite < largeWrite
+		keep := last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize && p.averageWrite < largeWrite
 		p.mu.Unlock()
 		if !keep || seg.suspect {
 			if err := p.fs.Remove(seg.path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -498,7 +496,7 @@ func (p *preparer) removeFiles(segs []*segment, reuse bool) error {
 			}
 			continue
 		}
-		spare := filepath.Join(p.dir, "spare"+freeSuffix)
+		spare := seg.path + freeSuffix
 		if err := p.fs.Rename(seg.path, spare); err != nil {
 			return fmt.Errorf("remove log segment: %w", err)
 		}

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"os"
 	"testing"
 	"testing/synctest"
 
@@ -26,6 +27,10 @@ func TestIdleLogRemovesSegments(t *testing.T) {
 		// The current segment, the next segment if it is complete, one file for reuse, and the reserve file remain.
 		if size, files := l.DiskSize(), walFiles(t, fs); size > 4*segment || len(files) > 3 {
 			t.Errorf("the log uses %d bytes in the files %v, want at most the size of 4 segments", size, files)
+		}
+		// Check does not cover an obsolete segment, so Open must not read one.
+		if _, err := fs.OpenFile(segmentPath(l.dir, l.segments[0].header.number-1), os.O_RDONLY); err == nil {
+			t.Error("an obsolete segment has kept its name")
 		}
 		for range 60 { // uses the segment that was prepared during the removal
 			must(t, l.Append(Batch{Entries: entries(l.LastIndex()+1, l.LastIndex()+2, 1, 100<<10)}))
