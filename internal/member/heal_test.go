@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -112,6 +113,22 @@ func TestRunningMemberRepairsItsFiles(t *testing.T) {
 	c.open(0)
 	checkValue(t, c.nodes[0], "k", "1")
 	checkValue(t, c.nodes[0], "later", "1")
+}
+
+func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
+	t.Parallel()
+	c, spare := newTestCluster(t, 3), newTestCluster(t, 1)
+	c.openAll()
+	c.close(2)
+	image := filepath.Join(t.TempDir(), "image")
+	checkErr(t, "copy", os.CopyFS(image, os.DirFS(c.dirs[2])), nil)
+	c.open(2)
+	peers := maps.Clone(c.peers)
+	peers["n3"] = spare.peers["n1"]
+	n, err := openWith(t.Context(), image, Name("n3"), Peers(peers["n3"], peers))
+	spare.nodes[0] = n
+	checkErr(t, "open", err, errCopy)
+	c.put(2, "k")
 }
 
 func TestVoterWithoutDirectoryEnds(t *testing.T) {

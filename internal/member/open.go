@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/peercall"
@@ -116,6 +117,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	if err := n.openState(id); err != nil {
 		return nil, n.heal(ctx, id, peers, err)
+	}
+	if n.originalRuns(ctx) {
+		return nil, errCopy
 	}
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
@@ -277,7 +281,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {
-		cfg.Transport = n.transport
+		cfg.Transport, cfg.Options.JumboFrames = n.transport, contacts.HasJumboFrames()
 		cfg.Receiving = func(from uint64) bool {
 			_, _, copying := n.replica.Receiving()
 			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)

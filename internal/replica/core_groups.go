@@ -218,6 +218,7 @@ const maxStreams = 4096
 // the leader expects next. Otherwise, it cancels all groups up to its stream number.
 func (c *Core) receiveForward(from uint64, m peerMessage) error {
 	c.requestForwarded()
+	c.peer(from).appendAt = c.runTime()
 	term, incarnation, stream, seq, count := m.fields[0], m.fields[1], m.fields[2], m.fields[3], m.fields[4]
 	if !c.isLeader() || term != c.state.Term {
 		return nil // the follower sends its groups again in the next term

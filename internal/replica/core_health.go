@@ -40,6 +40,7 @@ type peerHealth struct {
 	notice                    condition
 	applied                   uint64
 	noticeAt, probeAt, downAt int64
+	appendAt                  int64 // of the last message on Append; a ping can wait behind entries
 	report                    report
 
 	// Only the leader uses these fields.
@@ -48,7 +49,8 @@ type peerHealth struct {
 }
 
 var unknownPeer = peerHealth{
-	noticeAt: never, probeAt: never, downAt: never, report: report{at: never}, stores: pace{setAt: never, reached: never}, workedAt: never,
+	noticeAt: never, probeAt: never, appendAt: never, downAt: never,
+	report: report{at: never}, stores: pace{setAt: never, reached: never}, workedAt: never,
 }
 
 // pace measures the time by which an index follows the commit index. Progress alone does not show that a member keeps up.
@@ -101,7 +103,7 @@ func (c *Core) checkHealth() {
 	old := h.own
 	h.own.at, h.own.fault, h.own.departure, h.own.hears = now, c.ownFault(), h.departure, nil
 	for _, id := range c.conf.members {
-		if c.within(workLimit, c.peer(id).probeAt) {
+		if p := c.peer(id); c.within(workLimit, p.probeAt) && (c.within(workLimit, p.appendAt) || c.receiving(id)) {
 			h.own.hears = append(h.own.hears, id)
 		}
 		if c.within(jumboTime, h.largeAt) && c.responds(id) && !c.linked(c.id, id) { // smaller probes would hide the fault
@@ -164,6 +166,7 @@ func (c *Core) sendReports() {
 				*probe = c.encodeProbe(votes && c.conf.isVoter(c.id))
 			}
 			c.sendPeerMessage(id, transport.Control, notice)
+			c.sendPeerMessage(id, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{1: kindPing}})
 			c.out.Messages = append(c.out.Messages, Message{id, transport.Bulk, *probe})
 		}
 	}
@@ -181,7 +184,7 @@ func (c *Core) encodeProbe(withVoters bool) []byte {
 		}
 	}
 	size := probeBytes
-	if c.within(jumboTime, c.health.largeAt) {
+	if c.options.JumboFrames || c.within(jumboTime, c.health.largeAt) {
 		size = jumboProbeBytes
 	}
 	b := m.append(make([]byte, 0, size))
@@ -198,6 +201,11 @@ func (c *Core) receiveHealth(from uint64, m peerMessage) error {
 	switch m.fields[1] {
 	case kindNotice:
 		p.notice, p.applied, p.noticeAt = decodeCondition(m.fields[2]), m.fields[3], now
+	case kindPing:
+		if !c.within(workLimit, p.appendAt) {
+			c.health.checkAt = never
+		}
+		p.appendAt = now
 	case kindProbe:
 		reports, err := parseReports(m.rest, m.fields[4], now)
 		if err != nil {

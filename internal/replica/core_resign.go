@@ -50,7 +50,9 @@ func (c *Core) checkLeadership() {
 	}
 	switch {
 	case !c.within(commitLimit, t.progressAt), cutOff && !c.within(1+oneIf(next != raft.None), t.bestAt):
-		c.state.Resigned = max(c.now, 1)
+		if c.state.Resigned = max(c.now, 1); !cutOff {
+			c.state.FailedAt = c.now
+		}
 		c.stepDown()
 	case next == raft.None && !cutOff:
 		t.bestAt = now
@@ -65,9 +67,9 @@ func (c *Core) checkLeadership() {
 func (c *Core) othersAreSlow() bool {
 	voters, busy, ready := c.conf.state.GetVoters(), 0, 0
 	for _, id := range voters {
-		switch p := c.peer(id); {
-		case id == c.id || !c.responds(id):
-		case c.within(workLimit, p.noticeAt) && p.notice.busy || c.receiving(id):
+		switch p, r := c.peer(id), c.reportOf(id); {
+		case id == c.id || !c.responds(id) && r == nil:
+		case c.within(workLimit, p.noticeAt) && p.notice.busy || r != nil && r.busy || c.receiving(id):
 			busy++
 		default:
 			ready++
@@ -122,7 +124,7 @@ func (c *Core) checkDisk() {
 	if !c.isLeader() || c.conf.otherVoter(c.id) == raft.None || c.othersAreSlow() {
 		return
 	}
-	c.state.DiskHandover = c.now
+	c.state.FailedAt = c.now
 	if duration > 2*c.options.ElectionTimeout {
 		c.stepDown()
 	} else if !c.conf.transferring {

@@ -84,7 +84,7 @@ func (c *Core) finishComparison(seq uint64) {
 		}
 	}
 	if best != raft.None && !c.conf.transferring && c.now-d.leaderSince >= slowDiskHold*int64(c.options.ElectionTimeout) {
-		c.state.SlowWrite, c.state.DiskHandover = time.Duration(took), c.now
+		c.state.SlowWrite, c.state.FailedAt = time.Duration(took), c.now
 		clear(d.scores)
 		c.transferLeader(best)
 	}

@@ -246,11 +246,11 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
-	// DiskHandover is when this member last gave up leadership because of its slow or stalled disk, on the
-	// clock of Input.Now, or 0.
-	DiskHandover int64
+	// FailedAt is when this member last gave up leadership for a cause that may not show while it is a follower:
+	// a slow disk, or missing commits despite working links. It is on the clock of Input.Now, or 0.
+	FailedAt int64
 	// Resigned is when this member last stepped down because it could not commit. Yielded is when it last began a
-	// transfer because of a fault or of missing links. Both are like DiskHandover.
+	// transfer because of a fault or of missing links. Both are like FailedAt.
 	Resigned, Yielded int64
 	// Stuck means that this member has waited for five election timeouts to apply the next entry of its log.
 	Stuck bool
@@ -268,14 +268,13 @@ type State struct {
 // on the clock of Input.Now. The next log entry gets the returned time or a later one.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
 
-// diskHandoverPause is the number of election timeouts for which [State.FailedAsLeader] is true.
-const diskHandoverPause = 600
+// failedLeaderPause is the number of election timeouts for which [State.FailedAsLeader] is true.
+const failedLeaderPause = 600
 
 // FailedAsLeader reports whether the disk is stalled, or whether this member has recently been unable to lead.
 // now is the current time on the clock of Input.Now.
 func (s *State) FailedAsLeader(now int64, electionTimeout time.Duration) bool {
-	last := max(s.DiskHandover, s.Resigned)
-	return s.DiskStalled || last != 0 && now-last < diskHandoverPause*int64(electionTimeout)
+	return s.DiskStalled || s.FailedAt != 0 && now-s.FailedAt < failedLeaderPause*int64(electionTimeout)
 }
 
 // Role is a member's role in Raft.

@@ -37,6 +37,7 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 	currentTerm := m.GetTerm() >= c.state.Term
 	switch m.GetType() {
 	case raftpb.MsgApp:
+		c.peer(from).appendAt = c.runTime()
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)

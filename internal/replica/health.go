@@ -66,16 +66,18 @@ func (r *Replica) Fault() Fault { return Fault(r.fault.Load()) }
 // SetDeparture announces the end of this member to the others.
 func (r *Replica) SetDeparture(d Departure) { r.inbox.put(Input{Kind: InputDeparture, ID: uint64(d)}) }
 
-// Each voter exchanges two messages with each other member, twice per election timeout. The notice is small, and
-// uses the channel Control. The probe is larger than a packet, and uses the channel Bulk, where its loss blocks
-// nothing else. Both are forward messages with the term 0, which older programs ignore. v is a uvarint.
+// Each voter exchanges one message per channel with each other member, twice per election timeout: a notice on Control, a
+// ping on Append, and a probe on Bulk. Only the probe is larger than a packet, because its loss blocks nothing
+// else. All are forward messages with the term 0, which older programs ignore. v is a uvarint.
 //
 //	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | 0 u64
 //	probe   0 u64 | 2 u64 | 0 u64 | 0 u64 | number of reports u64 | report… | padding
+//	ping    0 u64 | 3 u64 | 0 u64 | 0 u64 | 0 u64
 //	report  member v | incarnation v | number v | age v ns | condition v | count v | count times: member v
 const (
 	kindNotice = 1
 	kindProbe  = 2
+	kindPing   = 3
 
 	probeBytes      = 1600 // above the MTU of Ethernet
 	jumboProbeBytes = 9300

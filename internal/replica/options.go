@@ -15,6 +15,8 @@ type Options struct {
 	// campaigns. Each follower adds a random time of up to the same length. The default
 	// is 10 heartbeat intervals; the minimum is 5.
 	ElectionTimeout time.Duration
+	// JumboFrames makes the member test its links with jumbo frames even before a large write.
+	JumboFrames bool
 	// TickInterval is the resolution of timers. The default is a fifth of HeartbeatInterval.
 	TickInterval time.Duration
 	// NoLeaderTimeout is how long calls wait for a leader before they fail with

@@ -48,6 +48,10 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone, v.RemoveAfter = shape.voters, shape.leaderZone, shape.removeAfter
 	}
+	for i := range v.Members { // as Membership.askSuccessors does
+		m := s.memberByID(uint64(v.Members[i].ID))
+		v.Members[i].CannotLead = v.Members[i].CannotLead || s.options.Lasting && m.state.FailedAsLeader(m.clock(), s.settings.election)
+	}
 	return v, true
 }
 

@@ -75,7 +75,11 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 
 // checkMajorityServes also checks that the leadership comes to rest, and that spares replace the voters that do not work.
 func (s *simulation) checkMajorityServes() {
-	majority, broken := s.failMinority()
+	fail := s.failMinority
+	if s.faultRand.chance(0.1) {
+		fail = s.loseEntriesOfLeader
+	}
+	majority, broken := fail()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
 	before := s.stats
 	for range 5 {

@@ -20,6 +20,16 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	return voters[outside:], broken
 }
 
+// loseEntriesOfLeader is a failure that no probe shows.
+func (s *simulation) loseEntriesOfLeader() (majority, broken []*member) {
+	leader := s.leader()
+	s.logf("the large entries of %s are lost for good", leader)
+	for to := range maxMembers {
+		s.network.links[leader.number][to][channelAppend].maxBytes = 4000
+	}
+	return slices.DeleteFunc(s.voters(), func(m *member) bool { return m == leader }), nil
+}
+
 func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
 	r, forever := s.faultRand, s.loop.now+int64(time.Hour)
 	kind := pick(r, "crash", "pause", "hung disk", "slow disk", "full disk", "blocked appends", "links", "links", "links", "links", "links")

@@ -44,6 +44,12 @@ func MachineNetwork(listen net.Addr) *Network {
 	}}
 }
 
+// HasJumboFrames reports whether this machine can send packets that are too large for ordinary Ethernet.
+func HasJumboFrames() bool {
+	all, _ := net.Interfaces() // after an error, large writes still enable the test
+	return slices.ContainsFunc(all, func(i net.Interface) bool { return i.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp && i.MTU > 1500 })
+}
+
 func machineIPs() (ips []netip.Addr) {
 	addrs, _ := net.InterfaceAddrs() // after an error, Route finds no replacement either
 	for _, addr := range addrs {
@@ -153,6 +159,10 @@ func (a *Addresses) learn(own, other *Card) {
 		if old := a.announced[id]; isMember(id) && next.newerThan(old) {
 			a.announced[id], changed = next, changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
+	}
+	// A copy of this member, or a run whose directory was replaced by an older one, has announced another address.
+	if known := other.Announced[own.Member]; len(known.Addrs) > 0 && !a.own.newerThan(known) && !slices.Equal(known.Addrs, a.own.Addrs) {
+		a.own.Start, a.own.Change, changed = known.Start, known.Change+1, true
 	}
 	record(other.Member, other.Address)
 	for id, next := range other.Announced {

@@ -28,3 +28,12 @@ func TestAddressesFollowMachine(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberRefutesTheAddressOfItsCopy(t *testing.T) {
+	a := NewAddresses(kv.Member{ID: 1, PeerAddrs: []string{"original:1"}}, 1, nil, nil)
+	copied := Announcement{Addrs: []string{"copy:1"}, Start: 2}
+	a.learn(&Card{Member: 1}, &Card{Member: 2, Announced: map[kv.MemberID]Announcement{1: copied}})
+	if own := a.announcement(); !own.newerThan(copied) || own.Addrs[0] != "original:1" {
+		t.Errorf("%+v does not replace %+v", own, copied)
+	}
+}

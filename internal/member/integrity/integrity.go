@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/stats"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -38,14 +39,16 @@ type Host struct {
 
 // checker tells the replica about the faults of its storage.
 type checker struct {
-	host                          Host
-	unit                          time.Duration // the election timeout, unless that is very short
-	detached, unwritable, damaged atomic.Bool
-	probeStart                    atomic.Pointer[time.Time]
+	host                                Host
+	unit                                time.Duration // the election timeout, unless that is very short
+	detached, unwritable, damaged, full atomic.Bool
+	probeStart                          atomic.Pointer[time.Time]
 }
 
 const (
 	poll = time.Second / 4
+	// minFree is the size of a log segment. With less space, only the files that the log has prepared accept writes.
+	minFree = 16 << 20
 	// These times are in units.
 	probeInterval, probeLimit = 2, 2
 	lossDelay                 = 5  // the same command may delete the directories of the other members too
@@ -77,7 +80,7 @@ func (c *checker) publish(ctx context.Context) error {
 			fault = replica.FaultNoDirectory
 		case c.unwritable.Load() || started != nil && time.Since(*started) > probeLimit*c.unit:
 			fault = replica.FaultStalled
-		case c.host.WAL.DiskFull():
+		case c.host.WAL.DiskFull() || c.full.Load():
 			fault = replica.FaultFull
 		case c.damaged.Load():
 			fault = replica.FaultDamaged
@@ -106,9 +109,11 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 	return nil
 }
 
-// probeDisk finds a hung disk while no client writes, so that the status does not count on it.
+// probeDisk finds a hung or full disk while no client writes, so that the status does not count on it.
 func (c *checker) probeDisk(ctx context.Context) error {
 	for logged, idle := uint64(0), 0; sleep(ctx, c.unit); idle++ {
+		size, free := stats.DiskSpace(c.host.Dir)
+		c.full.Store(size > 0 && free < minFree)
 		s := c.host.Replica.Status()
 		if s.LastIndex != logged && !c.unwritable.Load() {
 			logged, idle = s.LastIndex, 0

@@ -46,7 +46,8 @@ type testCluster struct {
 	root    client.Config // credentials of the first member
 	writes  cluster.Writes
 
-	claims, claimsAtRisk int // checked status responses: all, and those while the true tolerance was 0
+	diskHasHung          bool // in the leader zone
+	claims, claimsAtRisk int  // checked status responses: all, and those while the true tolerance was 0
 }
 
 // start creates the network and the cluster. The caller must call close, also after an error.

@@ -39,9 +39,9 @@ func slowDown(_ *testCluster, m *member) error {
 	return nil
 }
 
-func thaw(_ *testCluster, m *member) (err error) {
+func thaw(c *testCluster, m *member) (err error) {
 	if m.thaw != nil {
-		err, m.thaw = m.thaw(), nil
+		err, m.thaw, c.diskHasHung = m.thaw(), nil, c.diskHasHung || m.zone == leaderZone
 	}
 	return err
 }

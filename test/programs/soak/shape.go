@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -30,14 +31,16 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	if err != nil {
 		return all[0], fmt.Errorf("request the status of the autopilot: %w", err)
 	}
-	if len(autopilot.Judgement) > 0 {
+	// A leader whose disk has hung stays a follower for 600 election timeouts.
+	barred := len(autopilot.Judgement) == 1 && c.diskHasHung && strings.Contains(autopilot.Judgement[0], "recently given up")
+	if len(autopilot.Judgement) > 0 && !barred {
 		return all[0], fmt.Errorf("the autopilot is not at rest: %q", autopilot.Judgement)
 	}
 	var requests errgroup.Group
 	for i, m := range c.members {
 		requests.Go(func() (err error) {
 			if all[i], err = m.client.Load().ClusterStatus(ctx); err == nil {
-				err = c.checkShape(&all[i])
+				err = c.checkShape(&all[i], barred)
 			}
 			if err == nil {
 				err = c.writes.Put(ctx, m.client.Load())
@@ -53,7 +56,7 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 }
 
 // checkShape returns the first difference between a status and the planned shape.
-func (c *testCluster) checkShape(s *client.ClusterStatus) error {
+func (c *testCluster) checkShape(s *client.ClusterStatus, anyLeader bool) error {
 	var names, votes []string
 	for _, m := range s.Members {
 		names = append(names, m.Name)
@@ -79,7 +82,7 @@ func (c *testCluster) checkShape(s *client.ClusterStatus) error {
 			return fmt.Errorf("%s has lost its settings: %+v", got.Name, got.Member)
 		case !slices.Equal(got.PeerAddrs, []string{want.ip + ":2380"}) || !slices.Equal(got.ClientAddrs, []string{want.ClientAddr}):
 			return fmt.Errorf("%s has the addresses %v and %v, want %s", got.Name, got.PeerAddrs, got.ClientAddrs, want.ip)
-		case got.ID == s.Leader && got.Zone != leaderZone:
+		case got.ID == s.Leader && got.Zone != leaderZone && !anyLeader:
 			return fmt.Errorf("the leader is %s, want one in zone %s", got.Name, leaderZone)
 		}
 	}
