@@ -39,8 +39,8 @@ paths:
     get:
       summary: Get the status of all members and a summary.
       description: |-
-        The member requests the status of all other members and waits for at most
-        one second. It does not need a quorum.
+        The member requests the status of all other members and waits for about
+        one election timeout. It does not need a quorum.
       responses:
         "200":
           description: Done.
@@ -1229,6 +1229,64 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getLimits
+  /v1/auth/offboard:
+    post:
+      summary: End the credentials of a user, token or machine, and those that it has created.
+      description: |-
+        The tokens of current members, the caller's credential and the last root credential remain.
+
+        Requires the role root or concord:auth.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/OffboardRequest'}, example: {"who": "dave", "dry_run": true}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Offboarding'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postAuthOffboard
+  /v1/auth/expired-tokens:
+    get:
+      summary: List the access tokens that have expired in the last week; at most 1,000, from feature level 4.
+      description: Requires the role root or concord:auth.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ExpiredTokens'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthExpiredTokens
+  /v1/cluster/secret-keys:
+    get:
+      summary: Get the rules for the keys whose values the command line and the console hide.
+      description: The API itself returns all values that the caller may read.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/SecretKeys'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterSecretKeys
+    patch:
+      summary: Add or remove rules for secret keys. This needs feature level 4.
+      description: Requires the role root or concord:cluster.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/SecretKeysChange'}, example: {"patterns": ["*password*"]}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/SecretKeys'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: patchClusterSecretKeys
   /v1/login:
     post:
       summary: Check a password or a token, and store the token in a cookie.
@@ -1855,7 +1913,8 @@ components:
         error: {type: string, description: The reason why the member did not respond.}
         silent_ms: {type: integer, format: int64, description: The time since another member last received a message from this member.}
         connected: {type: boolean, description: Whether the leader is connected to this member.}
-        unacknowledged: {type: boolean, description: True if the leader receives no acknowledgements from this member.}
+        unacknowledged: {type: boolean, description: 'True if the member does not receive, store and apply the log in time.'}
+        fault: {type: string, description: 'The reason for unacknowledged, for example: has a full disk.'}
         lag_entries: {type: integer, format: int64, description: The number of entries that the leader has committed and the member has not applied.}
         lag_ms: {type: integer, format: int64, description: 'The age of the oldest of these entries, with a precision of 0.1 s.'}
         round_trip_us: {type: integer, format: int64, description: The round-trip time from the leader; 0 if unknown.}
@@ -2957,6 +3016,53 @@ components:
         request_bytes: {type: integer, format: int64, description: The maximum size of all keys and values of a request.}
         ops: {type: integer, description: 'The maximum number of conditions, and of operations, in a transaction.'}
         depth: {type: integer, description: The maximum depth of nested transactions.}
+    OffboardRequest:
+      type: object
+      required: [who]
+      properties:
+        who: {type: string, description: 'user:NAME, token:NAME, machine:NAME, or a name for all three. It need not exist any more.'}
+        keep: {type: array, items: {type: string}, description: Users and tokens that remain.}
+        dry_run: {type: boolean}
+    Offboarding:
+      type: object
+      required: [credentials]
+      properties:
+        credentials: {type: array, items: {$ref: '#/components/schemas/OffboardingStep'}}
+    OffboardingStep:
+      type: object
+      required: [credential, action, reason, root]
+      properties:
+        credential: {type: string, description: 'user:NAME or token:NAME.'}
+        action: {type: string, enum: [revoke, delete, disable-password, keep, unknown]}
+        reason: {type: string}
+        root: {type: boolean, description: Whether it has the role root.}
+    ExpiredTokens:
+      type: object
+      required: [expired]
+      properties:
+        expired: {type: array, items: {$ref: '#/components/schemas/ExpiredToken'}}
+    ExpiredToken:
+      type: object
+      required: [id, name, creator, expired_at]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        creator: {type: string}
+        expired_at: {type: string, format: date-time}
+    SecretKeys:
+      type: object
+      required: [prefixes, patterns, excluded, expression]
+      properties:
+        prefixes: {type: array, items: {type: string}}
+        patterns: {type: array, items: {type: string}}
+        excluded: {type: array, items: {type: string}, description: The prefixes that the history excludes. They are secret too.}
+        expression: {type: string, description: 'A regular expression for all of these, with the flags i and s. Empty without rules.'}
+    SecretKeysChange:
+      type: object
+      properties:
+        prefixes: {type: array, items: {type: string}}
+        patterns: {type: array, items: {type: string}, description: 'Each matches a whole key, or its rest after a slash. * stands for any text.'}
+        remove: {type: boolean}
     Login:
       type: object
       description: Either user and password, or token.

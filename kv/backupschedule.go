@@ -100,7 +100,7 @@ type StoredBackupSchedule struct {
 	// do not use any destination.
 	Paused bool
 	// Marker is the name of a file that identifies a directory. Members do not use a directory that lacks this file.
-	// It is empty for a bucket.
+	// For a bucket, it is empty, or records from feature level 4 that the server is not AWS.
 	Marker string
 }
 

@@ -253,6 +253,11 @@ var pageRows = map[string]page{
 	"GET /v1/log-level": {need: profiles},
 	"PUT /v1/log-level": {need: cluster, body: invalidBody},
 
+	"POST /v1/auth/offboard":        {need: auth, body: invalidBody},
+	"GET /v1/auth/expired-tokens":   {need: auth},
+	"GET /v1/cluster/secret-keys":   {need: anyUser},
+	"PATCH /v1/cluster/secret-keys": {need: cluster, body: invalidBody},
+
 	// A token may list itself and check its own access.
 	"GET /v1/auth/tokens":           {need: ownToken},
 	"POST /v1/auth/tokens":          {need: auth, body: invalidBody},

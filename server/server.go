@@ -147,14 +147,22 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 		log.Warn("the server refuses some functions, because a wrapper of the member hides them or changes keys or values",
 			"functions", found.Hidden)
 	}
-	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities}
+	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Access: found.Access}
+}
+
+func (s *Server) auditLogLevel(ctx context.Context, level string) {
+	if s.member.Access != nil {
+		s.member.Access.Audit(ctx, "log-level change", s.member.Cluster.Status().Member.String(), level)
+	}
 }
 
 func (s *Server) newHTTPServer() *http.Server {
 	cfg := s.cfg.HTTP
 	s.router = router.New(s.gate, s.limits, s.metrics)
 	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
-	more := append(adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger), adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute())
+	more := adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger, s.auditLogLevel)
+	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute())
+	more = append(more, adminapi.AccessRoutes(wiring.Member{Capabilities: s.member.Caps, Access: s.member.Access})...)
 	s.router.AddAPI(s.member.Store, append(more, s.joinRoutes()...)...)
 	pages.AddIndex(s.router, cfg.Console)
 	pages.AddHealth(s.router, s.ready)

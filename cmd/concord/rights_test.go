@@ -88,7 +88,7 @@ func commandCases(etcd, consul string) []commandCase {
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{
-			"audit",
+			"audit", "auth offboard nobody",
 			"auth enable", "user add insider --no-password", "user get root", "user ls", "user del nobody", "user grant nobody none", "user revoke nobody none",
 			"role add inside", "role get root", "role ls", "role del none", "role grant none read k", "role revoke none k",
 			"token create --role nosuch", "token revoke nosuch", "token set nosuch --rate 1", "token suspend nosuch", "token resume nosuch",
@@ -96,8 +96,8 @@ func commandCases(etcd, consul string) []commandCase {
 		{insiderOrAdmin, []string{"can user:insider read in/key"}},
 		{backupOperator, []string{"backup create -"}},
 		{telemetryReader, []string{"log-level", "top --callers --once --interval 100ms"}},
-		{anyCaller, []string{"cluster leases"}},
-		{clusterAdmin, []string{"cluster leases --protect=false"}},
+		{anyCaller, []string{"cluster leases", "cluster secret-keys"}},
+		{clusterAdmin, []string{"cluster leases --protect=false", "cluster secret-keys --prefix s/"}},
 		{rootOnly, []string{
 			"get --prefix ''", "import etcd --endpoint " + etcd, "auth disable", "user grant insider root", "token create --role root", "cluster invite",
 			"cluster rotate-keys",

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
+	"github.com/concord-kv/concord/internal/layout/secretkey"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -16,12 +17,13 @@ import (
 type Access struct {
 	tables  *auth.Tables
 	retired []machine.Fingerprint
+	secrets secretkey.Rules
 	revoked []string // the keys of package revokedkey
 }
 
 // Access returns the credentials and the retired keys of the state.
 func (s *State) Access() (Access, error) {
-	a := Access{tables: s.machine.AuthTables(), retired: s.machine.RetiredKeys()}
+	a := Access{tables: s.machine.AuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	view, prefix := s.machine.View(), []byte(revokedkey.Prefix)
 	defer view.Close()
 	res, err := view.Range(&kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true})
@@ -66,6 +68,9 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		more := s.machine.EndAccess(step, later.retired)
 		ended.Changes, ended.Root = append(ended.Changes, more.Changes...), ended.Root || more.Root
 		revoked = append(revoked, later.revoked...)
+		if later.secrets.Expression() != "" && s.machine.ApplyOffline(machine.EncodeSecretKeys(nil, later.secrets, false)) != nil {
+			ended.Changes = append(ended.Changes, "secret keys: the later rules could not be applied; add them again")
+		}
 	}
 	slices.Sort(revoked)
 	var puts []kv.Op // otherwise --root-token-file would add a revoked token again

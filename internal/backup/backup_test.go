@@ -68,7 +68,9 @@ type snapshots struct{ *snapshot.Store }
 
 func (s snapshots) Open(i uint64) (io.ReadCloser, error) { return s.Store.Open(i) }
 
-func start(t testing.TB, dir string) *member {
+func start(t testing.TB, dir string) *member { return startAt(t, dir, nil) }
+
+func startAt(t testing.TB, dir string, wall func() int64) *member {
 	t.Helper()
 	id, err := memberfile.Load(vfs.OS(), dir)
 	if err != nil {
@@ -83,7 +85,7 @@ func start(t testing.TB, dir string) *member {
 		t.Fatal(err)
 	}
 	n := &member{Store: store, m: machine.New(machine.Options{}), hashes: map[uint64]uint64{}}
-	n.Replica, err = replica.New(replica.Config{ID: id.ID, Cluster: id.ClusterID, Machine: n.m, Log: log, Snapshots: snapshots{store}})
+	n.Replica, err = replica.New(replica.Config{ID: id.ID, Cluster: id.ClusterID, Machine: n.m, Log: log, Snapshots: snapshots{store}, Wall: wall})
 	if err != nil {
 		t.Fatal(err)
 	}

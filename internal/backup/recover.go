@@ -61,6 +61,12 @@ func Started(dir string) (bool, error) {
 	return f.ClusterID != 0, err
 }
 
+// ClusterOf returns the cluster of the member in dir, or 0 if it is unknown.
+func ClusterOf(dir string) kv.ClusterID {
+	f, _ := memberfile.Load(vfs.OS(), dir)
+	return kv.ClusterID(f.ClusterID)
+}
+
 func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err error) {
 	defer func() {
 		if err != nil {

@@ -22,4 +22,6 @@ func (n *Node) Capabilities() kv.Capabilities {
 }
 
 // Wiring returns all functions that a server can use.
-func (n *Node) Wiring() wiring.Member { return wiring.Member{Capabilities: n.Capabilities()} }
+func (n *Node) Wiring() wiring.Member {
+	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access}
+}

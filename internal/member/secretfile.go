@@ -52,6 +52,7 @@ func (n *Node) newKeyHost() *keyhost.Host {
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
 			return n.propose(asCluster(ctx), nil, encode)
 		},
+		Audit:         func(ctx context.Context, action, target, details string) { n.Audit(ctx, action, target, details) },
 		UseSecretFile: func(path string) { n.secretFile.Store(&path) },
 		Secrets: func() (ids []string, outdated int) {
 			if n.keys == nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi/queuesapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/servicesapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/kv"
 )
@@ -55,9 +56,10 @@ func main() {
 // routes returns all routes. Their handlers have no member, and are never called.
 func routes() []httpapi.Route {
 	return slices.Concat(
-		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil), keysapi.Routes(keysapi.Config{}),
+		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil, nil), keysapi.Routes(keysapi.Config{}),
 		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
+		adminapi.AccessRoutes(wiring.Member{}),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
 		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
 	)

@@ -25,6 +25,12 @@ type bucket struct {
 	name, prefix string // prefix is empty or ends with a slash
 }
 
+// AtAWS reports whether s is a bucket, and whether its server belongs to AWS.
+func AtAWS(s Store) (isBucket, atAWS bool) {
+	b, isBucket := s.(*bucket)
+	return isBucket, isBucket && strings.HasSuffix(strings.TrimSuffix(b.core.EndpointURL().Hostname(), ".cn"), ".amazonaws.com")
+}
+
 // openBucket opens BUCKET/PREFIX. Its errors contain no URL, which could contain a password.
 func openBucket(path string, o Options) (*bucket, error) {
 	name, prefix, _ := strings.Cut(path, "/")

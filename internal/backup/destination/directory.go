@@ -138,3 +138,23 @@ func (d *directory) Delete(_ context.Context, name string) error {
 	}
 	return nil
 }
+
+// IsPrivate reports whether dir is below a mount of systemd's PrivateTmp.
+func IsPrivate(dir string) bool {
+	mounts, _ := os.ReadFile("/proc/self/mountinfo") // only Linux has it
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	return isPrivate(dir, string(mounts))
+}
+
+// isPrivate reads the root and the mount point of each mount; see proc_pid_mountinfo(5).
+func isPrivate(dir, mounts string) (private bool) {
+	longest := 0
+	for line := range strings.Lines(mounts) {
+		if f := strings.Fields(line); len(f) > 4 && len(f[4]) >= longest && strings.HasPrefix(dir+"/", f[4]+"/") {
+			private, longest = strings.Contains(f[3], "/systemd-private-"), len(f[4])
+		}
+	}
+	return private
+}

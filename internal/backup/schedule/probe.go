@@ -61,6 +61,10 @@ func (p probe) run(ctx context.Context) ([]string, error) {
 	}
 	done := make(chan result, 1)
 	go func() {
+		if !destination.IsURL(p.store.String()) && destination.IsPrivate(p.store.String()) {
+			done <- result{err: fmt.Errorf("%v is in a private temporary directory, which systemd deletes when the service stops", p.store)}
+			return
+		}
 		markers, err := p.markers(ctx)
 		if err == nil && !p.onlyMarkers {
 			err = p.roundTrip(ctx)
@@ -144,6 +148,9 @@ func (p probe) put(ctx context.Context, name, text string) error {
 // roundTrip writes, reads and deletes an object.
 func (p probe) roundTrip(ctx context.Context) error {
 	name, text := p.object, rand.Text()
+	if !p.mayDelete { // a locked bucket also forbids overwriting
+		name += "-" + text
+	}
 	if err := p.put(ctx, name, text); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/backup/destination"
 	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,6 +23,7 @@ import (
 type Host interface {
 	Member
 	MemberID() kv.MemberID
+	ClusterLevel() uint32
 	// AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.
 	AppliedSchedule() (kv.StoredBackupSchedule, <-chan struct{})
 	// Reports requests the reports of all members.
@@ -71,6 +73,15 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
+// serverMarker is the marker of a bucket that is not at AWS. A bucket of that name at AWS can belong to anybody. No marker
+// file has a dot in its name.
+const serverMarker = "other.server"
+
+func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
+	s.Marker, found = strings.CutPrefix(s.Marker, serverMarker)
+	return found
+}
+
 func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 	return a.Version == b.Version && a.Paused == b.Paused
 }
@@ -92,9 +103,10 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 			"destination", s.Destination)
 		return
 	}
+	otherServer := takeServerMarker(&stored)
 	m := &monitor{Runner: r, stored: stored}
-	cfg, err := r.config(&s)
-	for ; err != nil; cfg, err = r.config(&s) {
+	cfg, err := r.config(&s, otherServer)
+	for ; err != nil; cfg, err = r.config(&s, otherServer) {
 		stats.Failure = err.Error()
 		r.Host.SetStats(stats)
 		m.publish(s.Destination, nil, err)
@@ -122,7 +134,7 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 }
 
 // config sets the intervals of its result even after an error. Errors omit the recipients, which could be private keys.
-func (r *Runner) config(s *kv.BackupSchedule) (cfg Config, err error) {
+func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,
 		UploadInterval: cmp.Or(r.UploadInterval, defaultUploadInterval), marks: &r.marks,
@@ -132,6 +144,9 @@ func (r *Runner) config(s *kv.BackupSchedule) (cfg Config, err error) {
 	}
 	if cfg.Store, err = r.Open(s.Destination); err != nil {
 		return cfg, fmt.Errorf("invalid destination: %w", err)
+	}
+	if _, atAWS := destination.AtAWS(cfg.Store); atAWS && otherServer {
+		return cfg, errors.New("the bucket is not at AWS, but this member has no S3 endpoint: copy the S3 settings of the other members")
 	}
 	return cfg, nil
 }
@@ -177,7 +192,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	if err := next.Check(); err != nil {
 		return old, err
 	}
-	cfg, err := r.config(&next.BackupSchedule)
+	cfg, err := r.config(&next.BackupSchedule, takeServerMarker(&next) && c.Destination == nil)
 	if err != nil {
 		return old, kv.Errorf(kv.InvalidArgument, "%w", err)
 	}
@@ -193,6 +208,9 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	}
 	if next.Marker == "" && !destination.IsURL(next.Destination) {
 		next.Marker = markers[0]
+	}
+	if isBucket, atAWS := destination.AtAWS(cfg.Store); isBucket && !atAWS && r.Host.ClusterLevel() >= machine.Level4 {
+		next.Marker = serverMarker
 	}
 	return next, next.Check()
 }

@@ -45,6 +45,8 @@ type LimitError struct {
 	Last time.Time
 	// First is the first time that can be restored. It is set only if Last is zero.
 	First time.Time
+
+	newestIntact bool
 }
 
 // Unwrap returns the cause.
@@ -52,6 +54,8 @@ func (e *LimitError) Unwrap() error { return e.Cause }
 
 func (e *LimitError) Error() string {
 	switch {
+	case e.newestIntact:
+		return fmt.Sprintf("%v; the newest state, of %s, can still be restored", e.Cause, e.Time())
 	case !e.Last.IsZero():
 		return fmt.Sprintf("%v; the last time that can be restored is %s", e.Cause, e.Time())
 	case !e.First.IsZero():
@@ -353,6 +357,9 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			locked++
 		case lacksKey, errors.Is(err, ErrUnreadable):
 			return nil, err
+		case err != nil && until != noLimit:
+			errs = append(errs, fmt.Errorf("%w; this affects the times from %s to %s",
+				err, base.To.Local().Format(time.RFC3339), r.Series.Fulls[i+1].To.Local().Format(time.RFC3339)))
 		case err != nil:
 			errs = append(errs, err)
 		}
@@ -366,7 +373,7 @@ func (r *Reader) withLastTime(ctx context.Context, cause error) error {
 	b, err := r.Rebuild(ctx, time.Time{})
 	if err == nil {
 		b.Close()
-		return &LimitError{Cause: cause, Last: b.Time}
+		return &LimitError{Cause: cause, Last: b.Time, newestIntact: true}
 	}
 	if limit, ok := errors.AsType[*LimitError](err); ok {
 		return &LimitError{Cause: cause, Last: limit.Last}

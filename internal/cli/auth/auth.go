@@ -14,8 +14,8 @@ import (
 
 // NewAuthCommand returns the command 'concord auth'.
 func NewAuthCommand(std cmdutil.Streams) *cobra.Command {
-	return cmdutil.NewGroup("auth", "Enable and disable authentication", "",
-		newAuthEnableCommand(std), newAuthDisableCommand(std), newAuthStatusCommand(std))
+	return cmdutil.NewGroup("auth", "Enable and disable authentication, and offboard people", "",
+		newAuthEnableCommand(std), newAuthDisableCommand(std), newAuthStatusCommand(std), newOffboardCommand(std))
 }
 
 func newAuthEnableCommand(std cmdutil.Streams) *cobra.Command {

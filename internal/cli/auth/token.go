@@ -1,9 +1,11 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -50,7 +52,8 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 			"the token to standard error.\n\n" +
 			"The roles are those of 'concord role', where root has all permissions. The roles\n" +
 			"concord:cluster, concord:auth, concord:backup and concord:telemetry permit parts of\n" +
-			"the administration, but no access to keys.",
+			"the administration. They permit no requests for keys, but concord:auth can create tokens\n" +
+			"for all keys, concord:backup can copy them, and concord:cluster can erase the audit.",
 		Example: "  concord token create --name web --prefix app/ --allow read --ttl 720h > web.token\n" +
 			"  concord token create --role concord:backup\n  concord token create --name alice --role root --login",
 		Args:        cobra.NoArgs,
@@ -205,9 +208,14 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			expired, _ := c.ExpiredTokens(ctx) // only for administrators, and not from older members
 			if env.Format == "json" {
-				return output.PrintJSON(env.Out, wire.FromTokens(all, h))
+				return output.PrintJSON(env.Out, struct {
+					wire.Tokens
+					Expired []client.ExpiredToken `json:"expired,omitempty"`
+				}{wire.FromTokens(all, h), expired})
 			}
+			defer noteExpired(env.Err, expired)
 			var rows [][]string
 			for i := range all {
 				rows = append(rows, tokenRow(&all[i], h.Time))
@@ -216,6 +224,16 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			return output.PrintTable(env.Out, header, rows)
 		})
 	})
+}
+
+func noteExpired(w io.Writer, all []client.ExpiredToken) {
+	const shown = 10
+	for _, t := range all[max(0, len(all)-shown):] {
+		fmt.Fprintf(w, "expired: %s at %s\n", output.ReplaceUnprintable(tokenLabel(t.ID, t.Name)), cmdutil.LocalTime(t.ExpiredAt))
+	}
+	if len(all) > shown {
+		fmt.Fprintf(w, "%d more tokens have expired in the last week; -o json lists them\n", len(all)-shown)
+	}
 }
 
 func tokenRow(t *kv.AccessToken, now kv.Time) []string {
@@ -268,6 +286,7 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer noteDescendants(ctx, env, c, "token:"+cmp.Or(t.Name, t.ID))
 			revoked := wire.RevokedToken{ID: t.ID, Name: t.Name, Header: wire.FromHeader(t.Header)}
 			return env.PrintValue(revoked, "token "+tokenLabel(t.ID, t.Name)+" revoked")
 		})

@@ -70,7 +70,11 @@ func newUserDelCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeAuth(ctx, env, "user "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
-			return c.DeleteUser(ctx, args[0])
+			h, err := c.DeleteUser(ctx, args[0])
+			if err == nil {
+				noteDescendants(ctx, env, c, "user:"+args[0])
+			}
+			return h, err
 		})
 	})
 }

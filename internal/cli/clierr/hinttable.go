@@ -129,7 +129,8 @@ var hints = []hint{
 	{is: client.ErrClientCertRejected, text: "The members reject the certificate in --tls-cert. " +
 		"It is revoked or is not a client certificate. 'concord tls client NAME' creates one."},
 	{
-		is: client.ErrServerCertUntrusted, text: "Specify the authority of the members' certificates with --tls-ca.",
+		is: client.ErrServerCertUntrusted, text: "Specify the authority of the members' certificates with --tls-ca. " +
+			"At a name of its --tls-public-cert, a member presents that certificate instead.",
 		profile: "Another cluster has this address, or the authority was replaced. Run 'concord login' with a new code, " +
 			"or 'concord login --refresh --profile PROFILE --tls-ca FILE' with the new ca.pem.",
 	},

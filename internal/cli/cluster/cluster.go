@@ -21,7 +21,7 @@ func NewClusterCommand(std cmdutil.Streams) *cobra.Command {
 		newClusterPromoteCommand(std), newClusterDemoteCommand(std),
 		newClusterRemoveCommand(std), newClusterMoveLeaderCommand(std), newClusterLeaveCommand(std), newClusterRotateKeysCommand(std),
 		newClusterAutopilotCommand(std), newClusterReadsCommand(std), newClusterRetentionCommand(std), newClusterRecoverCommand(std),
-		newClusterLevelCommand(std), newClusterLeasesCommand(std))
+		newClusterLevelCommand(std), newClusterLeasesCommand(std), newClusterSecretKeysCommand(std))
 }
 
 func newClusterMembersCommand(std cmdutil.Streams) *cobra.Command {

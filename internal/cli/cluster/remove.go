@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keys/retry"
@@ -61,6 +62,10 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 		id, _ = cmdutil.Identity(ctx, c) // an older member has no machines
 	}
 	m, err := c.ClusterRemove(ctx, member)
+	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
+		return clierr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. To lock it out, run "+
+			"'concord auth offboard "+output.ShellQuote("machine:"+member)+"' and 'concord cluster rotate-keys --now'.")
+	}
 	if err != nil {
 		return err
 	}
@@ -94,7 +99,7 @@ func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string
 			machine, err, output.ShellQuote(machine))
 	}
 	r.note("%s still has the data, the cluster secret and the key of the authority, and can join again. "+
-		"To lock it out, run 'concord cluster rotate-keys --now'.", machine)
+		"To lock it out, run 'concord auth offboard %s' and 'concord cluster rotate-keys --now'.", machine, output.ShellQuote("machine:"+machine))
 }
 
 func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string, members []kv.Member) error {

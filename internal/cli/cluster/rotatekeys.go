@@ -190,6 +190,7 @@ type rotationSummary struct {
 	Created map[string][]string `json:"tokens_of_removed_machines,omitempty"`
 	Unknown []string            `json:"tokens_of_unknown_creators,omitempty"`
 	Root    []string            `json:"other_root_tokens,omitempty"`
+	Users   []string            `json:"users,omitempty"`
 }
 
 func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) error {
@@ -210,6 +211,15 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 		listErr = r.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 			tokens, _, err := c.AccessTokens(ctx)
 			lines = append(lines, summary.listTokens(tokens)...)
+			if err == nil {
+				summary.Users, _, err = c.Users(ctx)
+			}
+			if len(summary.Users) > 0 {
+				lines = append(lines, "These users still exist; check their roles and passwords: "+strings.Join(summary.Users, ", "))
+			}
+			if r.request.Now {
+				lines = append(lines, "Concord cannot replace the credentials of a backup destination, or the key of a public certificate.")
+			}
 			return err
 		})
 	}

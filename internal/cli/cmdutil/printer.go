@@ -18,6 +18,7 @@ import (
 type Printer struct {
 	Streams
 	Format string
+	values valueFilter
 }
 
 // NewPrinter returns the Printer for a new command that does not connect to a cluster.

@@ -75,6 +75,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	flags.BoolVar(&opts.check, "check", false, "change nothing; if there are differences, the exit code is 4")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "change nothing and display the differences")
 	env.AddYesFlag(flags)
+	env.AddValueFlags(flags)
 	_ = cmd.MarkFlagFilename("file") // fails only for unknown flags
 	cmdutil.CompleteValues(cmd, "format", formatNames())
 	return env.Command(cmd, []string{"value", "json"}, func(ctx context.Context, _ []string) error {
@@ -121,6 +122,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if err != nil {
 			return err
 		}
+		env.LoadSecretKeys(ctx, s)
 		explainPlan(env.Streams, p)
 		warnOfVariables(env.Err, append(entries, similarKeys(ctx, s, o.prefix, entries, p)...))
 		if err := checkSchemas(ctx, env.Err, s, o, file, p); err != nil {
@@ -176,13 +178,15 @@ type jsonChange struct {
 	NewBase64 string  `json:"new_base64,omitempty"`
 	// Temporary is true if the change removes a lease or a TTL.
 	Temporary bool `json:"temporary,omitempty"`
+	// Hidden is true if the values are omitted.
+	Hidden bool `json:"hidden,omitempty"`
 }
 
 // printChanges prints the differences. revision is 0 if nothing was written.
 func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision) error {
 	if printer.Format != "json" {
 		for _, c := range p.Changes {
-			if _, err := io.WriteString(printer.Out, changeText(c)); err != nil {
+			if _, err := io.WriteString(printer.Out, changeText(printer, c)); err != nil {
 				return err
 			}
 		}
@@ -191,16 +195,16 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 	}
 	changes := make([]jsonChange, len(p.Changes))
 	for i, c := range p.Changes {
-		out := jsonChange{Change: "update", Temporary: c.Temporary}
+		out := jsonChange{Change: "update", Temporary: c.Temporary, Hidden: printer.Hides([]byte(c.Key))}
 		out.Key, out.KeyBase64 = output.JSONText([]byte(c.Key))
 		if c.Old == nil {
 			out.Change = "create"
-		} else {
+		} else if !out.Hidden {
 			out.Old, out.OldBase64 = output.JSONText(c.Old)
 		}
 		if c.New == nil {
 			out.Change = "delete"
-		} else {
+		} else if !out.Hidden {
 			out.New, out.NewBase64 = output.JSONText(c.New)
 		}
 		changes[i] = out
@@ -210,9 +214,9 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 		map[string]any{"changes": changes, "unchanged": p.Unchanged, "revision": int64(revision), "retained": retained})
 }
 
-func changeText(c apply.Change) (text string) {
+func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
 	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
-		text = output.ValueDiff(c.Key, c.Old, c.New)
+		text = printer.ValueDiff([]byte(c.Key), c.Old, c.New)
 	}
 	if c.Temporary {
 		text += "~ " + output.Printable([]byte(c.Key)) + ": the lease or TTL is removed\n"

@@ -68,6 +68,7 @@ func NewLoadCommand(std cmdutil.Streams) *cobra.Command {
 
 func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Reader, opts *loadOptions, name string) error {
 	r := load.Request{Prefix: opts.prefix, IgnoreLeases: opts.ignoreLeases}
+	r.Skip = skipEndedLeases(s, printer.Err)
 	var lines int64
 	if file, ok := in.(*os.File); ok && isRegular(file) {
 		start, err := file.Seek(0, io.SeekCurrent)
@@ -111,6 +112,21 @@ func runLoad(ctx context.Context, printer *cmdutil.Printer, s kv.Store, in io.Re
 	return printLoad(printer, &sum)
 }
 
+// skipEndedLeases lists the keys that would be gone by now, such as the locks in a backup.
+func skipEndedLeases(s kv.Leaser, stderr io.Writer) func(context.Context, *kv.Op) bool {
+	ended := map[kv.LeaseID]bool{0: false}
+	return func(ctx context.Context, op *kv.Op) bool {
+		if _, known := ended[op.Lease]; !known {
+			_, err := s.TimeToLive(ctx, op.Lease, false) // the write reports other errors
+			ended[op.Lease] = errors.Is(err, kv.ErrLeaseNotFound)
+		}
+		if ended[op.Lease] {
+			fmt.Fprintf(stderr, "skipped: %s, because its lease does not exist\n", output.Printable(op.Key))
+		}
+		return ended[op.Lease]
+	}
+}
+
 func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
 	if sum.Lines == 0 {
 		fmt.Fprintln(printer.Err, "warning: the input contains no keys; check that the export succeeded with a token that can read them")
@@ -119,12 +135,16 @@ func printLoad(printer *cmdutil.Printer, sum *load.Summary) error {
 		fmt.Fprintf(printer.Err, "warning: Concord does not store the flags of %s of Consul\n", output.Count(int(sum.Flagged), "key"))
 	}
 	if printer.Format == "json" {
-		return output.PrintJSON(printer.Out,
-			map[string]int64{"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved})
+		return output.PrintJSON(printer.Out, map[string]int64{
+			"lines": sum.Lines, "written": sum.Written, "continued": sum.Continued, "reserved": sum.Reserved, "skipped": sum.Skipped,
+		})
 	}
 	text := fmt.Sprintf("OK, %s written", output.Count(int(sum.Written), "line"))
 	if sum.Continued > 0 {
 		text += fmt.Sprintf(", and %d by an earlier import", sum.Continued)
+	}
+	if sum.Skipped > 0 {
+		text += fmt.Sprintf("; %d skipped, which --ignore-leases writes as permanent keys", sum.Skipped)
 	}
 	if sum.Reserved > 0 {
 		text += fmt.Sprintf("; %d ignored, because their keys start with %s", sum.Reserved, kv.ReservedPrefix)

@@ -75,6 +75,7 @@ func NewDiffCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	opts.keys.AddFlags(cmd)
+	env.AddValueFlags(flags)
 	flags.Var(&opts.from.at, "at", "time of the old state: "+cmdutil.TimeFormats)
 	flags.Var(&opts.from.revision, "rev", "revision of the old state")
 	flags.Var(&opts.to.at, "to-at", "time of the new state (default: now)")
@@ -106,6 +107,7 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 		if err != nil {
 			return err
 		}
+		env.LoadSecretKeys(ctx, c)
 		return printDiff(&env.Printer, o, &d)
 	})
 }
@@ -113,9 +115,11 @@ func runDiff(ctx context.Context, env *cmdutil.Env, o *diffOptions, args []strin
 func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) error {
 	var err error
 	if printer.Format == "json" {
-		err = output.PrintJSON(printer.Out, wire.FromDifference(d))
+		out := wire.FromDifference(d)
+		wire.HideValues(out.Changes, printer.Hides)
+		err = output.PrintJSON(printer.Out, out)
 	} else {
-		err = writeChanges(printer.Out, d.Changes)
+		err = writeChanges(printer, printer.Out, d.Changes)
 	}
 	if err != nil {
 		return err
@@ -135,9 +139,9 @@ func printDiff(printer *cmdutil.Printer, o *diffOptions, d *history.Difference) 
 	return nil
 }
 
-func writeChanges(w io.Writer, changes []history.Change) error {
+func writeChanges(p *cmdutil.Printer, w io.Writer, changes []history.Change) error {
 	for _, c := range changes {
-		if _, err := io.WriteString(w, differenceText(c)); err != nil {
+		if _, err := io.WriteString(w, differenceText(p, c)); err != nil {
 			return err
 		}
 	}

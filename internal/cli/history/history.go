@@ -42,6 +42,7 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 		Annotations: cmdutil.Properties(cmdutil.SingleValue("author", "until", "series")),
 	}
 	list := newRecordList(env, cmd, 20)
+	env.AddValueFlags(cmd.Flags())
 	return env.Command(cmd, []string{"value", "json", "jsonl"}, func(ctx context.Context, args []string) error {
 		q, err := list.query(args)
 		if err != nil {
@@ -51,7 +52,7 @@ func NewHistoryCommand(std cmdutil.Streams) *cobra.Command {
 			return clierr.Usagef("the history of keys has no administrative changes; 'concord audit --admin' lists them")
 		}
 		list.omitted = func(_ *kv.HistoryRecord, text string) { fmt.Fprintln(env.Out, "  "+text) }
-		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(env.Out, r, continued) })
+		return list.print(ctx, q, func(r *kv.HistoryRecord, continued bool) error { return printRecord(&env.Printer, r, continued) })
 	})
 }
 
@@ -128,6 +129,7 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 // print prints the records as JSON, or passes them to text. A large record arrives in several parts.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
+	records := []wire.HistoryRecord{}
 	var whole *kv.HistoryRecord
 	keys := 0 // of whole, including those that the text omits
 	asText := !strings.HasPrefix(l.env.Format, "json")
@@ -137,9 +139,9 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		case asText && l.revision == 0 && keys > shownKeys:
 			l.omitted(whole, fmt.Sprintf("… %d more keys; --rev %d prints all", keys-shownKeys, whole.Revision))
 		case l.env.Format == "jsonl":
-			return output.PrintJSONLine(l.env.Out, wire.FromRecord(whole, !q.Audit))
+			return output.PrintJSONLine(l.env.Out, l.toJSON(whole, &q))
 		case !asText:
-			all.Records = append(all.Records, *whole)
+			records = append(records, l.toJSON(whole, &q))
 		}
 		return nil
 	}
@@ -172,10 +174,12 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		err = cmp.Or(err, l.beforeNotes())
 	}
 	if err == nil && l.env.Format == "json" {
+		page := wire.FromHistoryPage(&all, false)
+		page.Records = records
 		err = output.PrintJSON(l.env.Out, struct {
 			wire.HistoryPage
 			More bool `json:"more"`
-		}{wire.FromHistoryPage(&all, !q.Audit), found.more})
+		}{page, found.more})
 	}
 	if err != nil {
 		return err
@@ -185,6 +189,14 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 		return noMatchError(&q, &all)
 	}
 	return nil
+}
+
+func (l *recordList) toJSON(r *kv.HistoryRecord, q *kv.HistoryQuery) wire.HistoryRecord {
+	out := wire.FromRecord(r, !q.Audit)
+	if !q.Audit {
+		wire.HideValues(out.Changes, l.env.Hides)
+	}
+	return out
 }
 
 func printOmissions(stderr io.Writer, all *kv.HistoryPage, more bool) {
@@ -231,13 +243,16 @@ type recordCount struct {
 
 // read passes the records up to the limit to emit, and stores the revision and the gaps in all.
 func (l *recordList) read(
-	ctx context.Context, h kv.History, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
+	ctx context.Context, c *client.Client, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
 ) (found recordCount, _ error) {
 	hideReserved := !l.all && !q.Audit && !bytes.HasPrefix(q.Key, []byte(kv.ReservedPrefix))
 	var last kv.Revision // of the last change of keys
-	for page, err := range history.Pages(ctx, h, q) {
+	for page, err := range history.Pages(ctx, c, q) {
 		if err != nil {
 			return found, err
+		}
+		if !q.Audit {
+			l.env.LoadSecretKeys(ctx, c)
 		}
 		all.Revision, all.Gaps = max(all.Revision, page.Revision), mergeGaps(all.Gaps, page.Gaps)
 		all.Hidden, all.Restricted = all.Hidden+page.Hidden, page.Restricted
@@ -278,16 +293,16 @@ func mergeGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-func printRecord(w io.Writer, r *kv.HistoryRecord, continued bool) error {
+func printRecord(p *cmdutil.Printer, r *kv.HistoryRecord, continued bool) error {
 	var b strings.Builder
 	if !continued {
 		b.WriteString(recordHead(r))
 	}
 	for i := range r.Changes {
-		for line := range strings.Lines(changeText(&r.Changes[i])) {
+		for line := range strings.Lines(changeText(p, &r.Changes[i])) {
 			b.WriteString("  " + line)
 		}
 	}
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(p.Out, b.String())
 	return err
 }

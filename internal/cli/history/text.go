@@ -63,8 +63,8 @@ func noteText(a *kv.Author) string {
 }
 
 // changeText returns the lines that describe a recorded change.
-func changeText(c *kv.KeyChange) string {
-	first, rest, _ := strings.Cut(valuesText(c), "\n")
+func changeText(p *cmdutil.Printer, c *kv.KeyChange) string {
+	first, rest, _ := strings.Cut(valuesText(p, c), "\n")
 	return first + lifetimeNote(c) + "\n" + rest
 }
 
@@ -89,9 +89,9 @@ func lifetimeNote(c *kv.KeyChange) string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
-func valuesText(c *kv.KeyChange) string {
+func valuesText(p *cmdutil.Printer, c *kv.KeyChange) string {
 	if c.Omitted == 0 {
-		return differenceText(history.Change{Key: c.Key, Old: c.Prev, New: c.New})
+		return differenceText(p, history.Change{Key: c.Key, Old: c.Prev, New: c.New})
 	}
 	sign, why := "~", "values are not recorded"
 	if c.Prev == nil {
@@ -109,14 +109,14 @@ func valuesText(c *kv.KeyChange) string {
 }
 
 // differenceText returns the lines that describe a change of the value and of the lifetime.
-func differenceText(c history.Change) string {
+func differenceText(p *cmdutil.Printer, c history.Change) string {
 	if c.Old == nil || c.New == nil {
-		return output.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+		return p.ValueDiff(c.Key, valueOf(c.Old), valueOf(c.New))
 	}
 	head, before, after, text := "~ "+output.Printable(c.Key), lifetimeText(c.Old), lifetimeText(c.New), ""
 	sameValue := bytes.Equal(c.Old.Value, c.New.Value)
 	if !sameValue {
-		text = output.ValueDiff(string(c.Key), valueOf(c.Old), valueOf(c.New))
+		text = p.ValueDiff(c.Key, valueOf(c.Old), valueOf(c.New))
 	}
 	switch {
 	case before != after:

@@ -69,6 +69,7 @@ func NewUndoCommand(std cmdutil.Streams) *cobra.Command {
 	flags.BoolVar(&opts.partial, "partial", false, "skip the keys that cannot be reverted, instead of changing nothing")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "change nothing and display all differences")
 	env.AddYesFlag(flags)
+	env.AddValueFlags(flags)
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		r, err := opts.request(flags, args)
 		if err != nil {
@@ -127,6 +128,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	if err != nil {
 		return planHint(ctx, env, c, &r, err)
 	}
+	env.LoadSecretKeys(ctx, c)
 	if err := printPlan(env, o, p); err != nil {
 		return err
 	}
@@ -156,7 +158,9 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 		}
 	}
 	if env.Format == "json" {
-		err = cmp.Or(err, output.PrintJSON(env.Out, wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)))
+		out := wire.FromUndo(p, &res, math.MaxInt, math.MaxInt64)
+		wire.HideValues(out.Changes, env.Hides)
+		err = cmp.Or(err, output.PrintJSON(env.Out, out))
 	}
 	return err
 }
@@ -227,7 +231,7 @@ func printPlan(env *cmdutil.Env, o *undoOptions, p *history.Plan) error {
 		w = env.Err
 	}
 	if env.Format != "json" || env.Interactive() && !o.dryRun {
-		if err := writeChanges(w, p.Changes[:min(shown, len(p.Changes))]); err != nil {
+		if err := writeChanges(&env.Printer, w, p.Changes[:min(shown, len(p.Changes))]); err != nil {
 			return err
 		}
 		if more := len(p.Changes) - shown; more > 0 {

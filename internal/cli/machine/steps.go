@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
@@ -72,12 +73,23 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
+// followRestore corrects the cluster ID of a machine whose member has joined a restored cluster with the same keys.
+func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
+	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
+		return
+	}
+	if backup.ClusterOf(m.savedDataDir(state)) == token.Cluster {
+		state.ClusterID = token.Cluster.String()
+	}
+}
+
 // prepare runs the steps of r. The returned state has the phase NeedsFiles or Complete.
 func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) {
 	state, err := m.LoadState()
 	if err != nil {
 		return nil, err
 	}
+	m.followRestore(state, r.token)
 	steps, err := r.steps(m.Layout, state)
 	if err == nil {
 		err = m.checkAddressFlags()

@@ -21,13 +21,7 @@ const (
 // and the parameter after is nil for a deleted key. Values with several lines are shown as a
 // unified diff. Long values are shortened.
 func ValueDiff(key string, before, after []byte) string {
-	sign := "~ "
-	switch {
-	case before == nil:
-		sign = "+ "
-	case after == nil:
-		sign = "- "
-	}
+	sign := ChangeSign(before, after)
 	head := sign + Printable([]byte(key)) + ":"
 	switch {
 	case !isText(before) || !isText(after):
@@ -54,6 +48,17 @@ func ValueDiff(key string, before, after []byte) string {
 		b.WriteString("    " + ReplaceUnprintable(strings.TrimSuffix(line, "\n")) + "\n")
 	}
 	return b.String()
+}
+
+// ChangeSign returns the start of the line of a [ValueDiff].
+func ChangeSign(before, after []byte) string {
+	switch {
+	case before == nil:
+		return "+ "
+	case after == nil:
+		return "- "
+	}
+	return "~ "
 }
 
 // orQuotes is like printablePart, and also quotes a value that is empty, looks empty, or starts or ends with a space.

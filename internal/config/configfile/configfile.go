@@ -180,21 +180,11 @@ func checkEncoding(text string) error {
 	}
 	for i, r := range text {
 		if r == utf8.RuneError && !strings.HasPrefix(text[i:], string(utf8.RuneError)) {
-			return fmt.Errorf("line %d: the character after %q is not in UTF-8; save the file with the encoding UTF-8",
-				lineAt(text, i), lastWord(text[:i]))
+			return fmt.Errorf("line %d: byte %d of the line is not in UTF-8; save the file with the encoding UTF-8",
+				lineAt(text, i), i-strings.LastIndexByte(text[:i], '\n'))
 		}
 	}
 	return nil
-}
-
-// lastWord returns at most the last 20 bytes of the last line of text.
-func lastWord(text string) string {
-	text = text[strings.LastIndexByte(text, '\n')+1:]
-	from := max(0, len(text)-20)
-	for from < len(text) && !utf8.RuneStart(text[from]) {
-		from++
-	}
-	return text[from:]
 }
 
 func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset], "\n") }
@@ -259,15 +249,15 @@ func checkUnquoted(text string, line int) error {
 	case text == "":
 		return nil
 	case first == '`':
-		return fmt.Errorf("line %d: %s starts with a backtick, which is no quote here, and runs no command; write the text in single quotes",
-			line, shorten(text))
+		return fmt.Errorf("line %d: the text starts with a backtick, which is no quote here, and runs no command; write the text in single quotes",
+			line)
 	case strings.ContainsRune(textfile.TypographicQuotes, first):
-		return fmt.Errorf("line %d: %s starts with the typographic quote %c (%U); type quotes as \" or '. "+
-			"If the text really starts with this character, write the text in quotes", line, shorten(text), first, first)
+		return fmt.Errorf("line %d: the text starts with the typographic quote %c (%U); type quotes as \" or '. "+
+			"If the text really starts with this character, write the text in quotes", line, first, first)
 	case invisible(first):
-		return fmt.Errorf("line %d: %q starts with the invisible character %U; %s", line, shorten(text), first, advice)
+		return fmt.Errorf("line %d: the text starts with the invisible character %U; %s", line, first, advice)
 	case invisible(last):
-		return fmt.Errorf("line %d: %q ends with the invisible character %U; %s", line, shorten(text), last, advice)
+		return fmt.Errorf("line %d: the text ends with the invisible character %U; %s", line, last, advice)
 	}
 	if value, _, found := strings.Cut(text, "# "); found { // a comment starts only after a normal space
 		if r, _ := utf8.DecodeLastRuneInString(value); invisible(r) {

@@ -63,9 +63,9 @@ func (p *envParser) variable(line string) error {
 	}
 	switch {
 	case !ok:
-		return fmt.Errorf("line %d: the line %q contains no =; write NAME=VALUE", p.line, shorten(strings.TrimSpace(line)))
+		return fmt.Errorf("line %d: the line contains no =; write NAME=VALUE", p.line)
 	case !envName.MatchString(name):
-		return fmt.Errorf("line %d: invalid name %q: use letters, digits and underscores", p.line, shorten(name))
+		return fmt.Errorf("line %d: invalid name: use letters, digits and underscores", p.line)
 	}
 	source := fmt.Sprintf("line %d", p.line)
 	var err error
@@ -110,7 +110,7 @@ func (p *envParser) quoted(name, text string) (string, error) {
 			var end string
 			end, p.rest, _ = strings.Cut(text[i+1:], "\n")
 			if textfile.Content(end) != "" {
-				return "", fmt.Errorf("line %d: unexpected text %q after the closing quote", p.line, shorten(strings.TrimSpace(end)))
+				return "", fmt.Errorf("line %d: unexpected text after the closing quote", p.line)
 			}
 			if looksLikeValue(end) {
 				p.out.warnOfSyntax(p.line, name, '#')

@@ -141,8 +141,8 @@ func checkFlowColons(n *yaml.Node) error {
 		}
 		hasValue := isName && !isOmitted(n.Content[i+1])
 		if isPlain(child) && strings.HasSuffix(child.Value, ":") && !hasValue {
-			return fmt.Errorf("line %d: %q can be a text or a name without a value; write it in quotes, or a space after the colon",
-				child.Line, shorten(child.Value))
+			return fmt.Errorf("line %d: a word with a colon can be a text or a name without a value; write it in quotes, or a space after the colon",
+				child.Line)
 		}
 	}
 	return nil
@@ -302,8 +302,8 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 
 // checkTag returns an error unless the YAML type of n, such as !!str, is in tags.
 func checkTag(n *yaml.Node, tags ...string) error {
-	if tag := n.ShortTag(); !slices.Contains(tags, tag) {
-		return fmt.Errorf("line %d: unknown type %s; write a text that starts with ! in quotes", n.Line, tag)
+	if !slices.Contains(tags, n.ShortTag()) {
+		return fmt.Errorf("line %d: unknown type; write a text that starts with ! in quotes", n.Line)
 	}
 	return nil
 }

@@ -246,7 +246,7 @@ func yamlError(text, masked string, err error) error {
 		}
 	}
 	if strings.HasPrefix(message, "unknown anchor") {
-		message += "; write a text that starts with * in quotes"
+		message = "unknown anchor; write a text that starts with * in quotes" // its name can be a password
 	}
 	if strings.HasSuffix(message, "cannot start any token") {
 		message += "; write a text that starts with @, % or ` in quotes"

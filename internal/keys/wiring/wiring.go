@@ -18,6 +18,8 @@ import (
 // Member contains the functions of a member. Add new ones here, and not to the public type [kv.Capabilities].
 type Member struct {
 	kv.Capabilities
+	// Access is nil for a store that is no member.
+	Access Access
 	// Hidden names the fields of Capabilities that are nil only because of a wrapper.
 	Hidden []string
 }

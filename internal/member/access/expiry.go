@@ -1,6 +1,8 @@
 package access
 
 import (
+	"context"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -27,4 +29,26 @@ func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.
 		}
 	}
 	return tokens
+}
+
+// ExpiredTokens implements [wiring.Access].
+func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error) {
+	const visible = 7 * 24 * time.Hour
+	t, _, err := a.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })
+	if err != nil {
+		return nil, err
+	}
+	isOld := func(e auth.ExpiredToken) bool { return time.Since(time.UnixMilli(e.Deadline)) > visible }
+	return slices.DeleteFunc(slices.Clone(t.ExpiredTokens()), isOld), nil
+}
+
+// findCaller adds the clock of this machine to the check of the state machine.
+func (a *Access) findCaller(id kv.TokenID) (c kv.Caller, renew, ok bool) {
+	now := time.Now()
+	c, renew, ok = a.host.Machine.TokenCaller(id, auth.Hour(now))
+	if login := a.host.Machine.LoginToken(c.Token); login != nil && login.WallDeadline != 0 {
+		left := login.WallDeadline - now.UnixMilli()
+		return c, renew || left < int64(login.TTL)/2, ok && left > 0
+	}
+	return c, renew, ok
 }

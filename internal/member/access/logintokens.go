@@ -3,10 +3,8 @@ package access
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/concord-kv/concord/internal/member/events"
-	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -56,13 +54,12 @@ func (a *Access) AddToken(ctx context.Context, t kv.LoginToken) (kv.Header, erro
 }
 
 func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, error) {
-	hour := auth.Hour(time.Now())
-	c, renew, ok := a.host.Machine.TokenCaller(id, hour)
+	c, renew, ok := a.findCaller(id)
 	if !ok {
 		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 			return kv.Caller{}, err
 		}
-		if c, renew, ok = a.host.Machine.TokenCaller(id, hour); !ok {
+		if c, renew, ok = a.findCaller(id); !ok {
 			return kv.Caller{}, kv.ErrInvalidAuthToken
 		}
 	}

@@ -96,3 +96,6 @@ func (h *Host) Reports(ctx context.Context) (kv.Overview, error) { return h.Over
 
 // MemberID returns the ID of the member.
 func (h *Host) MemberID() kv.MemberID { return h.ID }
+
+// ClusterLevel returns the feature level of the cluster.
+func (h *Host) ClusterLevel() uint32 { return h.Machine.ClusterLevel() }

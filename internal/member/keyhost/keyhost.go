@@ -5,6 +5,7 @@ package keyhost
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -31,6 +32,7 @@ type Host struct {
 	Members func(context.Context) ([]kv.Member, error)
 	Caller  func(context.Context) *kv.Caller
 	Propose func(ctx context.Context, encode func([]byte) []byte) (any, error)
+	Audit   func(ctx context.Context, action, target, details string)
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
 	// Secrets returns the IDs of the accepted secrets, and the number of open connections with other secrets.
@@ -69,6 +71,9 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 		return none, kv.ErrPermissionDenied
 	}
 	if s := h.service.Load(); s != nil {
+		if r.Start || r.Finish {
+			h.Audit(ctx, "rotate-keys request", "", fmt.Sprintf("now %t, finish %t, skip %q", r.Now, r.Finish, r.Skip))
+		}
 		return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 	}
 	return none, errNoService

@@ -88,7 +88,11 @@ func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	return ms.host.MapError(ms.host.Replica.TransferLeader(ctx, uint64(to)))
+	if err := ms.host.Replica.TransferLeader(ctx, uint64(to)); err != nil {
+		return ms.host.MapError(err)
+	}
+	ms.host.Access.Audit(ctx, "leader move", kv.MemberID(ms.host.Replica.Status().Leader).String(), "")
+	return nil
 }
 
 // ChangeMembers checks the right of the caller, and makes all changes in one step.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/console"
 	"github.com/concord-kv/concord/internal/server/router"
 	"github.com/concord-kv/concord/kv"
@@ -24,6 +25,7 @@ type Member struct {
 	Store   kv.Store
 	Cluster kv.Cluster
 	Caps    kv.Capabilities
+	Access  wiring.Access
 }
 
 // AddIndex adds the page /. With the console, it also adds its files, and sends browsers from / to them.

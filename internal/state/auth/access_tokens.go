@@ -216,13 +216,18 @@ func (t *Tables) ExpireAccessTokens(now kv.Time) (*Tables, []kv.TokenID) {
 		return t, nil
 	}
 	var expired []kv.TokenID
+	remembered := slices.Clone(t.expired)
 	next := t.withoutAccessTokens(func(a *accessToken) bool {
 		if a.expires == 0 || a.expires > now {
 			return false
 		}
 		expired = append(expired, a.id)
+		if token := a.export(); a.deadline != 0 && !token.IsJoinToken() {
+			remembered = append(remembered, ExpiredToken{a.id.String(), a.label, a.creator, a.deadline})
+		}
 		return true
 	})
+	next.expired = remembered[max(0, len(remembered)-maxExpired):]
 	return next, expired
 }
 

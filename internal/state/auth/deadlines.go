@@ -3,6 +3,7 @@ package auth
 import (
 	"encoding/binary"
 	"math"
+	"strings"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -68,4 +69,30 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 		return errInvalidTables
 	}
 	return r.err
+}
+
+// ExpiredToken is what remains of an access token, from feature level 4. ID is the result of [kv.TokenID.String].
+type ExpiredToken = struct {
+	ID, Name, Creator string
+	Deadline          int64
+}
+
+const maxExpired = 1000
+
+// ExpiredTokens returns the tokens that have expired last, oldest first. The caller must not modify the result.
+func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
+
+// Expiring counts the access tokens that are in the last tenth of their lifetime, and in its last 14 days.
+func (t *Tables) Expiring(now kv.Time, wall int64) (count int64) {
+	const maxNotice = 14 * 24 * 3600 * 1000
+	for _, a := range t.accessTokens.list {
+		left := int64(a.expires - now)
+		if a.deadline != 0 {
+			left = a.deadline - wall
+		}
+		if a.expires != 0 && left > 0 && left < min(int64(a.expires-a.created)/10, maxNotice) && !strings.HasPrefix(a.label, kv.JoinTokenPrefix) {
+			count++
+		}
+	}
+	return count
 }

@@ -31,6 +31,8 @@ type LoginToken struct {
 	// TTL is the lifetime of the token after each renewal, in milliseconds of cluster time.
 	// The token is valid before Deadline.
 	TTL, Deadline kv.Time
+	// WallDeadline is like [Tables.Deadline].
+	WallDeadline int64
 }
 
 // LoginTokens is the set of login tokens. Only one goroutine may change it. Any

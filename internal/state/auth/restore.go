@@ -85,7 +85,7 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	if later.limits.Suspended && !a.limits.Suspended {
 		change, a.limits.Suspended = "suspended", true
 	}
-	a.user = &user{name: a.name, roles: roles, grants: t.computeGrants(roles, a.permissions)}
+	a.user = &user{name: a.name, lineage: a.lineage, roles: roles, grants: t.computeGrants(roles, a.permissions)}
 	return change, true
 }
 

@@ -15,6 +15,7 @@ type Tables struct {
 	users        []*user // sorted by name
 	roles        []*role // sorted by name
 	accessTokens *accessTokens
+	expired      []ExpiredToken // oldest first
 }
 
 type user struct {
@@ -24,6 +25,7 @@ type user struct {
 	// credentialsRevision is the auth revision at which the user was created or
 	// the password last changed. Logins at an earlier revision are invalid.
 	credentialsRevision uint64
+	lineage             lineage
 	// grants is the union of the roles' permissions.
 	grants *grants
 }

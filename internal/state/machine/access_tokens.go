@@ -94,6 +94,7 @@ func (m *Machine) runMachineToken(d *decoder) any {
 	if err != nil {
 		return err
 	}
+	m.recordLineage(old, next, n.ID)
 	m.applied.hash.mix(hashBytes(n.ID[:])^uint64(kindMachineToken), hashBytes(next.AppendAccessToken(nil, n.ID)))
 	m.access.set(next, m.access.tokens)
 	if _, existed := old.AccessToken(n.ID); !existed {
@@ -121,6 +122,7 @@ func (m *Machine) runAccessToken(d *decoder) any {
 		return err
 	}
 	if next != old {
+		m.recordLineage(old, next, n.ID)
 		m.applied.hash.mix(hashBytes(n.ID[:])^uint64(op), hashBytes(next.AppendAccessToken(nil, n.ID)))
 		m.access.set(next, m.access.tokens)
 		if op == accessTokenRevoke {

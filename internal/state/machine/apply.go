@@ -88,6 +88,10 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runLoginToken(d)
 	case kindAccessToken:
 		return m.runAccessToken(d)
+	case kindSecretKeys:
+		return m.runSecretKeys(d)
+	case kindAuditNote:
+		return m.runAuditNote(d)
 	case kindRetireKeys:
 		return m.runRetireKeys(d)
 	case kindTokenLimits:

@@ -42,6 +42,9 @@ func (m *Machine) changeAuth(c *auth.Change) error {
 	if err != nil || next == old {
 		return err
 	}
+	if m.ClusterLevel() >= Level4 {
+		next.RecordPasswordSetter(c, &m.access.caller)
+	}
 	tokens := m.access.tokens
 	if c.Op == auth.Disable {
 		tokens = auth.NewLoginTokens()

@@ -67,6 +67,8 @@ const (
 	kindMachineToken
 	kindTokenLimits // see caller_limits.go
 	kindRetireKeys  // see ended_access.go
+	kindSecretKeys  // see secret_keys.go
+	kindAuditNote   // see audit_note.go
 )
 
 // flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go, trace.go and verdict.go.

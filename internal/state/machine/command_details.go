@@ -9,8 +9,8 @@ import (
 
 var kindNames = [256]string{
 	kindPut: "put", kindTxn: "txn", kindUploadTxn: "large txn", kindUploadPiece: "piece", kindTokenLimits: "token limits",
-	kindRetireKeys: "retire keys",
-	kindGrant:      "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
+	kindRetireKeys: "retire keys", kindSecretKeys: "secret keys", kindAuditNote: "audit note",
+	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindQuota: "quota", kindSchema: "schema",
 	kindAlarm: "alarm", kindDowngrade: "downgrade", kindAuth: "auth", kindLoginToken: "token", kindAccessToken: "access token",

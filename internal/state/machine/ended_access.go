@@ -2,6 +2,7 @@ package machine
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -72,12 +73,18 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
+func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
+	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
+		next.RecordTokenCreator(id, &m.access.caller)
+	}
+}
+
 // EndAccess removes access from the state of a backup, and adds retired keys. It sets e.Time. It may only be called
 // after Restore and before Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.AuthTables().WithDeadlines(e.Time, m.recorder.wall).End(e)
-	m.access.set(next, m.access.tokens)
+	m.access.set(next, auth.NewLoginTokens()) // a logout leaves no trace, and clients log in again by themselves
 	m.retire(retired)
 	return ended
 }
@@ -107,4 +114,10 @@ func (c *stateSnapshot) readEnded(s *sectionReader) {
 		copy(key[:], s.take(uint64(len(key))))
 		c.config.retired = append(c.config.retired, key)
 	})
+}
+
+func (c *stateSnapshot) readCredentials(s *sectionReader) {
+	if err := c.access.tables.DecodeRecords(s.bytes(math.MaxInt32), c.access.tokens); err != nil {
+		s.failf("records of credentials: %w", err)
+	}
 }

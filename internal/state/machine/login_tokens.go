@@ -78,7 +78,10 @@ func (m *Machine) changeLoginToken(op byte, token auth.LoginToken) error {
 	if op == loginTokenRevoke {
 		tokens.Delete(token.ID)
 	} else {
-		token.Deadline = now + token.TTL
+		token.Deadline, token.WallDeadline = now+token.TTL, 0
+		if m.ClusterLevel() >= Level4 && m.recorder.wall != 0 {
+			token.WallDeadline = m.recorder.wall + int64(token.TTL)
+		}
 		tokens.Put(token, now)
 	}
 	m.applied.hash.mix(hashBytes(token.ID[:])^uint64(op), uint64(token.Deadline))
@@ -103,6 +106,11 @@ func (m *Machine) checkNewLoginToken(token *auth.LoginToken) error {
 		return kv.ErrAuthFailed
 	}
 	return nil
+}
+
+// LoginToken returns the login token with a [kv.TokenID.Mark], or nil.
+func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
+	return m.access.published.Load().tokens.ByMark(mark)
 }
 
 // TokenCaller returns the caller that a login token or access token identifies. ok is false if the

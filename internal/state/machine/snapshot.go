@@ -69,6 +69,8 @@ const (
 	tagSchemas
 	tagCallers
 	tagEnded
+	tagCredentials
+	tagSecretKeys
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -160,6 +162,10 @@ func (c *stateSnapshot) write(w io.Writer) error {
 	if s.version > level3Snapshot {
 		s.byte(tagEnded)
 		c.writeEnded(&s)
+		s.byte(tagCredentials)
+		s.bytes(c.access.tables.AppendRecords(nil, c.access.tokens))
+		s.byte(tagSecretKeys)
+		s.raw(string(appendSecretKeys(nil, c.config.secrets)))
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -250,6 +256,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagQuotas, c.readQuotas},
 		{tagSchemas, c.config.schemas.read},
 		{tagEnded, c.readEnded},
+		{tagCredentials, c.readCredentials},
+		{tagSecretKeys, c.readSecretKeys},
 		{tagKeys, func(*sectionReader) {}},
 	} {
 		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||

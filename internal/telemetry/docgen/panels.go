@@ -200,6 +200,7 @@ var dashboard = []row{
 		{"Users and roles", "", "none", []series{
 			{`max(concord_auth_users$S)`, "users"},
 			{`max(concord_auth_roles$S)`, "roles"},
+			{`max(concord_auth_tokens_expiring$S)`, "tokens that expire soon"},
 			{`max(concord_auth_enabled$S)`, "authentication enabled"},
 			{`concord_auth_passwords_checking$S`, legendInstance + " password checks"},
 		}},

@@ -61,6 +61,11 @@ var serviceFamilies = []Family{
 		value: func(s *sample) float64 { return float64(s.member.Access.Users) },
 	},
 	{
+		Name: "concord_auth_tokens_expiring", Kind: Gauge, Topic: topicAccess,
+		Help:  "Number of access tokens in the last tenth of their lifetime, and in its last 14 days.",
+		value: func(s *sample) float64 { return float64(s.member.Access.ExpiringTokens) },
+	},
+	{
 		Name: "concord_auth_roles", Help: "Number of roles.", Kind: Gauge, Topic: topicAccess,
 		value: func(s *sample) float64 { return float64(s.member.Access.Roles) },
 	},

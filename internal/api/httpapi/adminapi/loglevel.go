@@ -12,12 +12,13 @@ import (
 type logLevel struct {
 	level *slog.LevelVar
 	log   *slog.Logger
+	audit func(ctx context.Context, level string)
 }
 
 // LogRoutes returns the routes that read and set the log level of this member. If level
 // is nil, the routes return an error with the code [kv.Unsupported].
-func LogRoutes(level *slog.LevelVar, log *slog.Logger) []httpapi.Route {
-	l := &logLevel{level, log}
+func LogRoutes(level *slog.LevelVar, log *slog.Logger, audit func(ctx context.Context, level string)) []httpapi.Route {
+	l := &logLevel{level, log, audit}
 	return []httpapi.Route{
 		httpapi.Bind(&wire.GetLogLevel, l.get),
 		httpapi.Bind(&wire.SetLogLevel, l.set),
@@ -51,5 +52,6 @@ func (l *logLevel) set(ctx context.Context, to *wire.LogLevel) (out wire.LogLeve
 		l.level.Set(level)
 		logChange()
 	}
+	l.audit(ctx, wire.FromLogLevel(level).Level)
 	return l.get(ctx, nil)
 }

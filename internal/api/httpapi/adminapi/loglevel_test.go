@@ -2,6 +2,7 @@ package adminapi
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -14,7 +15,7 @@ import (
 // askLog sends one request for the log level.
 func askLog(level *slog.LevelVar, log *slog.Logger, method, body string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	for _, r := range LogRoutes(level, log) {
+	for _, r := range LogRoutes(level, log, func(context.Context, string) {}) {
 		if r.Method == method {
 			handler(&r)(w, httptest.NewRequest(method, r.Path, strings.NewReader(body)))
 		}
@@ -62,7 +63,7 @@ func TestNoLogLevel(t *testing.T) {
 		if w := askLog(nil, slog.New(slog.DiscardHandler), method, `{}`); w.Code != http.StatusNotImplemented {
 			t.Errorf("%s: %d %s", method, w.Code, w.Body)
 		}
-		for _, r := range LogRoutes(nil, nil) {
+		for _, r := range LogRoutes(nil, nil, nil) {
 			if r.Method == method && r.Right != right {
 				t.Errorf("%s asks for %v", method, r.Right)
 			}

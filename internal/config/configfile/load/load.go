@@ -24,6 +24,8 @@ type Request struct {
 	Prefix string
 	// IgnoreLeases writes keys with a lease as permanent keys.
 	IgnoreLeases bool
+	// Skip, if not nil, selects puts that are omitted.
+	Skip func(context.Context, *kv.Op) bool
 	// ID identifies the input, see [Check]. The progress of the import is stored under this ID.
 	// Without an ID, an interrupted import cannot continue.
 	ID string
@@ -39,6 +41,8 @@ type Summary struct {
 	Lines, Written, Continued int64
 	// Reserved is the number of lines that were ignored, because their key starts with [kv.ReservedPrefix].
 	Reserved int64
+	// Skipped is the number of lines that Request.Skip has selected.
+	Skipped int64
 	// Flagged is the number of keys of Consul that were written without their flags.
 	Flagged int64
 }
@@ -144,15 +148,18 @@ func (l *loader) read(ctx context.Context, in io.Reader, inputs *[lanes]chan ite
 			op.Lease = 0
 		}
 		reserved := bytes.HasPrefix(op.Key, []byte(kv.ReservedPrefix))
+		skipped := !reserved && l.request.Skip != nil && l.request.Skip(ctx, op)
 		l.count(func(s *Summary) {
 			s.Lines++
 			if reserved {
 				s.Reserved++
+			} else if skipped {
+				s.Skipped++
 			} else if it.flagged {
 				s.Flagged++
 			}
 		})
-		if reserved {
+		if reserved || skipped {
 			continue
 		}
 		hash := fnv.New32a()

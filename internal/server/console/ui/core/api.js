@@ -9,7 +9,7 @@ export const loginNeeded = new Store(false);
 /** The cluster whose data the page shows. Members of another cluster reject the requests of the page. */
 export const clusterID = new Store('');
 /** The routes that find out which cluster responds. */
-const anyCluster = ['login', 'auth/self', 'cluster/status', 'cluster/identity'];
+const anyCluster = ['login', 'auth/self', 'cluster/status', 'cluster/identity', 'cluster/secret-keys'];
 
 /** The milliseconds by which the clock of the member is ahead of the clock of the browser. */
 let clockOffset = 0;

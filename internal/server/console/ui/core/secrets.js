@@ -1,4 +1,17 @@
-// Recognizes the usual secrets. Views hide them until a click, as a protection against onlookers.
+// Recognizes the marked and the usual secrets. Views hide them until a click, as a protection against onlookers.
+
+import { toArray } from './bytes.js';
+
+/** @type {RegExp | undefined} */
+let marked;
+
+/** Sets the rules of the cluster. @param {string} expression */
+export function markSecretKeys(expression) {
+  marked = expression ? new RegExp(expression, 'is') : undefined;
+}
+
+/** @param {Bytes} key */
+const isMarked = (key) => Boolean(key && marked?.test(new TextDecoder().decode(toArray(key))));
 
 /** These patterns apply to a name in lower case, with spaces between its words. */
 const secretNames = [
@@ -23,4 +36,5 @@ function containsSecret(value) {
 }
 
 /** @param {string} name @param {(string | undefined)[]} values */
-export const looksSecret = (name, ...values) => isSecretName(name) || values.some((value) => value && containsSecret(value));
+export const looksSecret = (name, ...values) => isMarked(name) || isSecretName(name)
+  || values.some((value) => value && containsSecret(value));

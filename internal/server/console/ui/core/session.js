@@ -2,6 +2,7 @@
 
 import { call, clusterID, get, isTemporary, loginNeeded, statusOf, urlOf } from './api.js';
 import { amend, route } from './route.js';
+import { markSecretKeys } from './secrets.js';
 import { Store, useStore } from './store.js';
 import { sleep, untilVisible } from './wait.js';
 
@@ -83,6 +84,8 @@ export async function refreshCluster() {
     const [caller, cluster, known] = await Promise.all([
       get('auth/self', {}, signal), get('cluster/status', {}, signal), identity.value ?? readIdentity(signal),
       certificate.value ?? readCertificate(signal).catch(() => {}),
+      // An older member has no rules. After another error, the last rules remain.
+      get('cluster/secret-keys', {}, signal).then(({ expression }) => markSecretKeys(expression), () => {}),
     ]);
     const replaced = clusterID.value && clusterID.value !== cluster.cluster_id;
     if (replaced) await readLoginPage(signal);

@@ -1,0 +1,38 @@
+package client
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+)
+
+// The types of [Client.Offboard], [Client.ExpiredTokens] and [Client.SecretKeys].
+type (
+	OffboardRequest  = wire.OffboardRequest
+	OffboardingStep  = wire.OffboardingStep
+	ExpiredToken     = wire.ExpiredToken
+	SecretKeys       = wire.SecretKeys
+	SecretKeysChange = wire.SecretKeysChange
+)
+
+// Offboard ends the credentials of a user, token or machine, and those that it has created. After an error, repeat the call.
+func (c *Client) Offboard(ctx context.Context, r OffboardRequest) ([]OffboardingStep, error) {
+	out, err := send(ctx, c, &wire.Offboard, r)
+	return out.Steps, err
+}
+
+// ExpiredTokens returns the access tokens that have expired in the last week.
+func (c *Client) ExpiredTokens(ctx context.Context) ([]ExpiredToken, error) {
+	out, err := send(ctx, c, &wire.ListExpiredTokens, wire.None{})
+	return out.Expired, err
+}
+
+// SecretKeys returns the rules for the keys whose values the command line and the console hide.
+func (c *Client) SecretKeys(ctx context.Context) (SecretKeys, error) {
+	return send(ctx, c, &wire.GetSecretKeys, wire.None{})
+}
+
+// ChangeSecretKeys adds or removes rules, and returns all rules.
+func (c *Client) ChangeSecretKeys(ctx context.Context, change SecretKeysChange) (SecretKeys, error) {
+	return send(ctx, c, &wire.ChangeSecretKeys, change)
+}

@@ -1,0 +1,107 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/kv"
+)
+
+const offboardHelp = `End the access of a person, a program or a machine. The command deletes the user NAME, revokes
+the token NAME and all tokens that NAME has created, also through others, and disables the
+passwords that NAME has set. NAME need not exist any more. Write user:NAME, token:NAME or
+machine:NAME to select only one of these.
+
+The command first lists the credentials, and asks for confirmation on a terminal. It keeps
+the tokens of current members, your own credential, and the last root credential. It lists
+the credentials of unknown origin, and does not change them.`
+
+func newOffboardCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var r client.OffboardRequest
+	cmd := &cobra.Command{
+		Use: "offboard NAME", Short: "End the credentials that somebody has, or has created", Long: offboardHelp, Args: cobra.ExactArgs(1),
+		Example:     "  concord auth offboard dave --dry-run\n  concord auth offboard dave --keep web\n  concord auth offboard machine:n3",
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
+	cmd.Flags().StringArrayVar(&r.Keep, "keep", nil, "keep this user or token; can be repeated")
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "change nothing and list the credentials")
+	env.AddYesFlag(cmd.Flags())
+	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, args []string) error {
+		if r.Who = args[0]; r.Who == "" || strings.HasPrefix(r.Who, kv.TokenPrefix) {
+			return clierr.Usagef("NAME must be the name of a user, token or machine; 'concord token ls' lists the tokens")
+		}
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return runOffboard(ctx, env, c, r) })
+	})
+}
+
+func isKnown(s client.OffboardingStep) bool { return s.Action != "unknown" }
+
+func ending(steps []client.OffboardingStep) (names []string) {
+	for _, s := range steps {
+		if isKnown(s) && s.Action != "keep" {
+			names = append(names, s.Credential)
+		}
+	}
+	return names
+}
+
+func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r client.OffboardRequest) error {
+	steps, err := c.Offboard(ctx, client.OffboardRequest{Who: r.Who, Keep: r.Keep, DryRun: true})
+	if err != nil {
+		return err
+	}
+	table := env.Out
+	if env.Format == "json" {
+		table = env.Err
+	}
+	if err := printSteps(table, steps); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(steps, isKnown) {
+		return kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
+	}
+	if count := len(ending(steps)); count > 0 && !r.DryRun {
+		if err := env.Confirm(ctx, "end "+output.Count(count, "credential")); err != nil {
+			return err
+		}
+		if steps, err = c.Offboard(ctx, r); err != nil {
+			return err
+		}
+		fmt.Fprintln(env.Err, "Ended:", cmdutil.NameList(ending(steps)))
+	}
+	if slices.ContainsFunc(steps, func(s client.OffboardingStep) bool { return s.Root && isKnown(s) }) {
+		fmt.Fprintln(env.Err, "The role root can obtain the keys of the cluster. Replace them with 'concord cluster rotate-keys --now'.")
+	}
+	if env.Format == "json" {
+		return output.PrintJSON(env.Out, wire.Offboarding{Steps: steps})
+	}
+	return nil
+}
+
+func printSteps(w io.Writer, steps []client.OffboardingStep) error {
+	var rows [][]string
+	for _, s := range steps {
+		rows = append(rows, []string{output.ReplaceUnprintable(s.Credential), s.Action, output.ReplaceUnprintable(s.Reason)})
+	}
+	return output.PrintTable(w, []string{"CREDENTIAL", "ACTION", "REASON"}, rows)
+}
+
+// noteDescendants names the credentials that outlive their creator. The change has succeeded, so it ignores errors.
+func noteDescendants(ctx context.Context, env *cmdutil.Env, c *client.Client, who string) {
+	steps, _ := c.Offboard(ctx, client.OffboardRequest{Who: who, DryRun: true})
+	if names := ending(steps); len(names) > 0 {
+		fmt.Fprintf(env.Err, "Credentials that it has created remain valid: %s\nTo end them, run: %s\n",
+			cmdutil.NameList(names), env.CommandLine("auth", "offboard", who))
+	}
+}

@@ -1,0 +1,52 @@
+package cmdutil
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/pflag"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/kv"
+)
+
+type valueFilter struct {
+	hideAll, showAll bool
+	isSecret         func(key []byte) bool // nil until the rules are known
+}
+
+// AddValueFlags is for a command that describes changes of keys. The command must call LoadSecretKeys.
+func (p *Printer) AddValueFlags(flags *pflag.FlagSet) {
+	flags.BoolVar(&p.values.hideAll, "no-values", false, "print which keys change, but no values")
+	flags.BoolVar(&p.values.showAll, "show-secrets", false, "also print the values of the keys in 'concord cluster secret-keys'")
+}
+
+// LoadSecretKeys requests the rules of the cluster. If that fails, all values are hidden.
+func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
+	if p.values.hideAll || p.values.showAll || p.values.isSecret != nil {
+		return
+	}
+	rules, err := c.SecretKeys(ctx)
+	if err == nil || kv.CodeOf(err) == kv.Unsupported || kv.CodeOf(err) == kv.NotFound { // etcd and older members have no rules
+		p.values.isSecret, err = secretkey.Matcher(rules.Expression)
+	}
+	if p.values.hideAll = err != nil; err != nil {
+		fmt.Fprintf(p.Err, "note: all values are hidden, because the secret keys are unknown: %s\n", output.ReplaceUnprintable(err.Error()))
+	}
+}
+
+// Hides reports whether the description of a change must omit the values of a key.
+func (p *Printer) Hides(key []byte) bool {
+	v := &p.values
+	return v.hideAll || !v.showAll && (v.isSecret == nil || v.isSecret(key))
+}
+
+// ValueDiff is [output.ValueDiff] for the values that may be shown.
+func (p *Printer) ValueDiff(key, before, after []byte) string {
+	if p.Hides(key) {
+		return output.ChangeSign(before, after) + output.Printable(key) + " (value hidden)\n"
+	}
+	return output.ValueDiff(string(key), before, after)
+}

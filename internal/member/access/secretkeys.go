@@ -1,0 +1,30 @@
+package access
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// SecretKeys implements [wiring.Access]. Without a majority, it returns the rules that this member knows.
+func (a *Access) SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error) {
+	short, cancel := context.WithTimeout(ctx, a.host.ElectionTimeout)
+	defer cancel()
+	_ = a.host.Barrier(short, kv.Strong)
+	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
+		return secretkey.Rules{}, nil, err
+	}
+	return a.host.Machine.SecretKeys(), a.host.Machine.History().Exclude, nil
+}
+
+// ChangeSecretKeys implements [wiring.Access].
+func (a *Access) ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error {
+	if err := cmp.Or(a.host.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
+		return err
+	}
+	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeSecretKeys(dst, r, remove) })
+	return err
+}

@@ -1,0 +1,141 @@
+package auth
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The actions of a [Step].
+const (
+	RevokeToken     = "revoke"
+	RemoveUser      = "delete"
+	DisablePassword = "disable-password"
+	KeepCredential  = "keep"
+	UnknownOrigin   = "unknown"
+)
+
+// Step says what an offboarding does with one credential.
+type Step struct {
+	// Credential is "user:NAME" or "token:NAME". Either User or Token is set.
+	Credential, Action, Reason string
+	User                       string
+	Token                      kv.TokenID
+	Root                       bool
+}
+
+// Offboarding selects credentials. A name without the prefix "user:", "token:" or "machine:" stands for all three.
+type Offboarding struct {
+	Who  string
+	Keep []string
+	// Members are the names of the current members.
+	Members []string
+	Caller  Subject
+}
+
+// forms returns the entries of a lineage that a name or the ID of a token selects.
+func (t *Tables) forms(name string) []string {
+	if strings.HasPrefix(name, userPrefix) || strings.HasPrefix(name, machinePrefix) {
+		return []string{name}
+	}
+	label, isToken := strings.CutPrefix(name, tokenPrefix)
+	for _, a := range t.accessTokens.list {
+		if a.id.String() == label {
+			return []string{a.name}
+		}
+	}
+	if isToken {
+		return []string{name}
+	}
+	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
+}
+
+// PlanOffboarding returns the credentials of o.Who, those that it has created directly or indirectly, and those of unknown origin.
+func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
+	who, find := t.forms(o.Who), t.tokenFinder()
+	for _, a := range t.accessTokens.list {
+		token := a.export()
+		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
+		if machine := token.MachineName(); s.Action == RevokeToken && machine != "" && slices.Contains(o.Members, machine) {
+			s.Action, s.Reason = KeepCredential, "the current member "+machine+" needs it"
+		}
+		steps = append(steps, s)
+	}
+	for _, u := range t.users {
+		s := Step{Action: DisablePassword, User: u.name, Root: u.grants.root}
+		if u.name != kv.RootName && (u.noPassword || slices.Contains(who, userPrefix+u.name)) {
+			s.Action = RemoveUser
+		} else if u.hash == "" {
+			continue
+		}
+		steps = append(steps, o.step(who, u.ownLineage(), s))
+	}
+	for _, name := range o.Keep {
+		if !keep(steps, t.forms(name), "you asked to keep it") {
+			return nil, kv.Errorf(kv.InvalidArgument, "cannot keep %q: no user or token has this name; nothing was changed", name)
+		}
+	}
+	if own := o.Caller.lineage(); own != nil {
+		keep(steps, own[len(own)-1:], "this request uses it")
+	}
+	t.keepLastRoot(steps)
+	steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Action == "" })
+	slices.SortFunc(steps, func(a, b Step) int { return strings.Compare(a.Credential, b.Credential) })
+	return steps, nil
+}
+
+// Ends reports whether the step changes its credential.
+func (s *Step) Ends() bool {
+	return s.Action == RevokeToken || s.Action == RemoveUser || s.Action == DisablePassword
+}
+
+// step completes s. The action is empty for a credential of somebody else.
+func (o *Offboarding) step(who []string, l lineage, s Step) Step {
+	s.Credential = l[len(l)-1]
+	for i, name := range slices.Backward(l) {
+		if !slices.Contains(who, name) {
+			continue
+		}
+		if s.Reason = "its own"; i < len(l)-1 {
+			s.Reason = "from " + strings.Join(l[i:len(l)-1], " > ")
+		}
+		for _, later := range l[i+1:] { // whoever has invited a machine does not own all that is done there
+			if machine, ok := strings.CutPrefix(later, machinePrefix); ok && slices.Contains(o.Members, machine) {
+				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
+			}
+		}
+		return s
+	}
+	if s.Action = ""; slices.Contains(l, unknownCaller) {
+		s.Action, s.Reason = UnknownOrigin, "its origin is not recorded"
+	}
+	return s
+}
+
+func keep(steps []Step, names []string, reason string) (found bool) {
+	for i := range steps {
+		if s := &steps[i]; slices.Contains(names, s.Credential) {
+			if found = true; s.Ends() {
+				s.Action, s.Reason = KeepCredential, reason
+			}
+		}
+	}
+	return found
+}
+
+// keepLastRoot needs a step for each credential.
+func (t *Tables) keepLastRoot(steps []Step) {
+	var last *Step
+	for i := range steps {
+		s := &steps[i]
+		if s.Root && (s.User == kv.RootName || s.User == "" && t.findAccessToken(s.Token).isPermanentRoot()) {
+			if last = s; !s.Ends() {
+				return
+			}
+		}
+	}
+	if last != nil {
+		last.Action, last.Reason = KeepCredential, "it is the last permanent root credential"
+	}
+}

@@ -1,0 +1,18 @@
+package machine
+
+// EncodeAuditNote encodes a command that only adds a record to the audit, for an action that changes no state.
+func EncodeAuditNote(dst []byte, action, target, details string) []byte {
+	return appendBytes(appendBytes(appendBytes(append(dst, byte(kindAuditNote), 0), action), target), details)
+}
+
+func (m *Machine) runAuditNote(d *decoder) any {
+	action, target, details := string(d.bytes()), string(d.bytes()), string(d.bytes())
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level4, "a note in the audit"); err != nil {
+		return err
+	}
+	m.audit(action, target, details)
+	return m.headerResult()
+}

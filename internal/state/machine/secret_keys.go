@@ -1,0 +1,89 @@
+package machine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/kv"
+)
+
+// From level 4, the state contains the rules for secret keys. Only clients evaluate them.
+//
+//	command = remove (1 byte) rules
+//	section = rules
+//	rules   = n prefix… n pattern…
+
+// SecretKeys returns the rules. The caller must not modify them.
+func (m *Machine) SecretKeys() secretkey.Rules { return m.config.Load().secrets }
+
+// EncodeSecretKeys encodes a command that adds or removes rules.
+func EncodeSecretKeys(dst []byte, r secretkey.Rules, remove bool) []byte {
+	return appendSecretKeys(append(dst, byte(kindSecretKeys), 0, boolByte(remove)), r)
+}
+
+func appendSecretKeys(dst []byte, r secretkey.Rules) []byte {
+	for _, list := range r.Lists() {
+		dst = binary.AppendUvarint(dst, uint64(len(*list)))
+		for _, text := range *list {
+			dst = appendBytes(dst, text)
+		}
+	}
+	return dst
+}
+
+func (m *Machine) runSecretKeys(d *decoder) any {
+	remove, change := d.byte() == 1, secretkey.Rules{}
+	for _, list := range change.Lists() {
+		for n := d.count(1); n > 0 && d.err == nil; n-- {
+			*list = append(*list, string(d.bytes()))
+		}
+	}
+	if d.end() != nil {
+		return nil
+	}
+	if err := m.RequireLevel(Level4, "a rule for secret keys"); err != nil {
+		return err
+	}
+	c := *m.config.Load()
+	for i, list := range c.secrets.Lists() {
+		if err := changeSecretList(list, *change.Lists()[i], remove); err != nil {
+			return err
+		}
+	}
+	m.applied.hash.bytes(appendSecretKeys(nil, c.secrets))
+	m.setConfig(&c)
+	m.audit("secret-keys change", "", fmt.Sprintf("prefixes %q, patterns %q", c.secrets.Prefixes, c.secrets.Patterns))
+	return m.headerResult()
+}
+
+func changeSecretList(list *[]string, texts []string, remove bool) error {
+	*list = slices.Clone(*list)
+	for _, text := range texts {
+		switch at, exists := slices.BinarySearch(*list, text); {
+		case text == "" || len(text) > secretkey.MaxBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl):
+			return kv.Errorf(kv.InvalidArgument, "invalid prefix or pattern %.80q: must be 1 to %d bytes of UTF-8 without control characters",
+				text, secretkey.MaxBytes)
+		case remove && !exists:
+			return kv.Errorf(kv.NotFound, "no rule for secret keys has the text %q; nothing was changed", text)
+		case remove:
+			*list = slices.Delete(*list, at, at+1)
+		case exists:
+		case len(*list) == secretkey.MaxRules:
+			return kv.Errorf(kv.InvalidArgument, "too many rules for secret keys: at most %d prefixes and %[1]d patterns", secretkey.MaxRules)
+		default:
+			*list = slices.Insert(*list, at, text)
+		}
+	}
+	return nil
+}
+
+func (c *stateSnapshot) readSecretKeys(s *sectionReader) {
+	for _, list := range c.config.secrets.Lists() {
+		s.repeat(secretkey.MaxRules, func() { *list = append(*list, string(s.bytes(secretkey.MaxBytes))) })
+	}
+}
