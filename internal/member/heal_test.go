@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,20 @@ func TestDamagedMemberHealsOnce(t *testing.T) {
 	c.damageLog(2)
 	c.refusesStart(2, "twice in a day")
 	c.waitStatus(0, "is damaged at byte")
+}
+
+func TestNewMemberHealsItsIdentity(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the previous member.json remains only if files can be exchanged")
+	}
+	t.Parallel()
+	c := newTestCluster(t, 3, fastElections(), withHealing)
+	c.openAll()
+	c.put(2, "k")
+	c.close(2)
+	checkErr(t, "damage", os.Truncate(filepath.Join(c.dirs[2], "member.json"), 0), nil)
+	c.open(2)
+	checkValue(t, c.nodes[2], "k", "1")
 }
 
 func TestHealingKeepsDataThatMayBeNeeded(t *testing.T) {

@@ -111,7 +111,10 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 	}
 	if id.ClusterID == 0 {
-		if id, err = n.bootstrapCluster(ctx, id, peers); err != nil {
+		if id, err = n.bootstrapCluster(ctx, id, peers); err == nil && cfg.Heal {
+			err = memberfile.Save(cfg.Hooks.Files, cfg.Dir, id) // heal needs the cluster in the previous version too
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -80,7 +80,7 @@ const (
 	kindPing   = 3
 
 	probeBytes      = 1600 // above the MTU of Ethernet
-	jumboProbeBytes = 9300
+	jumboProbeBytes = 8900 // one frame, because virtual switches check no MTU for offloaded segments
 )
 
 // condition is what a member says about itself.
