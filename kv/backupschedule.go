@@ -156,3 +156,10 @@ type BackupTest struct {
 	// have a marker in common.
 	Markers []string
 }
+
+// KeepAtLeast extends each period of the retention to that of other.
+func (s *BackupSchedule) KeepAtLeast(other *BackupSchedule) {
+	s.KeepAll, s.KeepForever = max(s.KeepAll, other.KeepAll), s.KeepForever || other.KeepForever
+	s.KeepDaily, s.KeepWeekly = max(s.KeepDaily, other.KeepDaily), max(s.KeepWeekly, other.KeepWeekly)
+	s.KeepMonthly = max(s.KeepMonthly, other.KeepMonthly)
+}

@@ -11,6 +11,8 @@ const (
 	MachineTokenPrefix = "machine-"
 	// JoinTokenPrefix starts the name of one use of a join token.
 	JoinTokenPrefix = "join-"
+	// JoiningTokenPrefix starts the name of a token without permissions that reserves the name of a new machine.
+	JoiningTokenPrefix = "joining-"
 )
 
 func (t *AccessToken) isRoot() bool { return slices.Contains(t.Roles, RootName) }

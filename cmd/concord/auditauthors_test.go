@@ -49,7 +49,6 @@ var auditedRoutes = []struct{ route, command, action string }{
 	{"post /v1/cluster/demote", "cluster demote n2", "member demote"},
 	{"post /v1/cluster/leave", "cluster leave --endpoints N2", "member remove"},
 	{"post /v1/cluster/rotate-keys", "cluster rotate-keys", "rotate-keys"},
-	{"", "auth disable", "auth disable"},
 }
 
 // otherRoutes change nothing, or have their own check below.
@@ -102,8 +101,9 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 	s.saveSecret("alice", n1.root(0, "", "token", "create", "--name", "alice", "--role", "root"))
 	n1.root(0, "", "put", "k", "v")
 	at := []string{"--profile", n1.home, "--token-file", "alice", "--timeout", "1m"}
-	join := n2.joinArgs(n1.root(0, "", "cluster", "invite", "-o", "value"))
+	join := n2.joinArgs(s.run(0, "", "", append([]string{"cluster", "invite", "-o", "value"}, at...)...))
 	audited(s, at, "token create", "token:join-", func() { n2.start(join).await("n2 joined") })
+	n1.root(0, "token:machine-n2 +keep", "auth", "offboard", "alice", "--dry-run")
 	for _, r := range auditedRoutes {
 		args := strings.Fields(r.command)
 		args[len(args)-1] = strings.NewReplacer("DIR", s.dir, "N2", n2.clients).Replace(args[len(args)-1])

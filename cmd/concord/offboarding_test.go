@@ -6,11 +6,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func TestOffboarding(t *testing.T) {
@@ -88,4 +93,44 @@ func TestJoinOnAMemberOfARestoredCluster(t *testing.T) {
 	n2.process.Kill()
 	n2.start(n2.joinArgs(n1.root(0, "", "cluster", "invite", "-o", "value")))
 	s.until("OK", "put", "k", "v", "--profile", n2.home)
+}
+
+func TestTokenCountsAsExpiringNearItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := concordtest.Start(t, 1).Node(0)
+		createToken(t, n, 100*time.Second, kv.RootName, 0, "")
+		for i, want := range []int64{0, 1, 0} {
+			time.Sleep(47 * time.Second)
+			if got := n.Stats().Access.ExpiringTokens; got != want {
+				t.Errorf("step %d: %d tokens expire soon, want %d", i, got, want)
+			}
+		}
+	})
+}
+
+func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, dir := s.machine("n1"), t.TempDir()
+	key, err := age.GenerateX25519Identity()
+	s.check(err)
+	s.saveSecret("identity", key.String())
+	n1.start(n1.initArgs()).await("Started n1")
+	n1.root(0, "", "backup", "schedule", dir)
+	awaitFull := func(pattern string) {
+		poll.Until(t, "a backup "+pattern, func() bool {
+			found, _ := filepath.Glob(filepath.Join(dir, "*", "full", pattern))
+			return len(found) > 0
+		})
+	}
+	awaitFull("*.zst")
+	at := time.Now().Format(time.RFC3339Nano)
+	n1.root(0, "", "put", "k", "v")
+	n1.root(0, "", "backup", "schedule", "--keep-forever", "--recipient", key.Recipient().String())
+	awaitFull("*.age")
+	n1.process.Kill()
+	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+	n1.start(append(n1.initArgs(), "--restore", dir, "--at", at, "--identity", "identity")).await("Started n1")
+	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", "--confirm")
+	n1.root(0, "forever|all backups", "backup", "schedule", "--confirm", "--no-encryption")
 }

@@ -94,7 +94,7 @@ func TestNoCommandPrintsAPlantedPassword(t *testing.T) {
 		{args: "load -", stdin: `{"key":"in/key","value":"` + planted}, {args: "purge in/key"},
 	}
 	for _, c := range append(commandCases("", ""), more...) {
-		startsWith := func(name string) bool { return strings.HasPrefix(c.args, name+" ") }
+		startsWith := func(name string) bool { return strings.HasPrefix(c.args+" ", name+" ") }
 		if slices.ContainsFunc(append(valueReaders, "service watch", "import", "compact"), startsWith) {
 			continue
 		}

@@ -18,12 +18,14 @@ type Access struct {
 	tables  *auth.Tables
 	retired []machine.Fingerprint
 	secrets secretkey.Rules
+	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 }
 
 // Access returns the credentials and the retired keys of the state.
 func (s *State) Access() (Access, error) {
 	a := Access{tables: s.machine.AuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
+	a.backups = s.machine.BackupSchedule().BackupSchedule
 	view, prefix := s.machine.View(), []byte(revokedkey.Prefix)
 	defer view.Close()
 	res, err := view.Range(&kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true})
@@ -68,6 +70,7 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		more := s.machine.EndAccess(step, later.retired)
 		ended.Changes, ended.Root = append(ended.Changes, more.Changes...), ended.Root || more.Root
 		revoked = append(revoked, later.revoked...)
+		s.machine.ExtendBackupRetention(&later.backups)
 		if later.secrets.Expression() != "" && s.machine.ApplyOffline(machine.EncodeSecretKeys(nil, later.secrets, false)) != nil {
 			ended.Changes = append(ended.Changes, "secret keys: the later rules could not be applied; add them again")
 		}

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { show, showText, toBytes } from '../../internal/server/console/ui/core/bytes.js';
 import { number } from '../../internal/server/console/ui/core/format.js';
-import { looksSecret } from '../../internal/server/console/ui/core/secrets.js';
+import { looksSecret, markSecretKeys } from '../../internal/server/console/ui/core/secrets.js';
 import { durationProblem, parsePastTime } from '../../internal/server/console/ui/core/times.js';
 
 process.env.TZ = 'Europe/Paris';
@@ -38,6 +38,13 @@ test('different keys look different', () => {
   assert.equal(new Set(keys.map(rendered)).size, keys.length);
   assert.equal(showText('pr\u043ed'), 'pr\\u{43e}d');
   for (const text of ['café au lait', 'app/ключ', '設定/a', 'C:\\temp', 'हिन्दी']) assert.equal(showText(text), text);
+});
+
+test('marked keys are secret', () => {
+  markSecretKeys('^vault/');
+  assert.ok(looksSecret('vault/a') && !looksSecret('app/vault/a'));
+  markSecretKeys('');
+  assert.ok(!looksSecret('vault/a'));
 });
 
 test('the usual secrets are recognized', () => {

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -166,6 +167,20 @@ func TestChangedRecipients(t *testing.T) {
 		_, err := f.revisionAt(first.Add(-time.Hour))
 		if limit, ok := errors.AsType[*series.LimitError](err); !ok || !limit.First.Equal(first) {
 			t.Errorf("before the first backup: got %v, want an error with the time %v", err, first)
+		}
+	})
+}
+
+func TestVerifyNamesTheDamagedPeriod(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		first := f.series().Fulls[0]
+		time.Sleep(f.cfg.Interval)
+		f.put("a", "2")
+		f.until("a second full backup", func() bool { return len(f.series().Fulls) > 1 })
+		f.stop[0]()
+		must(t, os.WriteFile(f.path(first), make([]byte, len(f.content(first))), 0o600))
+		if got := fmt.Sprint(f.verify()); !strings.Contains(got, "affects the times from") || !strings.Contains(got, "can still be restored") {
+			t.Error(got)
 		}
 	})
 }

@@ -120,9 +120,7 @@ func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients
 	}
-	own.KeepAll, own.KeepForever = max(own.KeepAll, s.KeepAll), own.KeepForever || s.KeepForever
-	own.KeepDaily, own.KeepWeekly = max(own.KeepDaily, s.KeepDaily), max(own.KeepWeekly, s.KeepWeekly)
-	own.KeepMonthly = max(own.KeepMonthly, s.KeepMonthly)
+	own.KeepAtLeast(&s)
 	return own
 }
 

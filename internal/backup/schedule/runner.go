@@ -206,6 +206,11 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	if err != nil {
 		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
 	}
+	if old.Paused && c.Recipients == nil {
+		if err := checkLastEncryption(ctx, &cfg); err != nil {
+			return old, err
+		}
+	}
 	if next.Marker == "" && !destination.IsURL(next.Destination) {
 		next.Marker = markers[0]
 	}
@@ -213,4 +218,19 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 		next.Marker = serverMarker
 	}
 	return next, next.Check()
+}
+
+// checkLastEncryption protects a cluster that was restored to a time before the last change of the encryption.
+func checkLastEncryption(ctx context.Context, cfg *Config) error {
+	all, err := series.ListAll(ctx, cfg.Store)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	fulls := all[len(all)-1].Latest().Fulls
+	if last := len(fulls) - 1; last < 0 || fulls[last].Keys == 0 || fulls[last].Keys == cfg.Recipients.Fingerprint() {
+		return nil
+	}
+	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+		"the newest backup in %v is encrypted for recipients that this schedule lacks; nothing was changed", cfg.Store),
+		"specify the recipients or no encryption, and check the retention")
 }

@@ -100,7 +100,13 @@ func printSteps(w io.Writer, steps []client.OffboardingStep) error {
 // noteDescendants names the credentials that outlive their creator. The change has succeeded, so it ignores errors.
 func noteDescendants(ctx context.Context, env *cmdutil.Env, c *client.Client, who string) {
 	steps, _ := c.Offboard(ctx, client.OffboardRequest{Who: who, DryRun: true})
-	if names := ending(steps); len(names) > 0 {
+	var names []string
+	for _, s := range steps {
+		if isKnown(s) {
+			names = append(names, s.Credential)
+		}
+	}
+	if len(names) > 0 {
 		fmt.Fprintf(env.Err, "Credentials that it has created remain valid: %s\nTo end them, run: %s\n",
 			cmdutil.NameList(names), env.CommandLine("auth", "offboard", who))
 	}

@@ -78,7 +78,7 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
 	}
-	if backup.ClusterOf(m.savedDataDir(state)) == token.Cluster {
+	if backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"])) == token.Cluster {
 		state.ClusterID = token.Cluster.String()
 	}
 }

@@ -122,8 +122,8 @@ func (n *node) warnOfChanges(key string, out *collector) {
 	}
 	for _, child := range n.children {
 		if child.typed && jsonLiteral(child.text) == "" {
-			out.warn(child.line, "the list %q stores %s as text, because JSON has no such number; write it in quotes, or as a decimal number",
-				key, shorten(child.text))
+			out.warn(child.line, "the list %q stores a number as text, because JSON has no such number; write it in quotes, or as a decimal number",
+				key)
 		}
 		child.warnOfChanges(key, out)
 	}

@@ -144,8 +144,7 @@ func (c *collector) unescapeProperty(text string, line int) (string, error) {
 			r = rune("\t\n\r\f"[i])
 		case r == 'u':
 			if r, size = unicodeEscape(rest); size == 0 {
-				return "", fmt.Errorf(`line %d: \%s is not a complete character such as \u00e9; write \\ for a backslash`,
-					line, strings.ToValidUTF8(rest[:min(5, len(rest))], ""))
+				return "", fmt.Errorf(`line %d: \u starts no complete character such as \u00e9; write \\ for a backslash`, line)
 			}
 		case !warned && (unicode.IsLetter(r) || unicode.IsDigit(r) || r == '.'):
 			warned = true

@@ -93,7 +93,16 @@ func (s *Subject) lineage() lineage {
 
 // RecordTokenCreator completes tables to which this token has just been added.
 func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
-	t.findAccessToken(id).lineage = caller.lineage()
+	a := t.findAccessToken(id)
+	if a.lineage = caller.lineage(); a.lineage != nil {
+		return
+	}
+	// A machine gets its token after its invitation is gone. That invitation has created the reservation of its name.
+	if token := a.export(); token.Machine != "" {
+		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
+			a.lineage = reservation.lineage
+		}
+	}
 }
 
 // RecordPasswordSetter completes tables that [Tables.With] has just returned for c.

@@ -34,6 +34,14 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
+// ExtendBackupRetention gives a restored schedule the longer periods of a later one. Later recipients could be those of a thief.
+func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
+	if c := *m.config.Load(); c.backups.Interval != 0 {
+		c.backups.KeepAtLeast(later)
+		m.setBackupSchedule(&c)
+	}
+}
+
 func (m *Machine) setBackupSchedule(c *config) {
 	m.setConfig(c)
 	m.applied.hash.bytes(appendSchedule([]byte{boolByte(c.backups.Paused)}, &c.backups))

@@ -13,8 +13,8 @@ export interface paths {
         };
         /**
          * Get the status of all members and a summary.
-         * @description The member requests the status of all other members and waits for at most
-         *     one second. It does not need a quorum.
+         * @description The member requests the status of all other members and waits for about
+         *     one election timeout. It does not need a quorum.
          */
         get: operations["getClusterStatus"];
         put?: never;
@@ -980,6 +980,72 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/auth/offboard": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * End the credentials of a user, token or machine, and those that it has created.
+         * @description The tokens of current members, the caller's credential and the last root credential remain.
+         *
+         *     Requires the role root or concord:auth.
+         */
+        post: operations["postAuthOffboard"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/expired-tokens": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the access tokens that have expired in the last week; at most 1,000, from feature level 4.
+         * @description Requires the role root or concord:auth.
+         */
+        get: operations["getAuthExpiredTokens"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/secret-keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the rules for the keys whose values the command line and the console hide.
+         * @description The API itself returns all values that the caller may read.
+         */
+        get: operations["getClusterSecretKeys"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        /**
+         * Add or remove rules for secret keys. This needs feature level 4.
+         * @description Requires the role root or concord:cluster.
+         */
+        patch: operations["patchClusterSecretKeys"];
+        trace?: never;
+    };
     "/v1/login": {
         parameters: {
             query?: never;
@@ -1431,8 +1497,10 @@ export interface components {
             silent_ms: number;
             /** @description Whether the leader is connected to this member. */
             connected: boolean;
-            /** @description True if the leader receives no acknowledgements from this member. */
+            /** @description True if the member does not receive, store and apply the log in time. */
             unacknowledged?: boolean;
+            /** @description The reason for unacknowledged, for example: has a full disk. */
+            fault?: string;
             /**
              * Format: int64
              * @description The number of entries that the leader has committed and the member has not applied.
@@ -2999,6 +3067,49 @@ export interface components {
             ops: number;
             /** @description The maximum depth of nested transactions. */
             depth: number;
+        };
+        OffboardRequest: {
+            /** @description user:NAME, token:NAME, machine:NAME, or a name for all three. It need not exist any more. */
+            who: string;
+            /** @description Users and tokens that remain. */
+            keep?: string[];
+            dry_run?: boolean;
+        };
+        Offboarding: {
+            credentials: components["schemas"]["OffboardingStep"][];
+        };
+        OffboardingStep: {
+            /** @description user:NAME or token:NAME. */
+            credential: string;
+            /** @enum {string} */
+            action: "revoke" | "delete" | "disable-password" | "keep" | "unknown";
+            reason: string;
+            /** @description Whether it has the role root. */
+            root: boolean;
+        };
+        ExpiredTokens: {
+            expired: components["schemas"]["ExpiredToken"][];
+        };
+        ExpiredToken: {
+            id: string;
+            name: string;
+            creator: string;
+            /** Format: date-time */
+            expired_at: string;
+        };
+        SecretKeys: {
+            prefixes: string[];
+            patterns: string[];
+            /** @description The prefixes that the history excludes. They are secret too. */
+            excluded: string[];
+            /** @description A regular expression for all of these, with the flags i and s. Empty without rules. */
+            expression: string;
+        };
+        SecretKeysChange: {
+            prefixes?: string[];
+            /** @description Each matches a whole key, or its rest after a slash. * stands for any text. */
+            patterns?: string[];
+            remove?: boolean;
         };
         /** @description Either user and password, or token. */
         Login: {
@@ -5604,6 +5715,115 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Limits"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postAuthOffboard: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "who": "dave",
+                 *       "dry_run": true
+                 *     }
+                 */
+                "application/json": components["schemas"]["OffboardRequest"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Offboarding"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getAuthExpiredTokens: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ExpiredTokens"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterSecretKeys: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecretKeys"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    patchClusterSecretKeys: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "patterns": [
+                 *         "*password*"
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["SecretKeysChange"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SecretKeys"];
                 };
             };
             default: components["responses"]["Error"];

@@ -95,7 +95,7 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 	if err := checkPeerAddrs(ctx, body, members); err != nil {
 		return out, err
 	}
-	release, err := c.reserveName(ctx, body)
+	release, err := c.reserveName(ctx, body, unused)
 	if err != nil {
 		return out, err
 	}
@@ -137,7 +137,7 @@ func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 
 // checkRequest makes the checks that need no other member.
 func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, rootToken kv.TokenID, err error) {
-	if c.Capabilities.AccessTokens == nil || c.Capabilities.ClusterAdmin == nil {
+	if c.Capabilities.Auth == nil || c.Capabilities.AccessTokens == nil || c.Capabilities.ClusterAdmin == nil {
 		return token, rootToken, kv.ErrUnsupported
 	}
 	if token, err = invitation.ParseToken(r.Token); err != nil {
@@ -208,18 +208,30 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 	return members, nil
 }
 
-// consume revokes one entry. Of several requests that revoke the same entry, only one succeeds.
-func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
+// asInvitation makes a change with the first entry that still exists as its author.
+func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
 	for _, id := range unused {
-		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
+		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
 		if err == nil {
-			return nil
+			err = change(kv.WithCaller(ctx, caller), id)
 		}
-		if !errors.Is(err, kv.ErrTokenNotFound) {
-			return fmt.Errorf("consume the join token: %v: %w", err, kv.ErrUnavailable)
+		if !errors.Is(err, kv.ErrTokenNotFound) && kv.CodeOf(err) != kv.Unauthenticated {
+			return err
 		}
 	}
 	return errUsedUp
+}
+
+// consume revokes one entry. Of several requests that revoke the same entry, only one succeeds.
+func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
+	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
+		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
+		return err
+	})
+	if err != nil && kv.CodeOf(err) != kv.Unauthenticated {
+		return fmt.Errorf("consume the join token: %v: %w", err, kv.ErrUnavailable)
+	}
+	return err
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {

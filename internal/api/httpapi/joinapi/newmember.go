@@ -76,12 +76,16 @@ func connectAny(ctx context.Context, addrs []string) error {
 // reserveName rejects a second machine with the same name, until the first one is in the member list. The
 // reservation is an access token without permissions, because the names of tokens are unique in the cluster.
 // Its ID depends on the peer addresses, so the same machine can repeat its request.
-func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest) (release func(), err error) {
+func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []kv.TokenID) (release func(), err error) {
 	tokens := c.Capabilities.AccessTokens
-	own := kv.NewAccessToken{Name: "joining-" + r.Name, TTL: reservationTTL}
+	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
 	own.ID[0] ^= 1 // no known text has this hash, so nobody can log in with the token
-	if _, _, err = tokens.CreateToken(ctx, own); err == nil {
+	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
+		_, _, err := tokens.CreateToken(ctx, own)
+		return err
+	})
+	if err == nil {
 		return func() { _, _ = tokens.RevokeAccessToken(ctx, own.ID) }, nil // otherwise it expires
 	}
 	var all []kv.AccessToken
