@@ -52,7 +52,7 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 
 func (ms *Membership) isNeeded(ctx context.Context) bool {
 	s, request := ms.host.Replica.Status(), departRequest{ms.host.ID}
-	if !ms.reachesMajority() || len(s.Voters)+len(s.Learners) < 2 {
+	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 { // s lacks a voter that is being demoted
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, ms.host.Peers.Limit(kv.MemberID(s.Leader)))
