@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"strings"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
@@ -20,7 +19,7 @@ type (
 // Offboard ends the credentials of a user, token or machine, and those that it has created. After an error, repeat the call.
 func (c *Client) Offboard(ctx context.Context, r OffboardRequest) ([]OffboardingStep, error) {
 	out, err := send(ctx, c, &wire.Offboard, r)
-	if kv.CodeOf(err) == kv.NotFound && strings.Contains(err.Error(), "unknown path") { // a script would take that for "nothing to do"
+	if kv.CodeOf(err) == kv.NotFound { // the route is unknown; a script would take that for "nothing to do"
 		return nil, kv.Errorf(kv.Unsupported, "offboarding needs version 0.4.0 on the member; nothing was changed")
 	}
 	return out.Steps, err

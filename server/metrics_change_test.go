@@ -86,7 +86,7 @@ func TestEveryMetricChanges(t *testing.T) {
 	need.Long(t)
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
 	// One after the other, because each server has its own metrics.
-	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
+	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, expiringTokens, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
 		step(l)
 		l.scrapeAll()
 		l.bases = nil
@@ -313,4 +313,15 @@ func searching(l *metricsWatcher) {
 	l.open(l.Context(), l.TempDir(), concord.Secret(concord.NewSecret()), concord.PeerListener(must(net.Listen("tcp", "127.0.0.1:0"))(l.T)),
 		concord.Cluster("alone", concord.Size(1), concord.Join(addr), concord.NoMulticast(), concord.Gossip("127.0.0.1:0")))
 	l.waitFor("concord_discovery_processes")
+}
+
+func expiringTokens(l *metricsWatcher) {
+	n := concordtest.Start(l.T, 1).Node(0)
+	l.serve(n, server.Config{})
+	for i, ttl := byte(1), time.Second; ttl < time.Minute; i, ttl = i+1, ttl*11/10 { // one is always in its last tenth
+		if _, _, err := n.CreateToken(l.Context(), kv.NewAccessToken{ID: kv.TokenID{i}, TTL: ttl}); err != nil {
+			l.Fatal(err)
+		}
+	}
+	l.waitFor("concord_auth_tokens_expiring")
 }

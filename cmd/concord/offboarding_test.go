@@ -85,6 +85,7 @@ func TestJoinOnAMemberOfARestoredCluster(t *testing.T) {
 	n1.root(0, "", "backup", "create", "b.backup")
 	for _, m := range []*siteMachine{n1, n2} {
 		m.process.Kill()
+		s.run(0, `access +tokens .*"machine-n2"`, "", "cluster", "recover", filepath.Join(m.home, "data"))
 		s.check(os.RemoveAll(filepath.Join(m.home, "data")))
 	}
 	n1.start(n1.initArgs("--restore", "b.backup")).await("Started n1")
@@ -132,5 +133,6 @@ func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) {
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	n1.start(append(n1.initArgs(), "--restore", dir, "--at", at, "--identity", "identity")).await("Started n1")
 	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", "--confirm")
+	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
 	n1.root(0, "forever|all backups", "backup", "schedule", "--confirm", "--no-encryption")
 }

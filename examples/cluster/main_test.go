@@ -80,7 +80,8 @@ func (s *site) add(count int) {
 		must(t, err)
 		number := s.started
 		t.Cleanup(func() {
-			if next.Kill(); t.Failed() && number > s.started-9 {
+			next.Kill()
+			if t.Failed() && number > s.started-9 {
 				t.Log(next.Output())
 			}
 		})

@@ -311,3 +311,15 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 		}
 	}
 }
+
+// loadConflicts restores a conflict from before the start, and refuses the copy of a running member.
+func (n *Node) loadConflicts(ctx context.Context, id memberfile.File) error {
+	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
+	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
+		n.conflicts.change(func() { n.conflicts.recorded = true })
+	}
+	if n.originalRuns(ctx) {
+		return errCopy
+	}
+	return nil
+}

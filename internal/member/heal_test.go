@@ -58,9 +58,7 @@ func TestDamagedMemberHealsOnce(t *testing.T) {
 }
 
 func TestNewMemberHealsItsIdentity(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("the previous member.json remains only if files can be exchanged")
-	}
+	need.That(t, runtime.GOOS == "linux", "a file system that exchanges files")
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections(), withHealing)
 	c.openAll()

@@ -121,12 +121,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.openState(id); err != nil {
 		return nil, n.heal(ctx, id, peers, err)
 	}
-	if n.originalRuns(ctx) {
-		return nil, errCopy
-	}
-	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
-		n.conflicts.change(func() { n.conflicts.recorded = true })
+	if err := n.loadConflicts(ctx, id); err != nil {
+		return nil, err
 	}
 	loops := n.commonLoops()
 	if n.transport != nil {

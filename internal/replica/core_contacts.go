@@ -169,7 +169,9 @@ func (c *Core) successor() uint64 {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
 			return
 		}
-		score := [6]int64{oneIf(c.silentFor(id) < c.options.ElectionTimeout), c.grade(id), oneIf(c.departureOf(id) == Staying), 5: int64(pr.Match)}
+		score := [6]int64{
+			oneIf(c.silentFor(id) < c.options.ElectionTimeout), c.grade(id), oneIf(c.departureOf(id) == Staying), 5: int64(pr.Match),
+		}
 		if c.rank != nil && pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit {
 			score[3], score[4] = 1, -int64(c.rank(id))
 		}

@@ -66,7 +66,7 @@ var mayImport = map[string]string{
 		"internal/member/... internal/registry",
 	"examples":    ". kv server",
 	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",
-	"api":         "kv internal/api/httpapi/... internal/api/wire internal/member",
+	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +
 		"internal/member/keyhost internal/storage/...",
 	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +

@@ -207,7 +207,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
 	}
 	if old.Paused && c.Recipients == nil {
-		if err := checkLastEncryption(ctx, &cfg); err != nil {
+		if err := r.checkLastEncryption(ctx, old, cfg.Recipients); err != nil {
 			return old, err
 		}
 	}
@@ -221,16 +221,22 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 }
 
 // checkLastEncryption protects a cluster that was restored to a time before the last change of the encryption.
-func checkLastEncryption(ctx context.Context, cfg *Config) error {
-	all, err := series.ListAll(ctx, cfg.Store)
-	if err != nil || len(all) == 0 {
-		return err
+// The old destination may be lost, and then shows nothing.
+func (r *Runner) checkLastEncryption(ctx context.Context, old kv.StoredBackupSchedule, recipients archive.Recipients) error {
+	var all []series.Branches
+	if cfg, err := r.config(&old.BackupSchedule, takeServerMarker(&old)); err == nil {
+		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/2)
+		defer cancel()
+		all, _ = series.ListAll(ctx, cfg.Store)
+	}
+	if len(all) == 0 {
+		return nil
 	}
 	fulls := all[len(all)-1].Latest().Fulls
-	if last := len(fulls) - 1; last < 0 || fulls[last].Keys == 0 || fulls[last].Keys == cfg.Recipients.Fingerprint() {
+	if last := len(fulls) - 1; last < 0 || fulls[last].Keys == 0 || fulls[last].Keys == recipients.Fingerprint() {
 		return nil
 	}
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
-		"the newest backup in %v is encrypted for recipients that this schedule lacks; nothing was changed", cfg.Store),
+		"the newest backup in %s is encrypted for recipients that this schedule lacks; nothing was changed", old.Destination),
 		"specify the recipients or no encryption, and check the retention")
 }

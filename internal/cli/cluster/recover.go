@@ -142,6 +142,7 @@ func (r *recoveryResult) json(dir string) map[string]any {
 		"data_dir": dir, "done": r.done, "damage": damage, "removed_members": others, "set_aside": r.RenamedTo,
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
+		"tokens": append([]string{}, r.Tokens...), "users": append([]string{}, r.Users...),
 		"members_with_leader": r.inState(member.PeerWithLeader), "members_in_unknown_state": r.inState(member.PeerUnknown),
 	}
 }
@@ -173,6 +174,10 @@ func (r *recoveryResult) text(dir string) string {
 	case len(r.Others) > 0:
 		b.WriteString("lost       entries that only the other members have, which can include acknowledged writes\n" +
 			"           Uncommitted entries of this member can become committed\n")
+	}
+	if len(r.Damage)+len(r.Others) > 0 && len(r.Tokens)+len(r.Users) > 0 {
+		fmt.Fprintf(&b, "access     tokens %q, users %q\n"+
+			"           Repeat any revocation that may be lost, and revoke the tokens of the lost machines\n", r.Tokens, r.Users)
 	}
 	switch {
 	case !r.done && len(r.Damage) > 0 && len(r.Others) > 0:

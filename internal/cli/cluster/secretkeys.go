@@ -26,7 +26,8 @@ func newClusterSecretKeysCommand(std cmdutil.Streams) *cobra.Command {
 	var change client.SecretKeysChange
 	cmd := &cobra.Command{
 		Use: "secret-keys", Short: "Mark keys whose values must not appear in differences", Long: secretKeysHelp, Args: cobra.NoArgs,
-		Example:     "  concord cluster secret-keys --pattern '*password*' --prefix vault/\n  concord cluster secret-keys --remove --prefix vault/",
+		Example: "  concord cluster secret-keys --pattern '*password*' --prefix vault/\n" +
+			"  concord cluster secret-keys --remove --prefix vault/",
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	cmd.Flags().StringArrayVar(&change.Prefixes, "prefix", nil, "mark the keys that start with this text; can be repeated")

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"strings"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/internal/backup"
@@ -47,7 +46,7 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
-			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && strings.Contains(err.Error(), "--rejoin") { // join and init have no such flag
+			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" { // join and init have no such flag
 				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
 			}
 			return p.waitAfterRemoval(ctx, s, err)

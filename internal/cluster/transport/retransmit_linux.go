@@ -2,10 +2,12 @@ package transport
 
 import (
 	"net"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
+
+// tcpUserTimeout is TCP_USER_TIMEOUT of tcp(7).
+const tcpUserTimeout = 18
 
 // limitRetransmissions makes a connection fail if its data is not acknowledged for the time d. Pings test only the
 // channel Control. TCP would retry on the others for 15 minutes, with pauses of up to two minutes.
@@ -16,7 +18,7 @@ func limitRetransmissions(conn net.Conn, d time.Duration) {
 	case *net.TCPConn:
 		if raw, err := c.SyscallConn(); err == nil {
 			_ = raw.Control(func(fd uintptr) {
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
+				_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpUserTimeout, int(d.Milliseconds()))
 			})
 		}
 	}

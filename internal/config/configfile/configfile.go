@@ -249,7 +249,7 @@ func checkUnquoted(text string, line int) error {
 	case text == "":
 		return nil
 	case first == '`':
-		return fmt.Errorf("line %d: the text starts with a backtick, which is no quote here, and runs no command; write the text in single quotes",
+		return fmt.Errorf("line %d: the text starts with a backtick, which is no quote here, and runs no command; write it in single quotes",
 			line)
 	case strings.ContainsRune(textfile.TypographicQuotes, first):
 		return fmt.Errorf("line %d: the text starts with the typographic quote %c (%U); type quotes as \" or '. "+

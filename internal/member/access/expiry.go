@@ -31,7 +31,6 @@ func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.
 	return tokens
 }
 
-// ExpiredTokens implements [wiring.Access].
 func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error) {
 	const visible = 7 * 24 * time.Hour
 	t, _, err := a.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })

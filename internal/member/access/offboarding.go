@@ -38,7 +38,7 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 			return all, err
 		}
 	}
-	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and repeat the request", who)
+	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", who)
 }
 
 func (a *Access) planOffboarding(ctx context.Context, o auth.Offboarding, dryRun bool) ([]auth.Step, error) {

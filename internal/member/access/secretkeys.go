@@ -20,7 +20,6 @@ func (a *Access) SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []
 	return a.host.Machine.SecretKeys(), a.host.Machine.History().Exclude, nil
 }
 
-// ChangeSecretKeys implements [wiring.Access].
 func (a *Access) ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error {
 	if err := cmp.Or(a.host.Barrier(ctx, kv.Strong), a.host.Machine.RequireLevel(machine.Level4, "a rule for secret keys")); err != nil {
 		return err
