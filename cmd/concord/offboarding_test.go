@@ -102,7 +102,7 @@ func TestTokenCountsAsExpiringNearItsEnd(t *testing.T) {
 		createToken(t, n, 100*time.Second, kv.RootName, 0, "")
 		for i, want := range []int64{0, 1, 0} {
 			time.Sleep(47 * time.Second)
-			if got := n.Stats().Access.ExpiringTokens; got != want {
+			if got := n.Capabilities().Stats.Figures().Access.ExpiringTokens; got != want {
 				t.Errorf("step %d: %d tokens expire soon, want %d", i, got, want)
 			}
 		}
