@@ -136,3 +136,27 @@ func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) {
 	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
 	n1.root(0, "forever|all backups", "backup", "schedule", "--confirm", "--no-encryption")
 }
+
+func TestRecoveryFromDataThatIsOlderThanTheKeys(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, n2 := s.machine("n1"), s.machine("n2")
+	n1.start(n1.initArgs()).await("Started n1")
+	n2.start(n2.joinArgs(n1.root(0, "", "cluster", "invite", "-o", "value"))).await("n2 joined")
+	n2.process.Kill()
+	n1.process.Kill()
+	data := filepath.Join(n1.home, "data")
+	s.check(os.CopyFS(data+".old", os.DirFS(data)))
+	n1.start(n1.initArgs()).await("Started n1")
+	n1.root(0, "", "cluster", "remove", "n2")
+	n1.root(0, "", "cluster", "rotate-keys", "--now")
+	if out := n1.root(0, "", "audit", "--admin"); strings.Contains(out, "(anonymous)") {
+		t.Errorf("a record has no author:\n%s", out)
+	}
+	n1.process.Kill()
+	s.check(errors.Join(os.RemoveAll(data), os.Rename(data+".old", data)))
+	s.run(0, "", "", "cluster", "recover", data, "--yes")
+	n1.start(n1.initArgs())
+	s.until("OK", "put", "k", "v", "--profile", n1.home)
+	poll.Until(t, "the stolen token ends", func() bool { return !strings.Contains(n1.root(0, "", "token", "ls"), "machine-n2") })
+}

@@ -74,6 +74,9 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 		if r.Start || r.Finish {
 			h.Audit(ctx, "rotate-keys request", "", fmt.Sprintf("now %t, finish %t, skip %q", r.Now, r.Finish, r.Skip))
 		}
+		if h.Machine.ClusterLevel() >= machine.Level4 { // the record above names the caller
+			ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
+		}
 		return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 	}
 	return none, errNoService

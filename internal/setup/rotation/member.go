@@ -121,15 +121,8 @@ func (s *service) enter(ctx context.Context, old state, v version, to phase) (st
 		next := old.advance()
 		return next, s.retire(ctx, Fingerprints(old.Secrets, old.Authority.Authorities), &next)
 	}
-	id, err := kv.ParseSecretToken(old.NextToken)
-	if err != nil {
+	if err := s.addRootToken(ctx, old.NextToken); err != nil {
 		return old, err
-	}
-	_, _, err = s.host.Tokens.CreateToken(ctx, kv.NewAccessToken{
-		ID: id, Name: kv.MachineTokenPrefix + s.Name + "-" + id.String(), Roles: []string{kv.RootName}, Machine: s.Name,
-	})
-	if err != nil && !errors.Is(err, kv.ErrTokenExists) {
-		return old, fmt.Errorf("create the root token of the machine: %w", err)
 	}
 	for _, t := range s.host.Machine.AuthTables().AccessTokens() {
 		if t.MachineName() == s.Name || t.OfFirstMachine() {
@@ -137,6 +130,20 @@ func (s *service) enter(ctx context.Context, old state, v version, to phase) (st
 		}
 	}
 	return old.advance(), nil
+}
+
+func (s *service) addRootToken(ctx context.Context, token string) error {
+	id, err := kv.ParseSecretToken(token)
+	if err != nil {
+		return err
+	}
+	_, _, err = s.host.Tokens.CreateToken(ctx, kv.NewAccessToken{
+		ID: id, Name: kv.MachineTokenPrefix + s.Name + "-" + id.String(), Roles: []string{kv.RootName}, Machine: s.Name,
+	})
+	if err != nil && !errors.Is(err, kv.ErrTokenExists) {
+		return fmt.Errorf("create the root token of the machine: %w", err)
+	}
+	return nil
 }
 
 // report compares the keys of the running member with those of its phase.

@@ -3,6 +3,8 @@ package rotation
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -49,7 +51,7 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	}
 	secrets, authority, _ := readKeys(secretPath, dir) // an operator can have deleted obsolete keys
 	first := Fingerprints(secrets, authority.Authorities)
-	for ctx.Err() == nil {
+	for tokensChecked := false; ctx.Err() == nil; {
 		changed, retired := s.host.Machine.ConfigChanged(), s.host.Machine.RetiredKeys()
 		var retry <-chan time.Time
 		if s.Files == nil || s.Files.state.Load() == nil {
@@ -59,11 +61,45 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 			}
 		} else if now := s.Files.state.Load(); s.retire(ctx, append(Fingerprints(now.Retired, ""), first...), now) != nil {
 			retry = time.After(askTimeout)
+		} else if tokensChecked = tokensChecked || s.replaceOldTokens(ctx, now) == nil; !tokensChecked {
+			retry = time.After(time.Second)
 		}
 		select {
 		case <-ctx.Done():
 		case <-changed:
 		case <-retry:
+		}
+	}
+	return nil
+}
+
+// replaceOldTokens repeats the replacement of the root tokens if the data is older than the keys, as after a recovery from
+// an old copy. Each member replaces its own token, and revokes those of former machines.
+func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
+	if keys.Phase != checked || keys.Token == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}), askTimeout)
+	defer cancel()
+	members, err := s.host.Members(ctx)
+	tokens := s.host.Machine.AuthTables().AccessTokens()
+	own := slices.IndexFunc(tokens, func(t kv.AccessToken) bool {
+		return t.MachineName() == s.Name && slices.Contains(keys.Replaced, hex.EncodeToString(t.ID[:]))
+	})
+	if err != nil || own < 0 {
+		return err
+	}
+	s.Logger.Warn("the data is older than the keys; replacing the root tokens of the machines again; repeat any other revocation")
+	if err := s.addRootToken(ctx, keys.Token); err != nil {
+		return err
+	}
+	ended := slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool {
+		former := t.MachineName() != "" && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == t.MachineName() })
+		return !former && !t.IsJoinToken() && !t.OfFirstMachine()
+	})
+	for _, t := range append(ended, tokens[own]) { // the own token is last, so that an interrupted call is repeated
+		if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
+			return err
 		}
 	}
 	return nil

@@ -235,6 +235,7 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
+	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}) // the invitation is the author of the previous record
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)
 	if errors.Is(err, kv.ErrTokenExists) { // an earlier machine had this name
