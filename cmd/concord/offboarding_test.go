@@ -150,6 +150,10 @@ func TestRecoveryFromDataThatIsOlderThanTheKeys(t *testing.T) {
 	n1.start(n1.initArgs()).await("Started n1")
 	n1.root(0, "", "cluster", "remove", "n2")
 	n1.root(0, "", "cluster", "rotate-keys", "--now")
+	n1.root(0, "", "token", "create", "--role", "root") // the last root token cannot be revoked
+	n1.process.Kill()
+	n1.start(n1.initArgs()).await("Started n1")
+	n1.root(0, "", "put", "k", "v")
 	if out := n1.root(0, "", "audit", "--admin"); strings.Contains(out, "(anonymous)") {
 		t.Errorf("a record has no author:\n%s", out)
 	}

@@ -76,7 +76,8 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 // replaceOldTokens repeats the replacement of the root tokens if the data is older than the keys, as after a recovery from
 // an old copy. Each member replaces its own token, and revokes those of former machines.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	if keys.Phase != checked || keys.Token == "" {
+	current, invalid := kv.ParseSecretToken(keys.Token) // keys.Replaced contains it too
+	if keys.Phase != checked || invalid != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}), askTimeout)
@@ -84,7 +85,7 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 	members, err := s.host.Members(ctx)
 	tokens := s.host.Machine.AuthTables().AccessTokens()
 	own := slices.IndexFunc(tokens, func(t kv.AccessToken) bool {
-		return t.MachineName() == s.Name && slices.Contains(keys.Replaced, hex.EncodeToString(t.ID[:]))
+		return t.ID != current && t.MachineName() == s.Name && slices.Contains(keys.Replaced, hex.EncodeToString(t.ID[:]))
 	})
 	if err != nil || own < 0 {
 		return err

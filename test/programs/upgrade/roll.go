@@ -17,6 +17,7 @@ import (
 
 // advice is the upgrade section in the JSON output of 'concord cluster status'.
 type advice struct {
+	learners   map[string]bool
 	CanReplace bool `json:"can_replace"`
 	Reason     string
 	Reversible bool
@@ -89,7 +90,7 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 }
 
 // stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then
-// checks that this field is false while m is stopped.
+// checks that this field is false while m is stopped, unless m has handed over its vote.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	err = cluster.Retry(ctx, timeout, func(ctx context.Context) error {
@@ -107,7 +108,7 @@ func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (w
 		return 0, err
 	}
 	a, err := t.advice(ctx)
-	if err == nil && (a.CanReplace || a.Reason != m.Name+" does not respond") {
+	if err == nil && !a.learners[m.Name] && (a.CanReplace || a.Reason != m.Name+" does not respond") {
 		err = fmt.Errorf("while %s is stopped, the upgrade status is %+v; want CanReplace false because this member does not respond", m.Name, a)
 	}
 	return waited, err
@@ -115,7 +116,13 @@ func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (w
 
 // advice returns the upgrade section of the cluster status. It retries until there is a leader.
 func (t *upgradeTest) advice(ctx context.Context) (advice, error) {
-	var status struct{ Upgrade advice }
+	var status struct {
+		Upgrade advice
+		Members []struct {
+			Name    string
+			Learner bool
+		}
+	}
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		out, err := t.concord(ctx, "", "cluster status -o json")
 		if err != nil {
@@ -123,6 +130,10 @@ func (t *upgradeTest) advice(ctx context.Context) (advice, error) {
 		}
 		return json.Unmarshal([]byte(out), &status)
 	})
+	status.Upgrade.learners = map[string]bool{}
+	for _, m := range status.Members {
+		status.Upgrade.learners[m.Name] = m.Learner
+	}
 	return status.Upgrade, err
 }
 
