@@ -164,3 +164,18 @@ func TestRecoveryFromDataThatIsOlderThanTheKeys(t *testing.T) {
 	s.until("OK", "put", "k", "v", "--profile", n1.home)
 	poll.Until(t, "the stolen token ends", func() bool { return !strings.Contains(n1.root(0, "", "token", "ls"), "machine-n2") })
 }
+
+func TestRestoreKeepsTheTokensOfTheLastRotation(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, n2 := s.machine("n1"), s.machine("n2")
+	n1.start(n1.initArgs()).await("Started n1")
+	n2.start(n2.joinArgs(n1.root(0, "", "cluster", "invite", "-o", "value"))).await("n2 joined")
+	n1.root(0, "", "cluster", "rotate-keys", "--now")
+	n1.root(0, "", "backup", "create", "b.backup")
+	n2.process.Kill()
+	n1.process.Kill()
+	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+	n1.start(n1.initArgs("--restore", "b.backup")).await("Started n1")
+	n1.root(0, "machine-n2", "token", "ls")
+}

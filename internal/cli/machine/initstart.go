@@ -3,10 +3,12 @@ package machine
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -150,7 +152,8 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
 		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
 		if r, ok := profile.ReadReplacement(m.Dir, keys.Authorities); ok {
-			m.source.Machine.Replaced = r.Replaces
+			current, _ := kv.ParseSecretToken(r.Token) // the list contains it too
+			m.source.Machine.Replaced = slices.DeleteFunc(r.Replaces, func(hash string) bool { return hash == hex.EncodeToString(current[:]) })
 		}
 	}
 	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
