@@ -37,7 +37,8 @@ const gapMemory = 10
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	if s.Failing { // the autopilot treats it like an absent member
+	// The autopilot treats a failing member like an absent one. After a start, each member is failing until its links are tested.
+	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
 	leader := s.Leader
