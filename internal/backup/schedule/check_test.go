@@ -174,7 +174,9 @@ func TestChangedRecipients(t *testing.T) {
 func TestVerifyNamesTheDamagedPeriod(t *testing.T) {
 	withUploads(t, func(t *testing.T, f *fixture) {
 		first := f.series().Fulls[0]
-		time.Sleep(f.cfg.Interval)
+		f.stop[0]()
+		f.cfg.Interval = 10 * time.Second
+		f.run(0)
 		f.put("a", "2")
 		f.until("a second full backup", func() bool { return len(f.series().Fulls) > 1 })
 		f.stop[0]()
