@@ -171,13 +171,16 @@ func TestLastCopyWithoutDirectoryStaysReadable(t *testing.T) {
 func TestLostWritesAreReportedAsLoss(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	c := newTestCluster(t, 3, fastElections())
+	c := newTestCluster(t, 3)
 	c.openAll()
-	c.close(1)
 	c.close(2)
 	image := filepath.Join(t.TempDir(), "image")
 	checkErr(t, "copy", os.CopyFS(image, os.DirFS(c.dirs[2])), nil)
 	c.open(2)
+	// The second member must know the term of the lost entries. Only the hash distinguishes two histories with equal terms.
+	c.waitFor(func() error { return c.nodes[0].MoveLeader(t.Context(), c.nodes[0].id) })
+	c.put(1, "common")
+	c.close(1)
 	c.put(0, "lost")
 	c.put(0, "saves the commit index")
 	c.close(2)
