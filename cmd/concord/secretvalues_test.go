@@ -21,7 +21,7 @@ import (
 
 const planted = "Planted0Secret0"
 
-// valueReaders request values, so they print secret ones too.
+// valueReaders are the commands whose job is to print values. They may print the planted password.
 var valueReaders = []string{"get", "dump", "watch", "find", "wait", "txn", "template", "backup create", "edit"}
 
 // startWithPassword returns a function that runs a command. The key in/key is secret, and has had several planted values.

@@ -20,7 +20,7 @@ const (
 	stuckLimit = 5  // see State.Stuck
 )
 
-// never is a time before all others. Differences to it do not overflow.
+// never is the timestamp of an event that has not happened. It lies far in the past, and now-never does not overflow.
 const never = -maxNumber
 
 type health struct {

@@ -23,7 +23,7 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// A learner that seems distant gets more time if much depends on it: its first round trips can be slow.
+	// If the stop would cost the majority, also wait for a learner with a high round-trip time: the first samples can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
