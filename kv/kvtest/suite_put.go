@@ -119,8 +119,8 @@ func putTTLCleared(e *testEnv) {
 
 func putTTLExpires(e *testEnv) {
 	w := e.watch(e.watchAll())
-	res := e.put("a", "1", kv.WithTTL(shortTTL))
 	e.put("stays", "1")
+	res := e.put("a", "1", kv.WithTTL(shortTTL))
 	w.next()
 	w.next()
 	e.advance(shortTTL)
