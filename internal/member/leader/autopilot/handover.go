@@ -1,6 +1,7 @@
 package autopilot
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -22,6 +23,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 		return true
 	case m.Learner:
 		return false
+	case c.yieldForHeir() != nil:
+		return true
 	}
 	// If the stop would cost the majority, also wait for a learner with a high round-trip time: the first samples can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
@@ -68,20 +71,38 @@ func (c *cluster) handOver(*Decision) *Action {
 	})
 	heir := heirOf(voter)
 	if heir == nil {
-		return nil
+		return c.yieldForHeir()
 	}
 	action := &Action{Promote: ids(heir), Reason: fmt.Sprintf("%s stops: %s takes its vote", label(voter), label(heir))}
 	if !c.CanDemote {
 		return action
 	}
-	if voter.ID == c.Self {
-		next := lowest(without(c.voters, voter), func(m *Member) []int { return []int{oneIf(m.CannotLead), c.Rank(m.ID)} })
-		if next != nil && !next.CannotLead {
-			return &Action{Leader: next.ID, Reason: fmt.Sprintf("%s stops: %s takes over", label(voter), label(next))}
-		}
-	}
 	action.Demote = ids(voter)
+	if voter.ID == c.Self {
+		return cmp.Or(c.yield(voter), action)
+	}
 	return action
+}
+
+// yield transfers the leadership to a voter that stays, if there is one.
+func (c *cluster) yield(self *Member) *Action {
+	next := lowest(without(c.voters, self), func(m *Member) []int { return []int{oneIf(m.CannotLead), c.Rank(m.ID)} })
+	if next == nil || next.CannotLead {
+		return nil
+	}
+	return &Action{Leader: next.ID, Reason: fmt.Sprintf("%s stops: %s takes over", label(self), label(next))}
+}
+
+// yieldForHeir lets another voter lead before the majority ends, because it may reach a learner that this leader cannot.
+func (c *cluster) yieldForHeir() *Action {
+	self := c.find(c.Self)
+	cutOff := func(m *Member) bool {
+		return mayVote(m) && !departs(m) && (!c.inContact(m) || m.Fault == replica.FaultLink)
+	}
+	if self == nil || !departs(self) || !c.CanDemote || !c.losesMajority() || !slices.ContainsFunc(c.learners, cutOff) {
+		return nil
+	}
+	return c.yield(self)
 }
 
 // minFormerMembers is the number of stopped learners from which a deployment is more likely than maintenance.

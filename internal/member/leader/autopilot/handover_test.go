@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -60,6 +61,32 @@ func TestFormerMembersAreRemoved(t *testing.T) {
 		}
 		if a := cmp.Or(Decide(v).Action, &Action{}); len(a.Remove) != c.removed {
 			t.Errorf("%+v: action %+v", c, a)
+		}
+	}
+}
+
+// The leader may be the only voter that cannot reach the learner.
+func TestStoppingLeaderLetsAnotherFindAnHeir(t *testing.T) {
+	v := viewWithLearners(1)
+	v.Members[0].Departure, v.Members[3].SilentFor = replica.Stopping, 3*time.Second
+	if a := Decide(v).Action; a != nil || v.Needs(1) {
+		t.Errorf("with a remaining majority: action %+v, needed: %v", a, v.Needs(1))
+	}
+	v.Members[2].SilentFor, v.Members[2].CannotLead = 3*time.Second, true
+	if a := Decide(v).Action; a == nil || a.Leader != 2 || !v.Needs(1) {
+		t.Errorf("action %+v, needed: %v; want a transfer to n2", a, v.Needs(1))
+	}
+}
+
+func TestHeirNeedsNoLinkToVotersThatStop(t *testing.T) {
+	m := machine.New(machine.Options{})
+	defer m.Close()
+	m.Bootstrap(1, []kv.Member{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 3, Name: "n3", Learner: true}})
+	for how, want := range map[replica.Departure]bool{replica.Staying: false, replica.Stopping: true} {
+		others := []replica.Peer{{ID: 2, Departure: how}, {ID: 3, CaughtUp: true, Unlinked: []uint64{2}}}
+		v := NewView(m, &replica.Peers{Self: replica.Peer{ID: 1}, List: others}, time.Second)
+		if heir := v.find(3); heir.CaughtUp != want {
+			t.Errorf("departure %v: %+v", how, heir)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package autopilot
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
@@ -88,7 +89,7 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 			member.Unfit = "it " + p.Fault.String()
 		case p.Departure != replica.Staying:
 			member.Unfit = "it stops"
-		case len(p.Unlinked) > 0:
+		case slices.ContainsFunc(p.Unlinked, func(id uint64) bool { return inRaft[kv.MemberID(id)].Departure == replica.Staying }):
 			member.Unfit = "it cannot reach all voters"
 		}
 		member.CaughtUp = p.CaughtUp && p.Fault == replica.NoFault && member.Unfit == ""
