@@ -228,6 +228,7 @@ func (b *Bootstrapper) step(in Input) {
 		return
 	}
 	in.Now = time.Since(b.startedAt)
+	in.Delayed = in.Delayed || in.Now-b.machine.now > 10*b.cfg.Interval
 	if b.finished { // the result is final
 		if b.formed != nil {
 			b.reportDuplicate(b.machine.Step(in))

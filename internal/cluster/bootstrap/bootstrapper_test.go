@@ -216,3 +216,21 @@ func TestInvalidQueriesAreRejected(t *testing.T) {
 		t.Errorf("got error %v, want errBadMessage", err)
 	}
 }
+
+func TestSlowClusterIsFoundBeforeAnotherForms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		s := &fakeNetwork{processes: map[string]*Bootstrapper{}, dropResponse: func() bool { return time.Since(began) < 4*time.Second }}
+		for name, record := range map[string]Record{"old": MemberRecord(7, 1, "old"), "new": {ID: 2}} {
+			b, err := New(Config{Settings: Settings{Name: name, Expect: 1, Addrs: []string{name}}, Record: record, Client: s, Store: &fakeStore{}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.processes[name] = b
+		}
+		s.processes["new"].AddAddrs("old")
+		if p, err := s.processes["new"].Run(t.Context()); !errors.As(err, new(*ClusterExistsError)) {
+			t.Errorf("formed %+v (%v), want to join", p, err)
+		}
+	})
+}

@@ -143,6 +143,9 @@ type Input struct {
 	// Target is the name that the queried process has in the member list. It is empty if there is
 	// no member list.
 	Target string
+	// Delayed means that this process was paused, or that a query has timed out. The search for an existing cluster
+	// then starts again, a few times.
+	Delayed bool
 }
 
 // Output lists the actions that the caller of [Machine.Step] must execute, in the order
@@ -178,6 +181,8 @@ type Machine struct {
 	// proposerSeenAt is when the proposer of the accepted proposal was last known to run.
 	proposerSeenAt  time.Duration
 	started, enough bool
+	delays          int // see Input.Delayed
+	delayedAt       time.Duration
 	// conflictAt is when this process last observed another process with the same name.
 	conflictAt   time.Duration
 	conflictSeen bool
@@ -209,6 +214,9 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	set.Timeouts = set.withDefaults(set.Expect)
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
+
+// maxDelays bounds the search, because an address can drop all packets for good.
+const maxDelays = 3
 
 // anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly has found no cluster.
 const anyCluster = 1<<64 - 1
@@ -248,6 +256,9 @@ func (m *Machine) Step(in Input) (out Output) {
 	m.now = max(m.now, in.Now)
 	if !m.started {
 		m.startedAt, m.proposedAt, m.proposerSeenAt, m.started = m.now, m.now, m.now, true
+	}
+	if in.Delayed && m.delays < maxDelays {
+		m.delays, m.delayedAt = m.delays+1, m.now
 	}
 	if in.Received != nil {
 		m.receive(in, &out)

@@ -125,7 +125,7 @@ func (m *Machine) propose() bool {
 // and it has waited long enough for additional ones.
 func (m *Machine) ready(available int) bool {
 	if m.names == nil {
-		return available >= m.settings.Expect && m.now-m.startedAt >= m.settings.Search
+		return available >= m.settings.Expect && m.now-max(m.startedAt, m.delayedAt) >= m.settings.Search
 	}
 	for _, o := range m.peers { // any order: one match is enough
 		if o.problem != nil && m.now-o.seenAt <= m.settings.Lost {

@@ -2,10 +2,12 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"time"
 
@@ -95,6 +97,7 @@ func (b *Bootstrapper) query(ctx context.Context, t *target) {
 	if ctx.Err() == nil {
 		b.mu.Lock()
 		t.err = err
+		b.step(Input{Delayed: errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)})
 		b.mu.Unlock()
 	}
 }
