@@ -79,7 +79,7 @@ func (r *KeyReport) describe() string {
 func (o *Overview) keyNotes() (notes []string) {
 	var kinds []string
 	holders := map[string][]string{}
-	pending, transition := false, false
+	var pending, transition, twoAuthorities bool
 	for i := range o.Members {
 		m := &o.Members[i]
 		if m.OtherSecret {
@@ -94,6 +94,7 @@ func (o *Overview) keyNotes() (notes []string) {
 			notes = append(notes, fmt.Sprintf("%s cannot restart with its key files: %s", m.Label(), keys.Problem))
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
+		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1
 		kind := keys.describe()
 		if !slices.Contains(kinds, kind) {
 			kinds = append(kinds, kind)
@@ -112,6 +113,9 @@ func (o *Overview) keyNotes() (notes []string) {
 	case transition:
 		notes = append(notes, "the old certificate authority is still in use; "+
 			"when all clients trust the new one, run 'concord cluster rotate-keys --finish'")
+	case twoAuthorities: // a restore has ended the replacement
+		notes = append(notes, "the members have several certificate authorities, so a replacement of the keys is incomplete; "+
+			"complete it, or start a new one with 'concord cluster rotate-keys'")
 	}
 	return notes
 }

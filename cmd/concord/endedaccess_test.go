@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -138,4 +139,22 @@ func TestScheduleKeepsItsProtectionWhileOff(t *testing.T) {
 	n1.root(0, key.Recipient().String()+".*84 monthly", "backup", "schedule", backups)
 	n1.root(0, "", "backup", "schedule", "--off")
 	n1.root(0, "encryption +none.*84 monthly", "backup", "schedule", backups, "--no-encryption")
+}
+
+func TestRestoreReportsAnIncompleteReplacementOfTheKeys(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1 := s.machine("n1")
+	n1.start(n1.initArgs()).await("Started n1")
+	n1.root(0, "", "cluster", "rotate-keys")
+	n1.root(0, "", "backup", "create", "during.backup")
+	n1.process.Kill()
+	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+	n1.start(n1.initArgs("--restore", "during.backup")).await("replacement of the keys was incomplete").await("Started n1")
+	n1.root(0, "replacement of the keys is incomplete", "cluster", "status")
+	n1.root(0, "", "cluster", "rotate-keys")
+	n1.root(0, "", "cluster", "rotate-keys", "--finish")
+	if status := n1.root(0, "", "cluster", "status"); strings.Contains(status, "rotate-keys") {
+		t.Errorf("status after the replacement:\n%s", status)
+	}
 }

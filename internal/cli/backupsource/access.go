@@ -71,6 +71,9 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *
 	if len(ended.Changes) > 0 {
 		fmt.Fprintf(report, "This access has ended, and was not restored:\n  %s\n", strings.Join(ended.Changes, "\n  "))
 	}
+	if ending.Machines {
+		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
+	}
 	report.listCredentials(state, known)
 	if o.Machine != nil {
 		err = o.Machine.checkKeys(state, report)
@@ -156,6 +159,9 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 		return clierr.WithHint(kv.Errorf(kv.FailedPrecondition,
 			"the cluster has replaced the keys in %s, and a removed machine may have them; nothing was restored", m.KeysDir),
 			"Put the current files secret, ca.pem and ca.key there, or empty the directory to create new keys.")
+	}
+	if len(m.Keys) > 2 { // more than one secret and one authority
+		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
 	if m.Keys != nil { // the backup can be older than their replacement, or have a feature level that does not record it
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")

@@ -160,6 +160,7 @@ var hints = []hint{
 	// All other errors of a class.
 	{is: kv.ErrUnavailable, code: kv.Unavailable, text: statusHint},
 	{code: kv.Unavailable, text: noMemberHint, profile: noMemberProfileHint},
-	{code: kv.Unauthenticated, text: credentialsHint, profile: credentialsProfileHint},
+	{code: kv.Unauthenticated, text: credentialsHint, profile: "The credential may have expired, been revoked, or be newer than a " +
+		"restored backup. Save another with 'concord login'. On a member's machine, stop the member, and run 'concord join' with a new token."},
 	{is: fs.ErrPermission, text: "Run the command as the owner of the file, or change the permissions of the file."},
 }
