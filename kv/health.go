@@ -53,8 +53,8 @@ func (o *Overview) Health() Health {
 	need := h.Voters/2 + 1
 	switch {
 	case h.Up < need && !o.Commits:
-		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d are needed: %s",
-			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, absence(silent))
+		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
+			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = "start " + join(names(silent), "or") +
 			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
 		if i := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil }); i >= 0 {
@@ -73,7 +73,9 @@ func (o *Overview) Health() Health {
 		h.Survives = 0
 		h.Summary = fmt.Sprintf("tolerance unknown: %d of %d voters %s, but the leader %s has not reported which of them acknowledge its log",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), o.label(o.Leader))
-		h.Next = "retry in a few seconds, or request the status from " + o.label(o.Leader)
+		if h.Next = "retry in a few seconds"; o.Leader != o.Asked {
+			h.Next += ", or request the status from " + o.label(o.Leader)
+		}
 	default:
 		o.describeTolerance(&h, silent)
 	}
@@ -125,7 +127,8 @@ func repairAdvice(failed []*MemberOverview) string {
 	case m.Up():
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}
-	return fmt.Sprintf("start %s again, or remove it from the cluster with 'concord cluster remove %s'", join(names(failed), "and"), m.Label())
+	return fmt.Sprintf("start %s again, or remove %s from the cluster with 'concord cluster remove %s'",
+		join(names(failed), "and"), verb(len(failed), "it", "each"), m.Label())
 }
 
 func (m *MemberOverview) hasCondition(name string) bool {
@@ -146,7 +149,8 @@ func (o *Overview) dataNotes() (notes []string) {
 		if a.Type != AlarmDataMismatch {
 			add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, subject)
 		} else if !lostWrites {
-			add("%s is quarantined because its data differs from that of a majority; stop it and %s", subject, rejoin)
+			add("%s is quarantined because its data differs from that of a majority; if another voter has returned to an old copy of its "+
+				"disk, only this member has the writes since then, so copy its data directory; then stop it and %s", subject, rejoin)
 		}
 	}
 	if a, b := o.differing(); a != nil && !lostWrites {
@@ -283,10 +287,14 @@ func (o *Overview) mayLoseVote(id MemberID, done, change string) error {
 		return WithNextStep(Errorf(FailedPrecondition, "%s is the only voter and cannot be %s; nothing was done", removed.Label(), done),
 			"promote another member first; to delete the cluster, stop the member and delete its data directory")
 	case up < voters/2+1:
+		advice := "start %s again, or remove %s first"
+		if slices.ContainsFunc(silent, (*MemberOverview).Up) {
+			advice = "repair %s, or remove %s first"
+		}
 		return WithNextStep(Errorf(FailedPrecondition,
 			"after the %s of %s, only %d of the remaining %d voters would respond, but a majority needs %d: %s; nothing was done",
 			change, removed.Label(), up, voters, voters/2+1, absence(silent)),
-			fmt.Sprintf("start %s again, or remove %s first", join(names(silent), "and"), silent[0].Label()))
+			fmt.Sprintf(advice, join(names(silent), "and"), silent[0].Label()))
 	}
 	return nil
 }

@@ -128,6 +128,24 @@ func TestRunningMemberRepairsItsFiles(t *testing.T) {
 	checkValue(t, c.nodes[0], "later", "1")
 }
 
+func TestRunningMemberReplacesDeletedLogFiles(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1, fastElections())
+	c.openAll()
+	c.put(0, "k")
+	dir := filepath.Join(c.dirs[0], "wal")
+	files, _ := filepath.Glob(filepath.Join(dir, "*"))
+	for _, path := range files {
+		_ = os.Remove(path) // the member can have renamed it
+	}
+	poll.Until(t, "the log is complete", func() bool { return !c.nodes[0].wal.Detached(dir) && !c.nodes[0].wal.Damaged() })
+	c.put(0, "later")
+	c.close(0)
+	c.open(0)
+	checkValue(t, c.nodes[0], "k", "1")
+	checkValue(t, c.nodes[0], "later", "1")
+}
+
 func TestCopyOfRunningMemberDoesNotStart(t *testing.T) {
 	t.Parallel()
 	c, spare := newTestCluster(t, 3), newTestCluster(t, 1)

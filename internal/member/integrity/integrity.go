@@ -42,6 +42,7 @@ type checker struct {
 	host                                Host
 	unit                                time.Duration // the election timeout, unless that is very short
 	detached, unwritable, damaged, full atomic.Bool
+	logDir                              os.FileInfo // at the start; nil on a simulated disk
 	probeStart                          atomic.Pointer[time.Time]
 }
 
@@ -60,7 +61,8 @@ const (
 // Loops returns the background loops. They are separate, because a hung disk blocks all but the first.
 func Loops(h Host) []func(context.Context) error {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
-	return []func(context.Context) error{c.publish, c.watchDirectory, c.probeDisk, c.checkFiles}
+	c.logDir, _ = os.Stat(filepath.Join(h.Dir, "wal"))
+	return []func(context.Context) error{c.publish, c.watchDirectory, c.probeDisk, c.checkFiles, c.repair}
 }
 
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -95,8 +97,16 @@ func (c *checker) publish(ctx context.Context) error {
 // watchDirectory ends a member that has lost its directory, unless its memory may contain the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
+	dir := filepath.Join(h.Dir, "wal")
 	for since := time.Now(); sleep(ctx, min(c.unit, time.Second)); {
-		detached := h.WAL.Detached(filepath.Join(h.Dir, "wal"))
+		detached := h.WAL.Detached(dir)
+		if now, _ := os.Stat(dir); detached && os.SameFile(c.logDir, now) {
+			abandoned := h.WAL.AbandonDeleted(dir)
+			if abandoned && !c.damaged.Swap(true) {
+				h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
+			}
+			detached = !abandoned && h.WAL.Detached(dir)
+		}
 		switch was := c.detached.Swap(detached); {
 		case detached && !was:
 			since = time.Now()
@@ -150,13 +160,13 @@ func (c *checker) checkFiles(ctx context.Context) error {
 	h := &c.host
 	for pause := time.Duration(0); sleep(ctx, max(pause, minPause*h.ElectionTimeout)); {
 		read := &pacer{ctx: ctx}
-		if h.WAL.Detached(filepath.Join(h.Dir, "wal")) {
+		if c.damaged.Load() || h.WAL.Detached(filepath.Join(h.Dir, "wal")) {
 			continue
 		}
 		c.checkIdentity()
 		if damage := c.findDamage(read); damage != nil {
 			h.Log.Error("damaged data found on the disk; replacing it with a snapshot of the memory", "error", damage)
-			c.repair(ctx)
+			c.damaged.Store(true)
 		}
 		pause = time.Duration(read.bytes/averageRate) * time.Second
 	}
@@ -186,16 +196,15 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 }
 
 // repair takes snapshots until no damaged file is needed. The first can be older than the end of a damaged segment.
-func (c *checker) repair(ctx context.Context) {
+func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
-	c.damaged.Store(true)
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
-		if !h.WAL.Damaged() && len(h.Snapshots.Damaged()) == 0 {
+		if c.damaged.Load() && !h.WAL.Damaged() && len(h.Snapshots.Damaged()) == 0 {
 			c.damaged.Store(false)
 			h.Log.Warn("the damaged data was replaced; check the disk", "dir", h.Dir)
-			return
 		}
-		if c.detached.Load() {
+		if !c.damaged.Load() || c.detached.Load() {
+			pause = poll
 			continue
 		}
 		err := h.Files.MkdirAll(filepath.Join(h.Dir, "snap"))
@@ -209,4 +218,5 @@ func (c *checker) repair(ctx context.Context) {
 			h.Log.Error("cannot replace the damaged data; retrying", "error", err)
 		}
 	}
+	return nil
 }

@@ -31,6 +31,9 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	if rep.host.WAL.DiskFull() {
 		diskSpace.Reason = "the disk is full, and puts are rejected"
 	}
+	if diskSpace.Reason == "" && rep.host.Replica.Fault() == replica.FaultFull {
+		diskSpace.Reason = "the disk has no space for another log file"
+	}
 	memory, caughtUp := rep.host.Memory.Condition(), lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) { // the cluster continues to write, so clients must use other members
 		_, _, full := rep.host.Memory.Usage()

@@ -74,8 +74,9 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	r := kv.MemberReport{
 		Status: rep.Status(), Zone: rep.host.Zone, UpTime: rep.history.Uptime(now), LogWrite: writes.Quantile(0.99),
 		Resident: stats.ResidentMemory(), DiskFree: stats.DiskFree(rep.host.Dir),
-		DiskFull: rep.host.WAL.DiskFull(), DiskStalled: rep.host.Replica.Status().DiskStalled,
-		Processor: stats.CPUTime(), Figures: rep.Figures(), Served: rep.ServerStats(), Copy: rep.CopyProgress(),
+		DiskFull:    rep.host.WAL.DiskFull(),
+		DiskStalled: rep.host.Replica.Status().DiskStalled && rep.host.Replica.Fault() != replica.FaultNoDirectory,
+		Processor:   stats.CPUTime(), Figures: rep.Figures(), Served: rep.ServerStats(), Copy: rep.CopyProgress(),
 	}
 	rep.host.AddReport(&r)
 	r.Figures.Quotas = nil

@@ -23,18 +23,47 @@ func (l *Log) inUse() []*segment {
 
 // Detached reports whether the log writes to a file that was deleted, moved, or replaced by a copy.
 func (l *Log) Detached(dir string) bool {
+	err := l.findCurrent(dir)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+}
+
+// findCurrent opens the current segment by its name. It returns fs.ErrExist if another file has the name.
+func (l *Log) findCurrent(dir string) error {
 	segments := l.inUse()
 	if len(segments) == 0 {
-		return false
+		return nil
 	}
 	seg := segments[len(segments)-1]
 	named, err := l.fs.OpenFile(segmentPath(dir, seg.header.number), os.O_RDONLY)
-	detached := errors.Is(err, fs.ErrNotExist)
 	if err == nil {
-		detached = vfs.Distinct(named, seg.file)
+		if vfs.Distinct(named, seg.file) {
+			err = fs.ErrExist
+		}
 		_ = named.Close() // only read
 	}
-	return detached && slices.Contains(l.inUse(), seg)
+	if !slices.Contains(l.inUse(), seg) {
+		return nil
+	}
+	return err
+}
+
+// AbandonDeleted reports whether the file to which the log writes has lost its name. The log then treats its segments as
+// damaged, like [Log.Check]. This includes the prepared ones, which the same command has probably deleted.
+func (l *Log) AbandonDeleted(dir string) bool {
+	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
+		return false
+	}
+	p := l.preparer.Load()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	l.markDamaged(p.nextNumber - 1)
+	return true
+}
+
+func (l *Log) markDamaged(number uint64) {
+	for old := l.lastDamaged.Load(); old < number; old = l.lastDamaged.Load() {
+		l.lastDamaged.CompareAndSwap(old, number)
+	}
 }
 
 // Check verifies the written sectors, and copies them to w, which can slow it down or end it. After a *CorruptError,
@@ -50,7 +79,7 @@ func (l *Log) Check(dir string, w io.Writer) error {
 			err = &CorruptError{File: path, Reason: err.Error()}
 		}
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			l.lastDamaged.Store(seg.header.number)
+			l.markDamaged(seg.header.number)
 		}
 		return err
 	}

@@ -333,7 +333,7 @@ func (l *Log) TruncateBefore(i uint64) error {
 	if err := l.recover(); err != nil {
 		return err
 	}
-	if l.isDamaged(l.current) { // the last segment is never removed
+	for l.isDamaged(l.current) { // the last segment is never removed
 		if err := l.beginWrite(0, 1); err != nil {
 			return err
 		}

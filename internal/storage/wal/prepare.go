@@ -182,6 +182,9 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
+	if errors.Is(err, os.ErrNotExist) && !errors.Is(err, errStopped) { // someone has deleted the temporary file
+		seg, err = p.makeSegment("", size)
+	}
 	if err != nil {
 		return err
 	}
