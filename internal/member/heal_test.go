@@ -172,6 +172,17 @@ func TestVoterWithoutDirectoryEnds(t *testing.T) {
 	poll.Until(t, "the member ends", func() bool { return kv.CodeOf(c.nodes[0].Err()) == kv.DataLoss })
 }
 
+func TestLostDirectoryIsNamedWithoutALeader(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	c := newTestCluster(t, 2, fastElections())
+	c.openAll()
+	c.close(1)
+	checkErr(t, "move", os.Rename(c.dirs[0], c.dirs[0]+".moved"), nil)
+	poll.Until(t, "there is no leader", func() bool { return c.nodes[0].replica.Status().Leaderless })
+	c.waitStatus(0, "n1 has lost its data directory")
+}
+
 func TestLastCopyWithoutDirectoryStaysReadable(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 1, fastElections())

@@ -215,7 +215,7 @@ func (r *Replica) publishState(s State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
 	}
-	if s.DiskStalled && !old.DiskStalled {
+	if s.DiskStalled && !old.DiskStalled && r.Fault() != FaultNoDirectory {
 		r.cfg.Logger.Warn("disk stalled: a log write is taking longer than the election timeout; "+
 			"if this member is the leader, it transfers the leadership", "role", s.Role.String())
 	}

@@ -14,6 +14,7 @@ type PrefixReader struct {
 	Prefix []byte
 	// Revision is the revision of the keys. If it is 0, the first page sets it.
 	Revision kv.Revision
+	Level    kv.ReadLevel
 	KeysOnly bool
 	All      bool // also return the reserved keys
 
@@ -29,7 +30,7 @@ func NewPrefixReader(s kv.KV, prefix []byte, revision kv.Revision) *PrefixReader
 // Next returns the next page. It is empty after the last key.
 func (r *PrefixReader) Next(ctx context.Context) (kv.RangeResult, error) {
 	for !r.done {
-		r.pages.Rest.Revision, r.pages.Rest.KeysOnly = r.Revision, r.KeysOnly
+		r.pages.Rest.Revision, r.pages.Rest.KeysOnly, r.pages.Rest.Level = r.Revision, r.KeysOnly, r.Level
 		page, err := r.pages.Next(ctx, 0)
 		if err != nil {
 			return kv.RangeResult{}, err

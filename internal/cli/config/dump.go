@@ -48,6 +48,7 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&prefix, "prefix", "", "write only the keys that start with this prefix")
 	flagvalue.OnEmpty(flags, flagvalue.Warn, "prefix")
 	flags.BoolVar(&typed, "typed", false, "write booleans, numbers and lists with their types instead of as text")
+	consistency := flags.String("consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
 	env.AddStateFlags(flags, &rev)
 	env.Command(cmd, []string{"yaml", "json", "toml", "env", "properties", "jsonl"}, func(ctx context.Context, args []string) error {
 		if err := cmp.Or(cmdutil.CheckKey("value of --prefix", prefix), cmdutil.CheckNotEmpty("DIR", args)); err != nil {
@@ -66,6 +67,9 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 		return env.WithState(ctx, &revision, func(ctx context.Context, s *cmdutil.State) error {
 			r := cmdutil.NewPrefixReader(s, []byte(prefix), revision)
 			var err error
+			if r.Level, err = kv.ParseReadLevel(*consistency); err != nil {
+				return err
+			}
 			if len(args) == 0 && env.Format == "jsonl" {
 				err = dumpLines(ctx, std, r)
 			} else {

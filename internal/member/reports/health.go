@@ -22,7 +22,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	if rep.host.Replica.Fault() == replica.FaultNoDirectory {
 		diskWrites.Reason = "the data directory was deleted, moved or replaced"
-		diskWrites.Next = "move it back; if it is gone, and no other member has the data, dump the keys before you stop this member"
+		diskWrites.Next = "move it back; if it is gone, and no other member has the data, " +
+			"dump the keys with the consistency eventual before you stop this member"
 	}
 	diskSpace := kv.Condition{
 		Name: "disk_space", Minor: true,

@@ -43,6 +43,8 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 }
 
 type memberStatus struct {
+	// Fault is why the member stores no writes, or "". It explains the failure if no leader has a verdict.
+	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
 	// Members is the member list. Older programs send neither it nor Acknowledging.
@@ -102,6 +104,9 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	}
 	s := &memberStatus{
 		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
+	}
+	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
+		s.Fault = fault.String()
 	}
 	for _, m := range s.Members {
 		if s.Verdict != nil && (m.ID == rep.host.ID || s.Verdict.works(m.ID)) {
@@ -233,7 +238,9 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			view.Unacknowledged = !leader.Verdict.works(m.ID)
 		}
 		if s := byID[m.ID]; s != nil {
-			view.Report = &s.Report
+			if view.Report = &s.Report; o.Tolerance == nil && s.Fault != "" {
+				view.Fault, view.Unacknowledged = s.Fault, true
+			}
 			if leader != nil && leader.Report.Committed > s.Report.Applied && m.ID != o.Leader {
 				view.Lag = leader.Report.Committed - s.Report.Applied
 				view.Behind = stats.Delay(leader.Commits, s.Report.Applied)
