@@ -94,10 +94,13 @@ func TestReplacedKeysEndTheTokensOfAnOlderBackup(t *testing.T) {
 	n1.start(n1.initArgs()).await("Started n1")
 	n1.root(0, "", "backup", "create", "before.backup")
 	n1.root(0, "", "cluster", "rotate-keys", "--now")
-	n1.process.Kill()
-	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
-	n1.start(n1.initArgs("--restore", "before.backup")).await("Started n1")
-	n1.root(3, "", "token", "revoke", "root")
+	n1.root(0, "", "backup", "create", "after.backup")
+	for _, file := range []string{"after.backup", "before.backup"} {
+		n1.process.Kill()
+		s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+		n1.start(n1.initArgs("--restore", file)).await("needs a new root token").await("Started n1")
+		n1.root(3, "", "token", "revoke", "root")
+	}
 }
 
 func TestRestoreKnowsTheKeysOfAnEarlierBranch(t *testing.T) {

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"cmp"
-	"encoding/hex"
 	"slices"
 	"time"
 
@@ -37,13 +36,6 @@ func (s *State) Access() (Access, error) {
 
 // OnlyKeys returns a without its credentials, so that it ends none.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
-
-// HasToken reports whether one of the hexadecimal hashes is the ID of an access token.
-func (s *State) HasToken(hashes []string) bool {
-	return slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool {
-		return slices.Contains(hashes, hex.EncodeToString(t.ID[:]))
-	})
-}
 
 // Ending selects the access that a restore does not bring back, in addition to the tokens that have expired at Now.
 type Ending struct {

@@ -97,6 +97,9 @@ func flagError(cmd *cobra.Command, err error) error {
 	case errors.As(err, &unknown) && unicode.IsDigit(rune(unknown.GetSpecifiedName()[0])):
 		return negativeArgument(cmd, "-"+unknown.GetSpecifiedShortnames())
 	case errors.As(err, &unknown):
+		if len(unknown.GetSpecifiedShortnames()) > 1 { // the argument can be a password
+			err = errors.New("unknown shorthand flag in an argument that starts with -")
+		}
 		hint += " Write -- before an argument that starts with -, for example 'concord put KEY -- -v'."
 	}
 	return clierr.Usage(err, hint)

@@ -21,8 +21,8 @@ type Machine struct {
 	// Keys contains the fingerprints of the keys that the machine has found in KeysDir. It is nil for new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Replaced contains the hashes of the tokens that were replaced with the keys. A state with one of them is older than the keys.
-	Replaced []string
+	// First is true if the keys are the first ones of their cluster. Other keys can be newer than the tokens of the machines.
+	First bool
 }
 
 // rootTokenFile is the file in the data directory that receives a new root token.
@@ -54,7 +54,7 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *
 	if err != nil {
 		return nil, err
 	}
-	ending.Now, ending.Machines = time.Now(), o.Machine != nil && (o.Machine.Keys == nil || state.HasToken(o.Machine.Replaced))
+	ending.Now, ending.Machines = time.Now(), o.Machine != nil && !o.Machine.First
 	known, complete := s.time, len(newest) == len(s.later) && !o.keepAccess
 	for _, l := range newest {
 		if l.index < state.Status().Applied && l.time.Before(s.time) {

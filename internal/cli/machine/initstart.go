@@ -3,12 +3,10 @@ package machine
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -151,10 +149,7 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	m.source.Machine = &backupsource.Machine{KeysDir: m.KeysDir()}
 	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
 		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
-		if r, ok := profile.ReadReplacement(m.Dir, keys.Authorities); ok {
-			current, _ := kv.ParseSecretToken(r.Token) // the list contains it too
-			m.source.Machine.Replaced = slices.DeleteFunc(r.Replaces, func(hash string) bool { return hash == hex.EncodeToString(current[:]) })
-		}
+		m.source.Machine.First = !rotation.Created(keys.Authorities)
 	}
 	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err

@@ -2,12 +2,14 @@ package machine
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/setup"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
@@ -73,12 +75,16 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore corrects the cluster ID of a machine whose member has joined a restored cluster with the same keys.
+// followRestore corrects the cluster ID of a machine whose member has joined, or will join, a restored cluster with the same keys.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
 	}
-	if backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"])) == token.Cluster {
+	keys, _ := m.ReadKeys() // missing keys match no token
+	authorities, _ := certs.ParseCertificates(keys.Authorities)
+	sameKeys := slices.ContainsFunc(authorities, func(c *x509.Certificate) bool { return certs.PinOf(c) == certs.Pin(token.Pin) })
+	stored := backup.ClusterOf(m.DataDir(m.savedDataDir(state), state.Cluster, m.savedSettings(state)["name"]))
+	if stored == token.Cluster || stored == 0 && sameKeys {
 		state.ClusterID = token.Cluster.String()
 	}
 }

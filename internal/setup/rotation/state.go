@@ -11,7 +11,9 @@ package rotation
 
 import (
 	"cmp"
+	"crypto/x509"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"github.com/concord-kv/concord/internal/cluster/secret"
@@ -73,6 +75,14 @@ func generate(cluster string, number uint64, now bool) (keys newKeys, err error)
 	}
 	keys.Version = version{Number: number, Now: now, Secret: ids.Secrets[0], Authority: ids.Authorities[0]}
 	return keys, nil
+}
+
+var numberedAuthority = regexp.MustCompile(` authority \d+$`)
+
+// Created reports whether a rotation has created one of the authorities in a PEM text.
+func Created(authorities string) bool {
+	all, _ := certs.ParseCertificates(authorities)
+	return slices.ContainsFunc(all, func(c *x509.Certificate) bool { return numberedAuthority.MatchString(c.Subject.CommonName) })
 }
 
 // state is what a member stores. Its methods return changed copies.
