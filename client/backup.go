@@ -30,14 +30,14 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		return kv.Errorf(kv.Unsupported, "the server is etcd, which has no Concord backups; create a snapshot with etcdctl: %w",
 			kv.ErrUnsupported)
 	}
-	for tries := 1; ; tries++ {
-		e := c.current.Load()
-		started, err := copyBackup(ctx, e, w)
-		if err == nil || started || ctx.Err() != nil || !resumable(err) || tries >= len(c.endpoints()) {
-			return err
+	var err error
+	for e := range c.round(ctx) {
+		var started bool
+		if started, err = copyBackup(ctx, e, w); err == nil || started || ctx.Err() != nil || !resumable(err) {
+			break
 		}
-		c.moveOn(e)
 	}
+	return err
 }
 
 // copyBackup streams a backup from e to w. If started is true, w has received data, so the caller must not retry.

@@ -64,40 +64,42 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 	var unknown error  // the last error after which the outcome is unknown
 	var noLeader error // the response of a member without a leader, which explains more than the members that are down
 	pause, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, false
-	for tries := 1; ; tries++ {
-		e := c.current.Load()
-		res, sent, err := attempt(ctx, c, e, again, f)
-		if err == nil {
-			return res, nil
-		}
-		connected = connected || sent
-		if errors.Is(err, kv.ErrNoLeader) {
-			noLeader = err
-		} else if noLeader != nil && errors.Is(err, errNotSent) {
-			err = noLeader
-		}
-		lost := sent && c.outcomeUnknown(err)
-		if lost {
-			unknown = err
-		}
-		switch {
-		case c.ctx.Err() != nil || ctx.Err() != nil || lost && !c.mayRepeat(ctx, again):
-			return none, c.finalError(ctx, err, unknown)
-		case retry.WaitsForRate(ctx, err) && pause.Wait(ctx):
-			continue
-		case errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory) && tries < len(c.endpoints()):
-			// A full disk affects only one member, unlike the memory limit.
-		case !lost && !retriable(err):
-			return none, keepUnknownOutcome(err, unknown, again)
-		}
-		c.moveOn(e)
-		if tries%len(c.endpoints()) == 0 {
-			if limit := c.cfg.ConnectTimeout; !connected && limit > 0 && time.Since(started) >= limit {
-				return none, c.finalError(ctx, err, unknown)
+	for rounds := 0; ; rounds++ {
+		var last error
+		for e := range c.round(ctx) {
+			res, sent, err := attempt(ctx, c, e, again, f)
+			for err != nil && retry.WaitsForRate(ctx, err) && c.ctx.Err() == nil && pause.Wait(ctx) {
+				res, sent, err = attempt(ctx, c, e, again, f)
 			}
-			if !pause.Wait(ctx) {
-				return none, c.finalError(ctx, err, unknown)
+			if err == nil {
+				return res, nil
 			}
+			connected = connected || sent
+			if errors.Is(err, kv.ErrNoLeader) {
+				noLeader = err
+			} else if noLeader != nil && errors.Is(err, errNotSent) {
+				err = noLeader
+			}
+			lost := sent && c.outcomeUnknown(err)
+			if last = err; lost {
+				unknown = err
+			}
+			switch {
+			case retry.WaitsForRate(ctx, err):
+				return none, keepUnknownOutcome(err, unknown, again)
+			case c.ctx.Err() != nil || ctx.Err() != nil || lost && !c.mayRepeat(ctx, again):
+				return none, c.finalError(ctx, err, unknown)
+			case errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory) && rounds == 0:
+				// A full disk affects only one member, unlike the memory limit.
+			case !lost && !retriable(err):
+				return none, keepUnknownOutcome(err, unknown, again)
+			}
+		}
+		if errors.Is(last, kv.ErrNoSpace) {
+			return none, keepUnknownOutcome(last, unknown, again)
+		}
+		if limit := c.cfg.ConnectTimeout; !connected && limit > 0 && time.Since(started) >= limit || !pause.Wait(ctx) {
+			return none, c.finalError(ctx, last, unknown)
 		}
 	}
 }
@@ -277,13 +279,12 @@ func (c *Client) isConcord(ctx context.Context) bool {
 
 // findServerKind tries each endpoint once, until the kind is known. err is the error of the last request.
 func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
-	for range c.endpoints() {
+	for e := range c.round(ctx) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
 			return kind, nil
 		}
-		e := c.current.Load()
-		if _, _, err = attempt(ctx, c, e, alwaysRetry, c.fetchServerKind); err != nil {
-			c.moveOn(e)
+		if _, _, err = attempt(ctx, c, e, alwaysRetry, c.fetchServerKind); err == nil {
+			break
 		}
 	}
 	return serverKind(c.server.Load()), err

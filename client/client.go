@@ -23,8 +23,11 @@ import (
 // Config configures a Client. Only Endpoints is required. In other fields, zero means the default.
 type Config struct {
 	// Endpoints are the client addresses of the members, as host:port or as URL with
-	// the scheme http, https or unix. The client tries them in this order.
+	// the scheme http, https or unix. The client tries them in this order. Each address of a host name counts as an endpoint.
 	Endpoints []string
+	// Profile is the path of a profile, which [LoadProfile] sets. The client reads it again after a failure. It adopts
+	// changes of the endpoints and of the token, unless these fields differed from the profile at the start.
+	Profile string
 	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints
 	// fail. It reads their addresses in the background, and uses an address only after the right member
 	// has responded there to a request without credentials. It learns nothing through a proxy, a port
@@ -128,6 +131,11 @@ type Client struct {
 	server  atomic.Int32                // serverKind
 	ids     requestIDs
 	running sync.WaitGroup
+
+	// listMu guards the replacement of all, and the following fields.
+	listMu        sync.Mutex
+	refreshed     time.Time
+	loadEndpoints func() []string // nil without a profile
 }
 
 var _ kv.Store = (*Client)(nil)
@@ -150,15 +158,12 @@ func New(cfg Config) (_ *Client, err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}()
+	c.followProfile()
 	if c.session, err = newSession(&c.cfg); err != nil {
 		return nil, err
 	}
-	for _, address := range cfg.Endpoints {
-		e, err := newEndpoint(address, &c.cfg, c.session)
-		if err != nil {
-			return nil, err
-		}
-		c.all.Store(new(append(c.endpoints(), e)))
+	if err := c.configure(cfg.Endpoints); err != nil {
+		return nil, err
 	}
 	c.current.Store(c.endpoints()[0])
 	if cfg.LearnMembers {
@@ -171,7 +176,9 @@ func New(cfg Config) (_ *Client, err error) {
 
 // Close ends all calls and watches and closes the connections.
 func (c *Client) Close() error {
+	c.listMu.Lock() // no lookup adds an endpoint afterwards
 	c.stop()
+	c.listMu.Unlock()
 	c.running.Wait()
 	var errs []error
 	for _, e := range c.endpoints() {

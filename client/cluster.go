@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -14,21 +15,21 @@ import (
 // Status returns the status of the member at an endpoint of [Config]. An empty endpoint
 // means the one that the client currently uses. Status does not try other endpoints.
 func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error) {
-	e := c.current.Load()
-	if endpoint != "" {
-		e = nil
-		for _, known := range c.endpoints() {
-			if known.address == endpoint {
-				e = known
-			}
-		}
-	}
-	if e == nil {
-		return kv.Status{}, kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
-	}
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	return c.status(ctx, e)
+	endpoint = cmp.Or(endpoint, c.current.Load().address)
+	var status kv.Status
+	var err error = kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
+	for tried, e := c.endpoints()[:0:0], c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
+		if tried = append(tried, e); e.address != endpoint {
+			continue
+		}
+		c.awaitAddress(ctx, e)
+		if status, err = c.status(ctx, e); !errors.Is(err, errNotSent) {
+			break
+		}
+	}
+	return status, err
 }
 
 func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
@@ -123,7 +124,7 @@ func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var last error
-	for _, e := range c.endpoints() {
+	for e := range c.responsiveFirst(ctx) {
 		_, _, err := callEndpoint(ctx, e, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.MoveLeader, req))
 		if err == nil {
 			return nil

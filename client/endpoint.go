@@ -31,6 +31,7 @@ import (
 type endpoint struct {
 	// Set by newEndpoint, then read only.
 	address string
+	target  string // host:port or unix://path
 	author  authorHeaders
 	session *session
 	dial    func() (*connection, error)
@@ -39,6 +40,12 @@ type endpoint struct {
 	// Set before the first connection of a learned endpoint; zero for a configured one.
 	learned identity
 	verify  func(context.Context) error
+
+	// name is nil unless the address has a host name. ip is then set once, by the first successful lookup.
+	name *hostName
+	ip   atomic.Pointer[string]
+	// obsolete means that the name or the profile no longer has this address. The endpoint is removed at its next failure.
+	obsolete atomic.Bool
 
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
@@ -73,7 +80,9 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 	if err != nil {
 		return nil, err
 	}
-	e := &endpoint{address: address, session: session, author: authorHeaders(cfg.Author), http: newHTTPEndpoint(address, cfg)}
+	e := &endpoint{address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
+	_, secure := security.(tlsCredentials)
+	e.http = e.newHTTPEndpoint(cfg, secure)
 	security = recordingTransport{security, &e.handshakeError}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
@@ -84,7 +93,7 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		opts := []grpc.DialOption{
 			grpc.WithTransportCredentials(security),
 			grpc.WithPerRPCCredentials(e.author),
-			grpc.WithContextDialer(e.connect),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return e.connect(ctx, 0) }),
 			grpc.WithNoProxy(),
 			grpc.WithDisableServiceConfig(),
 			grpc.WithStaticStreamWindowSize(streamWindow),
@@ -150,15 +159,16 @@ func parseEndpoint(address string, config func() *tls.Config) (target string, _ 
 	if scheme == "http" {
 		return rest, insecure.NewCredentials(), nil
 	}
-	load := func() credentials.TransportCredentials {
-		cfg := config().Clone()
-		if cfg == nil {
-			cfg = new(tls.Config)
-		}
-		cfg.ServerName = cmp.Or(cfg.ServerName, host)
-		return credentials.NewTLS(cfg)
-	}
+	load := func() credentials.TransportCredentials { return credentials.NewTLS(tlsFor(rest, config())) }
 	return rest, tlsCredentials{load(), load}, nil
+}
+
+// tlsFor returns a copy of cfg, which can be nil, that by default expects the host of an address.
+func tlsFor(hostPort string, cfg *tls.Config) *tls.Config {
+	host, _, _ := net.SplitHostPort(hostPort)
+	cfg = cmp.Or(cfg.Clone(), new(tls.Config))
+	cfg.ServerName = cmp.Or(cfg.ServerName, host)
+	return cfg
 }
 
 // tlsCredentials uses the current TLS configuration for each new connection.
@@ -191,17 +201,17 @@ func (e *endpoint) notSent(err error) error {
 		}
 		why, reason = "no connection before the timeout", ErrUnreachable
 	}
-	failure := unavailable(nothingDone+e.address+": "+why, errNotSent, reason)
+	failure := unavailable(nothingDone+e.label()+": "+why, errNotSent, reason)
 	e.notSentReason.Store(failure)
 	return failure
 }
 
-func (e *endpoint) connect(ctx context.Context, target string) (conn net.Conn, err error) {
+func (e *endpoint) connect(ctx context.Context, timeout time.Duration) (conn net.Conn, err error) {
 	if e.verify != nil {
 		err = e.verify(ctx)
 	}
 	if err == nil {
-		conn, err = dial(ctx, target)
+		conn, err = e.dialTarget(ctx, timeout)
 	}
 	switch {
 	case err == nil:
@@ -210,14 +220,6 @@ func (e *endpoint) connect(ctx context.Context, target string) (conn net.Conn, e
 		e.dialError.Store(&err)
 	}
 	return conn, err
-}
-
-func dial(ctx context.Context, target string) (net.Conn, error) {
-	var d net.Dialer
-	if path, ok := strings.CutPrefix(target, "unix://"); ok {
-		return d.DialContext(ctx, "unix", path)
-	}
-	return d.DialContext(ctx, "tcp", target)
 }
 
 func (e *endpoint) close() error {

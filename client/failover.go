@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"iter"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,6 +12,56 @@ import (
 
 	"github.com/concord-kv/concord/kv"
 )
+
+// round is the failover policy of all calls and streams. It yields each endpoint once, and prefers the current one.
+// A loop that continues reports a failure: the client then selects the next endpoint, and looks for new addresses.
+func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
+	return func(yield func(*endpoint) bool) {
+		var tried []*endpoint
+		for e := c.current.Load(); e != nil; e = c.untried(tried) {
+			c.awaitAddress(ctx, e)
+			if !yield(e) {
+				return
+			}
+			tried = append(tried, e)
+			c.leave(e)
+		}
+	}
+}
+
+// leave selects the endpoint after a failed one, unless another call has already selected another one.
+func (c *Client) leave(failed *endpoint) {
+	c.refresh()
+	all := c.endpoints()
+	c.current.CompareAndSwap(failed, all[(slices.Index(all, failed)+1)%len(all)])
+	c.remove(func(e *endpoint) bool { return e == failed && e.obsolete.Load() })
+}
+
+// untried returns the next endpoint of a round, or nil. The failures of other calls must not keep a call from an endpoint.
+func (c *Client) untried(tried []*endpoint) *endpoint {
+	all := c.endpoints()
+	start := max(0, slices.Index(all, c.current.Load()))
+	for k := range all {
+		if e := all[(start+k)%len(all)]; !slices.Contains(tried, e) {
+			return e
+		}
+	}
+	return nil
+}
+
+// awaitAddress waits for the first lookup of a name, but only briefly if another endpoint has an address.
+func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
+	for e.unresolved() {
+		err := e.name.wait(ctx)
+		if !errors.Is(err, errSlowLookup) {
+			return
+		}
+		e.dialError.Store(&err)
+		if c.refresh(); ctx.Err() != nil || slices.ContainsFunc(c.endpoints(), func(other *endpoint) bool { return !other.unresolved() }) {
+			return
+		}
+	}
+}
 
 // patience returns how long a call waits for a silent endpoint: [Config.Stall], or less if the deadline is near.
 func (c *Client) patience(ctx context.Context) time.Duration {
@@ -87,4 +139,28 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 func hasQuorum(ctx context.Context, e *endpoint) bool {
 	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
 	return err == nil || ctx.Err() == nil && !resumable(fromStatus(err))
+}
+
+// responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints
+// that fail a health check are last, because a request to them could block until its timeout.
+func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
+	return func(yield func(*endpoint) bool) {
+		if e, ok := ctx.Value(onlyEndpoint{c}).(*endpoint); ok {
+			yield(e)
+			return
+		}
+		var silent []*endpoint
+		for e := range c.round(ctx) {
+			if len(silent)+1 < len(c.endpoints()) && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
+				silent = append(silent, e)
+			} else if !yield(e) {
+				return
+			}
+		}
+		for _, e := range silent {
+			if !yield(e) {
+				return
+			}
+		}
+	}
 }

@@ -8,12 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -75,9 +73,9 @@ func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte,
 		case !retriable(err):
 			return err
 		}
-		c.moveOn(e)
 		switch lost := errors.Is(err, errNoAnswer); {
 		case lost && sent && method != http.MethodGet:
+			c.leave(e)
 			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:
 			return &kv.Error{Code: kv.Canceled, Message: "the client is closed; nothing was done", Err: kv.ErrClosed}
@@ -108,33 +106,6 @@ func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], na
 	return response, nil
 }
 
-// responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints
-// that fail a health check are last, because a request to them could block until its timeout.
-func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
-	return func(yield func(*endpoint) bool) {
-		all := c.endpoints()
-		if e, ok := ctx.Value(onlyEndpoint{c}).(*endpoint); ok {
-			all = []*endpoint{e}
-		}
-		start := max(0, slices.Index(all, c.current.Load()))
-		var silent []*endpoint
-		for k := range all {
-			e := all[(start+k)%len(all)]
-			if k+1 < len(all) && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
-				silent = append(silent, e)
-				c.moveOn(e)
-			} else if !yield(e) {
-				return
-			}
-		}
-		for _, e := range silent {
-			if !yield(e) {
-				return
-			}
-		}
-	}
-}
-
 // noEndpointAnswered combines the errors of a request that failed at all endpoints.
 func noEndpointAnswered(missed []error) error {
 	for _, err := range missed {
@@ -154,28 +125,30 @@ type httpEndpoint struct {
 	client *http.Client
 }
 
-// newHTTPEndpoint returns the HTTP client of an endpoint. parseEndpoint must have accepted the
-// address.
-func newHTTPEndpoint(address string, cfg *Config) httpEndpoint {
-	dialer := &net.Dialer{Timeout: cfg.DialTimeout}
-	transport := &http.Transport{DialContext: dialer.DialContext}
+func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return e.connect(ctx, cfg.DialTimeout) }
+	transport := &http.Transport{DialContext: dial}
 	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return (&tls.Dialer{NetDialer: dialer, Config: cfg.tls()}).DialContext(ctx, network, addr)
-	}
-	scheme, rest, ok := strings.Cut(address, "://")
-	switch {
-	case !ok && cfg.tls() != nil:
-		scheme, rest = "https", address
-	case !ok:
-		scheme, rest = "http", address
-	case scheme == "unix":
-		path := strings.TrimSuffix(rest, "/")
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", path)
+		raw, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
 		}
-		scheme, rest = "http", "localhost"
+		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+		defer cancel()
+		conn := tls.Client(raw, tlsFor(e.target, cfg.tls()))
+		if err := conn.HandshakeContext(ctx); err != nil {
+			_ = raw.Close() // it is unused
+			return nil, err
+		}
+		return conn, nil
 	}
-	return httpEndpoint{scheme + "://" + strings.TrimSuffix(rest, "/"), &http.Client{
+	base := "http://" + e.target
+	if secure {
+		base = "https://" + e.target
+	} else if strings.HasPrefix(e.target, "unix://") {
+		base = "http://localhost"
+	}
+	return httpEndpoint{base, &http.Client{
 		Transport: transport,
 		// Do not follow redirects: they could send the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -206,9 +179,9 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 	case kv.CodeOf(err) == kv.Unauthenticated: // from the check of the cluster ID
 		return nil, false, dialReason(err)
 	case err != nil && connected.Load():
-		return nil, true, unavailable(e.address+": "+dialReason(err).Error(), errNoAnswer, classify(err))
+		return nil, true, unavailable(e.label()+": "+dialReason(err).Error(), errNoAnswer, classify(err))
 	case err != nil:
-		return nil, false, unavailable(e.address+": "+dialReason(err).Error(), errNotSent, classify(err))
+		return nil, false, unavailable(e.label()+": "+dialReason(err).Error(), errNotSent, classify(err))
 	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated:
 		return nil, true, decodeHTTPError(e.address, text, resp.StatusCode)
 	}

@@ -29,7 +29,7 @@ func (c *Client) learnAuthorities(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.DialTimeout)
 	defer cancel()
-	if conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", c.current.Load().hostPort()); err == nil {
+	if conn, err := (&tls.Dialer{Config: cfg}).DialContext(ctx, "tcp", c.current.Load().target); err == nil {
 		_ = conn.Close() // nothing was sent
 	}
 }

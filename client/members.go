@@ -1,12 +1,10 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,9 +25,6 @@ import (
 // membersRetry, and doubles up to membersInterval.
 const membersInterval, membersRetry = 30 * time.Second, 500 * time.Millisecond
 
-// endpoints returns the configured endpoints, followed by the learned ones. The caller must not change the result.
-func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
-
 // LearnedEndpoints returns the addresses that the client has found with [Config.LearnMembers]. The first search starts after
 // the first response; LearnedEndpoints waits for the end of this search or of ctx.
 func (c *Client) LearnedEndpoints(ctx context.Context) (addresses []string) {
@@ -38,16 +33,12 @@ func (c *Client) LearnedEndpoints(ctx context.Context) (addresses []string) {
 			break
 		}
 	}
-	for _, e := range c.endpoints()[len(c.cfg.Endpoints):] {
-		addresses = append(addresses, e.address)
+	for _, e := range c.endpoints() {
+		if e.isLearned() {
+			addresses = append(addresses, e.address)
+		}
 	}
 	return addresses
-}
-
-// moveOn selects the endpoint after failed, unless another call has already selected another one.
-func (c *Client) moveOn(failed *endpoint) {
-	all := c.endpoints()
-	c.current.CompareAndSwap(failed, all[(slices.Index(all, failed)+1)%len(all)])
 }
 
 // identity names a member of a cluster. Concord chooses both IDs at random.
@@ -58,7 +49,6 @@ type memberFinder struct {
 	client  *Client
 	cluster atomic.Uint64 // ID in the last response
 	changed chan struct{} // cluster has changed
-	mu      sync.Mutex    // guards the replacement of Client.all
 	started atomic.Bool   // the first call of refresh has ended
 
 	// Owned by run. origin is a configured endpoint that leads directly to a member of the cluster, or nil.
@@ -119,7 +109,7 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	c, cluster := f.client, f.cluster.Load()
 	if f.originIdentity.cluster != cluster {
 		f.origin = nil
-		f.forget(func(*endpoint) bool { return true })
+		c.remove((*endpoint).isLearned)
 	}
 	ctx, cancel := context.WithTimeout(ctx, membersInterval)
 	defer cancel()
@@ -142,16 +132,17 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	if f.origin == nil && !f.setOrigin(ctx, e, remote.Addr, list) {
 		return true
 	}
-	f.forget(func(e *endpoint) bool {
-		return !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return isEndpointOf(e, m) })
+	c.remove(func(e *endpoint) bool {
+		return e.isLearned() && !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return isEndpointOf(e, m) })
 	})
 	var searches sync.WaitGroup
 	var missing atomic.Bool
 	for _, m := range list.Members {
-		known := slices.IndexFunc(c.endpoints(), func(e *endpoint) bool { return isEndpointOf(e, m) })
+		all := c.endpoints()
+		known := slices.IndexFunc(all, func(e *endpoint) bool { return isEndpointOf(e, m) })
 		switch {
 		case known >= 0:
-			c.endpoints()[known].conn.Load().Connect() // so that a change of the endpoint needs no new connection
+			all[known].conn.Load().Connect() // so that a change of the endpoint needs no new connection
 		case m.ID != f.originIdentity.member:
 			searches.Go(func() {
 				if !f.learn(ctx, identity{cluster, m.ID}, toAddrs(m.ClientURLs)) {
@@ -164,13 +155,10 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	return !missing.Load()
 }
 
-func isEndpointOf(e *endpoint, m *pb.Member) bool {
-	return (e.learned == identity{} || e.learned.member == m.ID) && slices.Contains(toAddrs(m.ClientURLs), e.hostPort())
-}
+func (e *endpoint) isLearned() bool { return e.learned != identity{} }
 
-// hostPort returns the address of e without its scheme.
-func (e *endpoint) hostPort() string {
-	return strings.TrimSuffix(toAddrs([]string{e.address})[0], "/")
+func isEndpointOf(e *endpoint, m *pb.Member) bool {
+	return (!e.isLearned() || e.learned.member == m.ID) && slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
 // setOrigin reports whether the connection of e ends at an address of the member that has sent the list. Otherwise, it
@@ -215,9 +203,9 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 		}
 		for _, cfg := range f.configs(scheme) {
 			if e := f.connect(ctx, id, scheme+"://"+addr, cfg); e != nil {
-				f.mu.Lock()
-				defer f.mu.Unlock()
-				f.client.all.Store(new(append(slices.Clip(f.client.endpoints()), e)))
+				f.client.listMu.Lock()
+				defer f.client.listMu.Unlock()
+				f.client.add(e)
 				return true
 			}
 		}
@@ -232,13 +220,8 @@ func (f *memberFinder) configs(scheme string) []*Config {
 	if scheme != "https" {
 		return []*Config{own}
 	}
-	name, _, _ := net.SplitHostPort(f.origin.hostPort())
-	shared := *own
-	shared.LoadTLS = func() *tls.Config {
-		t := cmp.Or(own.tls().Clone(), new(tls.Config))
-		t.ServerName = cmp.Or(t.ServerName, name)
-		return t
-	}
+	shared, origin := *own, f.origin.target
+	shared.LoadTLS = func() *tls.Config { return tlsFor(origin, own.tls()) }
 	return []*Config{own, &shared}
 }
 
@@ -259,22 +242,11 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 		return nil
 	}
 	e.learned, e.verify = id, verify
-	transport := e.http.client.Transport.(*http.Transport)
-	transport.DialContext, transport.DialTLSContext = dialAfter(verify, transport.DialContext), dialAfter(verify, transport.DialTLSContext)
 	e.conn.Load().Connect()
 	return e
 }
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
-
-func dialAfter(verify func(context.Context) error, dial dialFunc) dialFunc {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if err := verify(ctx); err != nil {
-			return nil, err
-		}
-		return dial(ctx, network, addr)
-	}
-}
 
 var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to this member of the cluster")
 
@@ -295,18 +267,4 @@ func checkIdentity(ctx context.Context, id identity, address string, cfg *Config
 		return errOtherMember
 	}
 	return err
-}
-
-// forget closes the learned endpoints for which obsolete returns true. Their calls continue at another endpoint.
-func (f *memberFinder) forget(obsolete func(*endpoint) bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	c := f.client
-	for _, e := range c.endpoints()[len(c.cfg.Endpoints):] {
-		if obsolete(e) {
-			c.all.Store(new(slices.DeleteFunc(slices.Clone(c.endpoints()), func(other *endpoint) bool { return other == e })))
-			c.moveOn(e)
-			_ = e.close() // the connection is not used any more
-		}
-	}
 }

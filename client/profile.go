@@ -1,6 +1,8 @@
 package client
 
 import (
+	"slices"
+
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
@@ -32,7 +34,27 @@ func LoadProfile(name string) (cfg Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	cfg = Config{Endpoints: p.Endpoints, Token: p.Token, User: p.User, LoadToken: p.TokenLoader()}
+	cfg = Config{Endpoints: p.Endpoints, Profile: p.Path, Token: p.Token, User: p.User, LoadToken: p.TokenLoader()}
 	cfg.LoadTLS, err = p.TLS()
 	return cfg, err
+}
+
+// followProfile implements [Config.Profile].
+func (c *Client) followProfile() {
+	first := profile.Reload(c.cfg.Profile)
+	if first == nil {
+		return
+	}
+	current := func() *profile.Profile {
+		if p := profile.Reload(first.Path); p != nil && p.Cluster == first.Cluster {
+			return p
+		}
+		return new(profile.Profile)
+	}
+	if slices.Equal(first.Endpoints, c.cfg.Endpoints) {
+		c.loadEndpoints = func() []string { return current().Endpoints }
+	}
+	if first.Token == c.cfg.Token && c.cfg.LoadToken == nil {
+		c.cfg.LoadToken = func() string { return current().Token }
+	}
 }

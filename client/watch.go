@@ -87,39 +87,40 @@ var errStopped = errors.New("the watch cannot be used any more: the loop over it
 
 func (f *watch) run(ctx context.Context) error {
 	c := f.client
-	pause, logins := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, 0
-	for tries := 1; ctx.Err() == nil; tries++ {
-		e := c.current.Load()
-		before, shown := f.next, c.session.current()
-		f.accepted = false
-		err := f.runStream(ctx, e)
-		if f.stopped || ctx.Err() != nil {
-			return nil
-		}
-		if f.next != before {
-			tries, logins = 0, 0 // the stream has made progress
-			pause.Reset()
-		}
-		if f.accepted && errors.Is(err, kv.ErrInvalidAuthToken) {
-			logins = 0 // a watch without events can outlive any number of tokens
-		}
-		// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate.
-		if throttled := retry.WaitsForRate(ctx, err) || f.opened && errors.Is(err, kv.ErrRateLimited); !throttled && !resumable(err) {
-			again, failed := c.session.retryAfterLogin(ctx, e, shown, err)
-			logins++
-			if again && logins <= maxLogins {
-				continue
-			}
-			if failed == nil || !resumable(failed) {
+	for pause := (retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}); ; pause.Wait(ctx) {
+		for e := range c.round(ctx) {
+			before := f.next
+			if err := f.runAt(ctx, e); err != nil || f.stopped || ctx.Err() != nil {
 				return err
 			}
-		}
-		c.moveOn(e)
-		if tries%len(c.endpoints()) == 0 {
-			pause.Wait(ctx)
+			if f.next != before {
+				pause.Reset()
+			}
 		}
 	}
-	return nil
+}
+
+// runAt watches at one endpoint. It returns an error only if no other endpoint can help.
+func (f *watch) runAt(ctx context.Context, e *endpoint) error {
+	for logins := 0; ; logins++ {
+		before, shown := f.next, e.session.current()
+		f.accepted = false
+		err := f.runStream(ctx, e)
+		// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate.
+		if f.stopped || ctx.Err() != nil || resumable(err) || retry.WaitsForRate(ctx, err) || f.opened && errors.Is(err, kv.ErrRateLimited) {
+			return nil
+		}
+		if f.next != before || f.accepted && errors.Is(err, kv.ErrInvalidAuthToken) {
+			logins = 0 // a watch without events can outlive any number of tokens
+		}
+		switch again, failed := e.session.retryAfterLogin(ctx, e, shown, err); {
+		case again && logins < maxLogins:
+		case failed != nil && resumable(failed):
+			return nil
+		default:
+			return err
+		}
+	}
 }
 
 // resumable reports whether a failed watch can continue later or at another endpoint. Unlike

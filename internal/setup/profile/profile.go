@@ -234,7 +234,7 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 		if trusted.current, err = certs.ParseCertificates(p.Authorities); err != nil {
 			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
 		}
-		if saved := trusted.load(); saved == nil || saved.Authorities != p.Authorities { // a flag has replaced them
+		if saved := Reload(trusted.path); saved == nil || saved.Authorities != p.Authorities { // a flag has replaced them
 			trusted.path = ""
 		}
 	}

@@ -111,7 +111,7 @@ type trust struct {
 func (t *trust) roots() *x509.CertPool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if p := t.load(); p != nil && p.Authorities != t.inFile {
+	if p := Reload(t.path); p != nil && p.Authorities != t.inFile {
 		if all, err := certs.ParseCertificates(p.Authorities); err == nil {
 			t.inFile, t.current = p.Authorities, all
 		}
@@ -123,11 +123,12 @@ func (t *trust) roots() *x509.CertPool {
 	return pool
 }
 
-func (t *trust) load() *Profile {
-	if info, err := os.Stat(t.path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+// Reload returns the current content of a profile, or nil if it cannot be read again.
+func Reload(path string) *Profile {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return nil
 	}
-	p, _ := Load(t.path) // nil after an error
+	p, _ := Load(path) // nil after an error
 	return p
 }
 
@@ -140,7 +141,7 @@ func (t *trust) adopt(state *tls.ConnectionState) {
 		return
 	}
 	t.current = next
-	if p := t.load(); p != nil && p.Authorities == t.inFile {
+	if p := Reload(t.path); p != nil && p.Authorities == t.inFile {
 		p.Authorities = certs.EncodeAuthorities(next)
 		p.update()
 	}
