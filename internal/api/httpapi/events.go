@@ -250,7 +250,9 @@ const retryMillis = 1000
 // 200. In this case, WriteStreamError therefore sends the status 200 and a stream that contains
 // only the error.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
-	if kv.CodeOf(err) != kv.Unavailable || !AcceptsEvents(r) {
+	// A limit often counts the old connection of a stream that reconnects.
+	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
+	if kv.CodeOf(err) != kv.Unavailable && !limited || !AcceptsEvents(r) {
 		WriteError(w, err)
 		return
 	}
