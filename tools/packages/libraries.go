@@ -88,8 +88,9 @@ func wheel(out string) (string, error) {
 	stem, metadata, err := wheelMetadata()
 	info, source := stem+".dist-info/", pythonDir+"/src/concord/"
 	files := contents{
-		info + "METADATA": metadata,
-		info + "WHEEL":    []byte("Wheel-Version: 1.0\nGenerator: concord\nRoot-Is-Purelib: true\nTag: py3-none-any\n"),
+		info + "METADATA":         metadata,
+		info + "entry_points.txt": []byte("[pytest11]\nconcord = concord._pytest_plugin\n"),
+		info + "WHEEL":            []byte("Wheel-Version: 1.0\nGenerator: concord\nRoot-Is-Purelib: true\nTag: py3-none-any\n"),
 	}
 	if err = errors.Join(err, files.read("concord/", source+"*.py", source+"py.typed"), files.read(info, "LICENSE")); err != nil {
 		return "", err
@@ -125,8 +126,8 @@ func npmArchive(out string) (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(compiled)
-	install := []string{"install", "--include=dev", "--no-save", "--no-audit", "--no-fund"}
-	for _, args := range [][]string{install, {"run", "build", "--", "--outDir", compiled}} {
+	install := []string{"install", "--include=dev", "--no-save", "--ignore-scripts", "--no-audit", "--no-fund"}
+	for _, args := range [][]string{install, {"run", "build", "--", compiled}} {
 		cmd := exec.Command("npm", args...)
 		cmd.Dir = typescriptDir
 		if output, err := cmd.CombinedOutput(); err != nil {
@@ -135,7 +136,7 @@ func npmArchive(out string) (string, error) {
 	}
 	files := contents{}
 	var manifest struct{ Name, Version string }
-	err = errors.Join(files.read("package/dist/", compiled+"/*"),
+	err = errors.Join(files.read("package/dist/", compiled+"/*.*"), files.read("package/dist/cjs/", compiled+"/cjs/*"),
 		files.read("package/", "LICENSE", typescriptDir+"/README.md", typescriptDir+"/package.json"))
 	if err = errors.Join(err, json.Unmarshal(files["package/package.json"], &manifest)); err != nil {
 		return "", err

@@ -58,7 +58,18 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 		"address of the DNS server of the first member, or off (default "+settings.DefaultDNSAddr+", or with --port 0 a free port)")
 	cmd.Flags().StringVar(&opts.logLevel, "log-level", "warn", "debug, info, warn or error")
 	cmd.Flags().BoolVar(&opts.noConsole, "no-console", false, "do not serve the web console at /ui/")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return runDev(cmd.Context(), std, opts) }
+	untilEOF := cmd.Flags().Bool("until-stdin-ends", false, "stop at the end of standard input, so that the cluster ends with a test")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx, stop := context.WithCancel(cmd.Context())
+		defer stop()
+		if *untilEOF {
+			go func() {
+				defer stop()
+				_, _ = io.Copy(io.Discard, std.In) // an error is an end too
+			}()
+		}
+		return runDev(ctx, std, opts)
+	}
 	return cmd
 }
 

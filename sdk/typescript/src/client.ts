@@ -1,11 +1,13 @@
 import { hostname } from 'node:os';
-import { ConcordError, ConditionFailedError, LockHeldError } from './errors.js';
+import { configState, parseNested, type ConfigOptions, type ConfigValues, type NestedValues } from './config.js';
+import { ConcordError, ConditionFailedError, LockHeldError, LostError, SettingsError } from './errors.js';
 import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
 import { encodeTransaction, Entry, writeHeaders } from './keys.js';
 import type { DeleteOptions, PutOptions, Transaction, TxnResult, WriteOptions } from './keys.js';
-import { configState, decoder, Live, type ConfigValues, type Decoder } from './live.js';
+import { decoder, Live, type Decoder } from './live.js';
 import { decodeLeader, Leadership, Lease, Lock, type Leader, type LockOptions } from './locks.js';
 import { Queue, type QueueOptions } from './queues.js';
+import { Reporter } from './report.js';
 import { decodeInstances, Registration, type Instance, type LookupOptions, type NewInstance } from './services.js';
 import { resolve, type ConnectionOptions } from './settings.js';
 import { sleep, type Abortable } from './signals.js';
@@ -15,6 +17,9 @@ import { Watch, type WatchOptions } from './watch.js';
 import { duration, rejectUnknown, route, toBuffer, type Bytes, type Query, type Request, type Schemas } from './wire.js';
 
 const pageKeys = 500;
+
+type Nested = ConfigOptions & { nested: true };
+type Flat = ConfigOptions & { nested?: false };
 
 export interface ClientOptions extends ConnectionOptions {
   /** The time for which a request is repeated while no member completes it. The default is 15 seconds. */
@@ -30,7 +35,9 @@ export interface ClientOptions extends ConnectionOptions {
 export class Client implements AsyncDisposable {
   readonly #transport: Transport;
 
-  constructor({ timeoutMs = 15_000, onError = printError, ...options }: ClientOptions = {}) {
+  constructor(all: ClientOptions = {}) {
+    if (typeof all !== 'object' || Array.isArray(all)) throw new SettingsError("write the addresses as in { endpoints: 'HOST:PORT' }");
+    const { timeoutMs = 15_000, onError = printError, ...options } = all;
     if (typeof timeoutMs !== 'number' || !(timeoutMs > 0)) throw new RangeError('timeoutMs must be a positive number');
     this.#transport = new Transport(resolve(options), timeoutMs, onError);
   }
@@ -62,6 +69,7 @@ export class Client implements AsyncDisposable {
 
   /** Writes a key, and returns the new revision. */
   async put(key: Bytes, value: Bytes, { ttlMs, lease, ...options }: PutOptions = {}): Promise<number> {
+    if (lease && typeof lease === 'object') throw new TypeError('lease must be the ID of a lease, as in { lease: lease.id }');
     const query = { key: toBuffer(key), ttl: duration(ttlMs), lease };
     return (await this.#write<Schemas['Revision']>({ method: 'PUT', path: '/v1/keys', query, body: toBuffer(value) }, options)).revision;
   }
@@ -116,11 +124,24 @@ export class Client implements AsyncDisposable {
    * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it throws for the first state,
    * this call rejects. Later, the last valid value remains in use.
    */
-  config(prefix: string, parse?: undefined, options?: Abortable): Promise<Live<ConfigValues>>;
-  config<T>(prefix: string, parse: (values: ConfigValues) => T | Promise<T>, options?: Abortable): Promise<Live<T>>;
-  async config(prefix: string, parse: (values: ConfigValues) => unknown = identity, options: Abortable = {}): Promise<Live<unknown>> {
+  config(prefix: string, parse: undefined, options: Nested): Promise<Live<NestedValues>>;
+  config(prefix: string, parse?: undefined, options?: Flat): Promise<Live<ConfigValues>>;
+  config<T>(prefix: string, parse: (values: ConfigValues) => T | Promise<T>, options?: Flat): Promise<Live<T>>;
+  config<T>(prefix: string, parse: (values: NestedValues) => T | Promise<T>, options: ConfigOptions): Promise<Live<T>>;
+  async config(prefix: string, parse: (values: never) => unknown = identity, options: ConfigOptions = {}): Promise<Live<unknown>> {
+    const { nested, report, signal, ...rest } = options;
+    rejectUnknown(rest);
+    if (nested && prefix && !prefix.endsWith('/')) throw new TypeError('the prefix of a nested configuration must end with a slash');
     const query = { prefix: toBuffer(prefix), initial: true };
-    return this.#follow(`the configuration ${JSON.stringify(prefix)}`, '/v1/watch', query, decoder(configState(prefix), parse), options);
+    const stream = new Stream<Schemas['Changes']>(this.#transport, { method: 'GET', path: '/v1/watch', query });
+    const reporter = report ? new Reporter(this.#transport, prefix, String(report), stream.scope.signal) : undefined;
+    const model = parse as (values: NestedValues) => unknown;
+    const decode = decoder(configState(prefix), (texts) => {
+      const convert = () => (nested ? parseNested(model, texts) : model({ ...texts }));
+      return reporter ? reporter.judge(texts, convert) : convert();
+    });
+    const what = `the configuration ${JSON.stringify(prefix)}`;
+    return Live.start(what, stream, (data) => decode(data).finally(() => reporter?.record(data.revision)), signal);
   }
 
   /** Creates a lease, and renews it until it is released. */
@@ -136,13 +157,21 @@ export class Client implements AsyncDisposable {
     return new Lock(...(await this.#acquire(name, { shared, slots, owner: `node on ${hostname()}, pid ${process.pid}` }, options)));
   }
 
-  /** Runs `action` with a lock, and returns its result. Rejects with `LostError` if the lock was lost before the end of `action`. */
+  /**
+   * Runs `action` with a lock, and returns its result. Rejects with `LostError` if the lock was lost before the end of `action`.
+   * An error of `action` is then its `cause`.
+   */
   async withLock<T>(name: string, action: (lock: Lock) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
     const lock = await this.lock(name, options);
     try {
-      return await action(lock);
+      const result = await action(lock);
+      if (!lock.keeper.released) lock.signal.throwIfAborted();
+      return result;
+    } catch (cause) {
+      if (lock.held || lock.keeper.released || cause instanceof LostError) throw cause;
+      throw new LostError((lock.signal.reason as LostError).message, { reason: 'LOCK_LOST', cause });
     } finally {
-      await lock[Symbol.asyncDispose]();
+      await lock.release();
     }
   }
 
@@ -218,5 +247,5 @@ function identity<T>(value: T): T {
 }
 
 function printError(error: Error): void {
-  console.warn(`concord: ${error.message}`);
+  console.warn('concord:', error.message, ...(error.cause instanceof ConcordError ? [] : ['\n', error.cause]));
 }

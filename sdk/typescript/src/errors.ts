@@ -40,11 +40,25 @@ export class LockHeldError extends ConcordError {}
 export class LostError extends ConcordError {}
 /** A watch cannot continue: its next changes were compacted, or the cluster was replaced. */
 export class PositionLostError extends ConcordError {}
+/** The write would exceed a quota. Nothing was changed. */
+export class QuotaError extends ConcordError {}
+
+/** The write violates the schema of its prefix. Nothing was changed. */
+export class SchemaError extends ConcordError {}
+
 /** The client is closed. */
 export class ClosedError extends ConcordError {}
 
+// A minifier renames classes, but not properties.
+for (const [value, Class] of Object.entries({
+  ConcordError, SettingsError, UnavailableError, AccessError, ConditionFailedError, LockHeldError, LostError, PositionLostError,
+  QuotaError, SchemaError, ClosedError,
+})) Object.defineProperty(Class, 'name', { value });
+
 const classes: Partial<Record<string, typeof ConcordError>> = {
   CONDITION_FAILED: ConditionFailedError,
+  QUOTA_EXCEEDED: QuotaError,
+  SCHEMA_VIOLATION: SchemaError,
   LOCK_HELD: LockHeldError,
   LOCK_LOST: LostError,
   LEASE_NOT_FOUND: LostError,

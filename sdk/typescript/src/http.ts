@@ -5,13 +5,14 @@ import https from 'node:https';
 import { isIP } from 'node:net';
 import { checkServerIdentity, type ConnectionOptions, type SecureContext } from 'node:tls';
 import { ConcordError, fromJSON, toError, unavailable } from './errors.js';
+import { hostOf, type Endpoint, type Members } from './members.js';
 import { readTLS, type Settings } from './settings.js';
 import { contentOf, delayMs, target, type Request, type Schemas } from './wire.js';
 
 const tlsReloadMs = 5000;
 
 export interface Attempt {
-  endpoint: URL;
+  endpoint: Endpoint;
   token: string;
   /** The time without data after which the attempt fails. */
   patienceMs: number;
@@ -20,14 +21,12 @@ export interface Attempt {
 
 /** The connections of a client. They use no proxy, and idle ones do not keep the process alive. */
 export class Connections {
-  readonly #agents = new Map<URL, http.Agent>();
-  readonly #settings: Settings;
-  #context: SecureContext;
-  #contextReadAt = performance.now();
+  readonly #members: Members;
+  #tls: { context: SecureContext; settings: Settings; readAt: number };
 
-  constructor(settings: Settings) {
-    this.#settings = settings;
-    this.#context = readTLS(settings);
+  constructor(members: Members) {
+    this.#members = members;
+    this.#tls = this.#readTLS();
   }
 
   /** Sends a request, and returns a successful response whose body is unread. */
@@ -36,6 +35,7 @@ export class Connections {
     const { method, body } = request;
     const content = contentOf(request);
     const headers = {
+      'Host': endpoint.url.host,
       'Accept': 'application/json',
       'User-Agent': 'concord-node',
       'Content-Length': content.length,
@@ -43,12 +43,11 @@ export class Connections {
       ...(token && { Authorization: `Bearer ${token}` }),
       ...request.headers,
     };
-    const secure = endpoint.protocol === 'https:';
-    if (!this.#agents.has(endpoint)) {
-      this.#agents.set(endpoint, secure ? new https.Agent({ keepAlive: true, maxCachedSessions: 0 }) : new http.Agent({ keepAlive: true }));
-    }
-    const options = { method, path: target(request), headers, agent: this.#agents.get(endpoint) };
-    const outgoing = secure ? https.request(endpoint, { ...options, ...this.#tlsOptions() }) : http.request(endpoint, options);
+    const { url, address } = endpoint;
+    const secure = url.protocol === 'https:';
+    endpoint.agent ??= secure ? new https.Agent({ keepAlive: true, maxCachedSessions: 0 }) : new http.Agent({ keepAlive: true });
+    const options = { method, host: address, port: url.port, path: target(request), headers, agent: endpoint.agent };
+    const outgoing = secure ? https.request({ ...options, ...this.#tlsOptions(url) }) : http.request(options);
     const abort = () => outgoing.destroy();
     signal.addEventListener('abort', abort);
     outgoing.once('close', () => signal.removeEventListener('abort', abort));
@@ -64,23 +63,24 @@ export class Connections {
     return response;
   }
 
-  closeIdle(endpoint: URL): void {
-    for (const socket of Object.values(this.#agents.get(endpoint)?.freeSockets ?? {}).flat()) socket?.destroy();
+  #readTLS() {
+    const { settings } = this.#members;
+    return { context: readTLS(settings), settings, readAt: performance.now() };
   }
 
-  #tlsOptions(): ConnectionOptions {
-    const { tlsCa, tlsCert, tlsServerName: name } = this.#settings;
-    if ((tlsCa || tlsCert) && performance.now() - this.#contextReadAt > tlsReloadMs) {
-      this.#contextReadAt = performance.now();
+  #tlsOptions(url: URL): ConnectionOptions {
+    const { authorities, tlsCa, tlsCert, tlsServerName } = this.#members.settings;
+    if (authorities !== this.#tls.settings.authorities || ((tlsCa || tlsCert) && performance.now() - this.#tls.readAt > tlsReloadMs)) {
       try {
-        this.#context = readTLS(this.#settings);
+        this.#tls = this.#readTLS();
       } catch {
-        // Another program is replacing the files.
+        this.#tls.readAt = performance.now(); // another program is replacing the files
       }
     }
-    const options: ConnectionOptions = { secureContext: this.#context };
-    if (name && isIP(name)) options.checkServerIdentity = (_, certificate) => checkServerIdentity(name, certificate);
-    else if (name) options.servername = name;
+    const name = tlsServerName || hostOf(url);
+    const options: ConnectionOptions = { secureContext: this.#tls.context };
+    if (isIP(name)) options.checkServerIdentity = (_, certificate) => checkServerIdentity(name, certificate);
+    else options.servername = name;
     return options;
   }
 }
@@ -127,7 +127,7 @@ async function within<T>(ms: number, result: Promise<T>, stream: { destroy(error
   try {
     return await result;
   } catch (cause) {
-    const { message } = toError(cause instanceof AggregateError ? cause.errors[0] : cause);
+    const { message } = toError(cause);
     throw unavailable(message, { cause, outcomeUnknown: sent() });
   } finally {
     clearTimeout(timer);

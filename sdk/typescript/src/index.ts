@@ -3,12 +3,13 @@
 
 export { Client, type ClientOptions } from './client.js';
 export {
-  AccessError, ClosedError, ConcordError, ConditionFailedError, LockHeldError, LostError, PositionLostError, SettingsError,
-  UnavailableError,
+  AccessError, ClosedError, ConcordError, ConditionFailedError, LockHeldError, LostError, PositionLostError, QuotaError, SchemaError,
+  SettingsError, UnavailableError,
 } from './errors.js';
 export type { LeaseOptions, WaitOptions } from './keeper.js';
 export type { Condition, DeleteOptions, Entry, Operation, PutOptions, Transaction, TxnResult, WriteOptions } from './keys.js';
-export type { ConfigValues, Live } from './live.js';
+export type { ConfigOptions, ConfigValues, NestedValues } from './config.js';
+export type { Live } from './live.js';
 export type { Leader, Leadership, Lease, Lock, LockOptions } from './locks.js';
 export type { components, paths } from './openapi.js';
 export type { AddOptions, Job, Queue, QueueOptions } from './queues.js';

@@ -28,6 +28,9 @@ export class Keeper {
   readonly id = ((randomBytes(8).readBigUInt64BE() >> 1n) | 1n).toString(16);
   renewal: Request = { method: 'PUT', path: `/v1/leases/${this.id}` };
   cleanup: Request[] = [{ method: 'DELETE', path: `/v1/leases/${this.id}` }];
+  /** Returns a job without counting the attempt. After the delivery, only an orderly stop may do this. */
+  undo: Request | undefined;
+  delivered = false;
   /** The owner has ended the lease before its loss. */
   released = false;
 
@@ -85,6 +88,7 @@ export class Keeper {
   }
 
   #end(cause: string): void {
+    if (this.delivered && (cause === expired || this.#remainingMs <= 0)) this.undo = undefined;
     this.#ended.abort(new LostError(`${this.what} is lost: ${cause}`, { reason: 'LOCK_LOST' }));
   }
 
@@ -105,7 +109,7 @@ export class Keeper {
 
   async #cleanUp(): Promise<void> {
     const limits = { timeoutMs: Math.min(this.#ttlMs, this.transport.timeoutMs), patienceMs: this.#patienceMs };
-    for (const request of this.cleanup) {
+    for (const request of this.undo ? [this.undo, ...this.cleanup] : this.cleanup) {
       try {
         await this.transport.send(request, limits);
       } catch (error) {
@@ -126,9 +130,10 @@ export async function acquire<T extends object>(
     let keeper: Keeper | undefined;
     try {
       keeper = await Keeper.start(transport, what, options);
-      if (undo) keeper.cleanup.unshift(keeper.withLease(undo));
+      keeper.undo = undo && keeper.withLease(undo);
       const body = await poll<T>(keeper, keeper.withLease(request), deadline, options.signal);
       keeper.renewal = keeper.withLease({ method: 'PUT', path: request.path });
+      keeper.delivered = body !== undefined;
       if (body) return [keeper, body];
       await keeper.close();
       return undefined;

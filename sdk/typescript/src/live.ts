@@ -2,13 +2,9 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { ClosedError, toError } from './errors.js';
-import { Entry } from './keys.js';
 import { sleep, unlessAborted } from './signals.js';
 import type { Stream } from './stream.js';
-import { decodeText, type Schemas } from './wire.js';
-
-/** The values of the keys with a prefix, by their names without the prefix. */
-export type ConfigValues = Record<string, string | undefined>;
+import { defaultPatienceMs } from './transport.js';
 
 /** Converts an event to the new value. It returns undefined if nothing has changed. */
 export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>;
@@ -18,14 +14,14 @@ export type Decoder<Data, T> = (data: Data) => Promise<{ value: T } | undefined>
  * A slow reader skips values. The `signal` of the call ends only the wait for the first value; `close` stops the updates.
  */
 export class Live<T> implements AsyncIterable<T>, Disposable {
-  readonly #scope: AbortController;
+  readonly #stream: Stream<unknown>;
   readonly #readers: (() => void)[] = [];
   #current: { value: T };
   #invalid: Error | undefined;
   #disconnected: Error | undefined;
 
-  private constructor(scope: AbortController, first: { value: T }) {
-    this.#scope = scope;
+  private constructor(stream: Stream<unknown>, first: { value: T }) {
+    this.#stream = stream;
     this.#current = first;
   }
 
@@ -36,7 +32,7 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
         const next = stream.read().then((data) => data && decode(data));
         const first = await (signal ? unlessAborted(next, signal) : next);
         if (!first) continue;
-        const live = new Live(stream.scope, first);
+        const live = new Live(stream, first);
         void live.#follow(what, stream, decode);
         return live;
       }
@@ -53,12 +49,13 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
 
   /** The reason why `value` is outdated: the newest state is invalid, no member provides it, or the updates were stopped. */
   get error(): Error | undefined {
-    return this.#disconnected ?? this.#invalid;
+    const { since = Infinity, error } = this.#stream.interruption ?? {};
+    return this.#disconnected ?? (performance.now() - since > defaultPatienceMs ? error : this.#invalid);
   }
 
   /** Stops the updates, and ends all iterations. */
   close(): void {
-    this.#scope.abort(new ClosedError('the updates were stopped'));
+    this.#stream.scope.abort(new ClosedError('the updates were stopped'));
   }
 
   [Symbol.dispose](): void {
@@ -66,7 +63,7 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T, undefined> {
-    const { signal } = this.#scope;
+    const { signal } = this.#stream.scope;
     for (let seen; !signal.aborted; ) {
       if (seen === this.#current) await new Promise<void>((resolve) => this.#readers.push(resolve));
       else yield (seen = this.#current).value;
@@ -74,7 +71,7 @@ export class Live<T> implements AsyncIterable<T>, Disposable {
   }
 
   async #follow<Data>(what: string, stream: Stream<Data>, decode: Decoder<Data, T>): Promise<void> {
-    const { signal } = this.#scope;
+    const { signal } = this.#stream.scope;
     while (!signal.aborted) {
       let data: Data | undefined;
       try {
@@ -105,18 +102,5 @@ export function decoder<Data, State, T>(stateOf: (data: Data) => State, convert:
     if (isDeepStrictEqual([state], last)) return undefined;
     last = [state];
     return { value: await convert(state) };
-  };
-}
-
-export function configState(prefix: string): (data: Schemas['Changes']) => ConfigValues {
-  const values = new Map<string, string>();
-  return ({ reset, events }) => {
-    if (reset) values.clear();
-    for (const event of events) {
-      const { key, value } = new Entry(event);
-      if (event.type === 'delete') values.delete(key.slice(prefix.length));
-      else values.set(key.slice(prefix.length), decodeText(value));
-    }
-    return Object.fromEntries(values);
   };
 }

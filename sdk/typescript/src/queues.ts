@@ -1,4 +1,4 @@
-import { ClosedError, toError } from './errors.js';
+import { ClosedError, toError, UnavailableError } from './errors.js';
 import { acquire, type Keeper, type WaitOptions } from './keeper.js';
 import { writeHeaders, type WriteOptions } from './keys.js';
 import { Lock } from './locks.js';
@@ -66,8 +66,15 @@ export class Job extends Lock {
     await this.#report({ method: 'PATCH', query: this.#retries, body });
   }
 
+  /** Counts the attempt of a job that has not ended, because the block may have thrown. */
+  override async [Symbol.asyncDispose](): Promise<void> {
+    if (this.held) await this.fail('the block has ended without a call of done').catch(() => undefined); // the lease ends instead
+    await super[Symbol.asyncDispose]();
+  }
+
   async #report(request: Omit<Request, 'path'>): Promise<void> {
     const { keeper } = this;
+    keeper.undo = undefined;
     try {
       await keeper.transport.send(keeper.withLease({ ...request, path: keeper.renewal.path, once: true }));
       [keeper.released, keeper.cleanup] = [true, []];
@@ -118,10 +125,14 @@ export class Queue {
    */
   async work(handler: (job: Job) => unknown, { signal, ...rest }: Abortable = {}): Promise<void> {
     rejectUnknown(rest);
-    try {
-      for (let job; (job = await this.claim({ signal })); ) await this.#run(job, handler, signal);
-    } catch (error) {
-      if (!signal?.aborted && !(error instanceof ClosedError)) throw error;
+    for (;;) {
+      try {
+        for (let job; (job = await this.claim({ signal })); ) await this.#run(job, handler, signal);
+      } catch (error) {
+        if (signal?.aborted || error instanceof ClosedError) return;
+        if (!(error instanceof UnavailableError)) throw error;
+        this.#transport.warn(`the worker of ${JSON.stringify(this.name)} waits for the cluster`, error);
+      }
     }
   }
 
@@ -132,8 +143,9 @@ export class Queue {
       if (!job.keeper.released) await job.done();
     } catch (error) {
       this.#transport.warn(`${what} failed`, error);
-      if (signal?.aborted || !job.held) await job.release();
-      else await job.fail(error).catch((cause: unknown) => this.#transport.warn(`cannot store the failure of ${what}`, cause));
+      const stopped = signal?.aborted && (error === signal.reason || toError(error).name === 'AbortError');
+      if (stopped || job.keeper.released) await job.release();
+      else await job.fail(error).catch(() => undefined); // the end of the lease counts the attempt
     }
   }
 }

@@ -1,8 +1,9 @@
 // Finds the members and the credentials, with the same rules as the command line.
 
+import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
-import { isAbsolute, join } from 'node:path';
+import { dirname, isAbsolute, join, resolve as absolute } from 'node:path';
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { SettingsError, toError } from './errors.js';
 
@@ -27,10 +28,18 @@ export interface ConnectionOptions {
   tlsServerName?: string | undefined;
 }
 
-export type Settings = ConnectionOptions & { authorities?: string | undefined };
+const followable = ['endpoints', 'token', 'authorities', 'tlsServerName'] as const;
+
+export interface Settings extends ConnectionOptions {
+  authorities?: string | undefined;
+  /** The absolute path of the profile, and the name of its cluster. */
+  source?: { path: string; cluster: string | undefined };
+  /** The fields that have their values from the profile. */
+  followed?: (typeof followable)[number][];
+}
 
 type Profile = { version?: number; endpoints?: string[] } & Partial<
-  Record<'authorities' | 'server_name' | 'token' | 'user' | 'tls_cert' | 'tls_key', string>
+  Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'user' | 'tls_cert' | 'tls_key', string>
 >;
 
 interface Caller {
@@ -74,7 +83,20 @@ export function resolve(options: ConnectionOptions): Settings {
     throw new SettingsError(`missing password of user ${settings.user}: set CONCORD_PASSWORD or the option password`);
   }
   if (!settings.tlsCert !== !settings.tlsKey) throw new SettingsError('a client certificate and its key must be specified together');
-  return settings;
+  return { ...settings, followed: followable.filter((name) => settings[name] && !(name in given)) };
+}
+
+/** Returns the settings with the changes of the profile, unless it has become invalid, or belongs to another cluster. */
+export function reloaded(settings: Settings): Settings {
+  const { source, followed = [] } = settings;
+  try {
+    if (!source || !statSync(source.path).isFile()) return settings; // a pipe can be read only once
+    const profile = readProfile(source.path, !followed.includes('token'));
+    const changed = { ...settings, ...Object.fromEntries(followed.map((name) => [name, profile[name] || settings[name]])) };
+    return profile.source?.cluster === source.cluster && members(changed).length > 0 ? changed : settings;
+  } catch {
+    return settings;
+  }
 }
 
 export function members({ endpoints, authorities, tlsCa, tlsCert, tlsServerName }: Settings): URL[] {
@@ -147,7 +169,20 @@ function readProfile(name: string, ownLogin: boolean): Settings {
     throw new SettingsError(`invalid profile ${path}: it needs the version 1 and at least one endpoint`);
   }
   const { endpoints, authorities, token, user, server_name: tlsServerName, tls_cert: tlsCert, tls_key: tlsKey } = profile;
-  return { endpoints, authorities, token, user, tlsServerName, tlsCert, tlsKey, ...parentCredentials(path, ownLogin) };
+  const source = { path: absolute(path), cluster: profile.cluster };
+  const replaced = { ...rotatedKeys(dirname(source.path), token), ...parentCredentials(path, ownLogin) };
+  return { endpoints, authorities, token, user, tlsServerName, tlsCert, tlsKey, source, ...replaced };
+}
+
+/** Returns the keys with which `concord cluster rotate-keys` has replaced those in the profile of a member's machine. */
+function rotatedKeys(directory: string, oldToken = ''): Settings {
+  const path = join(directory === '/etc/concord/profiles' ? '/var/lib/concord' : directory, 'rotated-keys', 'login.json');
+  try {
+    const { token, authorities, replaces } = JSON.parse(readText(path, { secret: true })) as Settings & { replaces: string[] };
+    return replaces.includes(createHash('sha256').update(oldToken).digest('hex')) ? { token, authorities } : {};
+  } catch {
+    return {};
+  }
 }
 
 /** Returns the credentials with which a parent such as `concord run --token-file` has replaced those of the profile. */

@@ -1,7 +1,8 @@
 // Server-sent events that continue at another member.
 
-import { AccessError, fromJSON, hasReason, isTemporary, unavailable } from './errors.js';
+import { AccessError, fromJSON, hasReason, isTemporary, toError, unavailable } from './errors.js';
 import type { Response } from './http.js';
+import type { Endpoint } from './members.js';
 import { Scope, sleep } from './signals.js';
 import type { Transport } from './transport.js';
 import { withQuery, type Request, type Schemas } from './wire.js';
@@ -17,8 +18,10 @@ interface Event {
 export class Stream<Data> {
   /** Aborting it closes the stream. */
   readonly scope: Scope;
+  /** Since when and why the stream has no connection. */
+  interruption: { since: number; error: Error } | undefined;
   readonly #request: Request;
-  #source: { endpoint: URL; events: AsyncGenerator<Event, never> } | undefined;
+  #source: { endpoint: Endpoint; events: AsyncGenerator<Event, never> } | undefined;
 
   constructor(readonly transport: Transport, request: Request, signal?: AbortSignal, public position?: string) {
     this.#request = request;
@@ -41,6 +44,7 @@ export class Stream<Data> {
         return (await events.next()).value;
       } catch (error) {
         this.#source = undefined;
+        this.interruption = { since: performance.now(), error: toError(error) };
         signal.throwIfAborted();
         if (isTemporary(error)) this.transport.recordFailure(endpoint);
         else if (!(error instanceof AccessError || hasReason(error, 'COMPACTED'))) throw error; // a login or a reset can help
@@ -52,6 +56,7 @@ export class Stream<Data> {
       const events = readEvents(await this.transport.connections.open(request, attempt));
       const first = await events.next();
       this.#source = { endpoint: attempt.endpoint, events };
+      this.interruption = undefined;
       return first.value;
     });
   }

@@ -3,7 +3,8 @@
 import { randomUUID } from 'node:crypto';
 import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, toError, unavailable } from './errors.js';
 import { Connections, type Attempt } from './http.js';
-import { members, readToken, type Settings } from './settings.js';
+import { Members, type Endpoint } from './members.js';
+import { readToken, reloaded, type Settings } from './settings.js';
 import { Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
 import { delayMs, withQuery, type Request } from './wire.js';
 
@@ -24,9 +25,7 @@ export class Transport {
   lastSuccess = 0;
 
   readonly #closed = new Scope();
-  readonly #settings: Settings;
-  readonly #endpoints: URL[];
-  readonly #failureCounts = new Map<URL, number>(); // since the last success
+  readonly #members: Members;
   readonly #calls = new Semaphore(maxCalls);
   // Members retain only the latest results of each client ID, so each sequence has one open request at most.
   readonly #sequences: { client: string; last: number }[] = [];
@@ -34,17 +33,16 @@ export class Transport {
   #login: Promise<void> | undefined;
 
   constructor(settings: Settings, readonly timeoutMs: number, readonly onError: (error: Error) => void) {
-    this.#settings = settings;
-    this.#endpoints = members(settings);
+    this.#members = new Members(settings);
     this.#token = readToken(settings);
-    this.connections = new Connections(settings);
+    this.connections = new Connections(this.#members);
   }
 
   async close(): Promise<void> {
     this.closing.abort(new ClosedError('the client is closed'));
     await Promise.all([...this.resources].map((resource) => resource.close()));
     this.#closed.abort(this.closing.signal.reason);
-    for (const endpoint of this.#endpoints) this.connections.closeIdle(endpoint);
+    for (const endpoint of this.#members.known) endpoint.closeIdle();
   }
 
   /** Reports an error after which background work continues. */
@@ -87,23 +85,30 @@ export class Transport {
     const writes = request !== undefined && request.method !== 'GET';
     const started = performance.now();
     const elapsed = () => performance.now() - started;
-    const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, this.#endpoints.length));
-    const failures = new Map<URL, ConcordError>();
+    const failures = new Map<Endpoint, ConcordError>();
     let [outcomeUnknown, rejections, tries, lastToken] = [false, 0, 0, this.#token];
-    let untried = this.#endpoints; // the failures of other calls must not keep this call from a member
-    while (elapsed() < timeoutMs && !signal.aborted) {
+    const tried = new Set<Endpoint>(); // the failures of other calls must not keep this call from a member
+    for (; ; tries++) {
+      const endpoints = await this.#members.bestFirst(started + timeoutMs, signal);
+      if (elapsed() >= timeoutMs || signal.aborted) break;
+      const endpoint = endpoints.find((other) => !tried.has(other));
+      if (!endpoint) {
+        tried.clear();
+        await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
+        continue;
+      }
       if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#settings.user) {
         // Members store the result of a request ID for one token or user, so another token would repeat the write.
         throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown });
       }
-      const endpoint = untried.reduce((best, other) => (this.#failuresOf(other) < this.#failuresOf(best) ? other : best));
+      const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, endpoints.length));
       const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
       try {
         if (this.#settings.user) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
         attempt.token = lastToken = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
-        this.#failureCounts.delete(endpoint);
+        endpoint.failures = 0;
         return result;
       } catch (error) {
         if (!(error instanceof ConcordError)) throw error;
@@ -118,23 +123,19 @@ export class Transport {
         if (attempt.patienceMs >= leastMs || !failures.has(endpoint)) failures.set(endpoint, error); // a short attempt hides the cause
         this.recordFailure(endpoint);
       }
-      untried = untried.filter((other) => other !== endpoint);
-      tries++;
-      if (untried.length === 0) {
-        untried = this.#endpoints;
-        await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
-      }
+      tried.add(endpoint);
     }
-    throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, outcomeUnknown);
+    throw signal.aborted ? abortReason(signal, outcomeUnknown) : timeoutError(failures, this.#members.problems, outcomeUnknown);
   }
 
-  recordFailure(endpoint: URL): void {
-    this.#failureCounts.set(endpoint, this.#failuresOf(endpoint) + 1);
-    this.connections.closeIdle(endpoint); // each of these connections could cost another timeout
+  recordFailure(endpoint: Endpoint): void {
+    endpoint.failures++;
+    endpoint.closeIdle(); // each of these connections could cost another timeout
+    this.#members.refresh();
   }
 
-  #failuresOf(endpoint: URL): number {
-    return this.#failureCounts.get(endpoint) ?? 0;
+  get #settings(): Settings {
+    return this.#members.settings;
   }
 
   async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {
@@ -161,7 +162,7 @@ export class Transport {
       return true;
     }
     try {
-      this.#token = readToken(this.#settings);
+      this.#token = readToken(reloaded(this.#settings));
     } catch (cause) {
       this.warn('the client keeps its old token', cause);
     }
@@ -176,11 +177,11 @@ function abortReason(signal: AbortSignal, outcomeUnknown: boolean): unknown {
   return new (reason.constructor as typeof ConcordError)(reason.message, { ...reason, outcomeUnknown });
 }
 
-function timeoutError(failures: Map<URL, ConcordError>, outcomeUnknown: boolean): ConcordError {
+function timeoutError(failures: Map<Endpoint, ConcordError>, problems: string[], outcomeUnknown: boolean): ConcordError {
   const outcome = outcomeUnknown ? '; the write may or may not have happened' : '';
-  const causes = [...failures].map(([endpoint, error]) => `; ${endpoint.host}: ${error.message}${tlsHint(endpoint, error)}`).join('');
+  const causes = [...failures].map(([{ label, url }, error]) => `${label}: ${error.message}${tlsHint(url, error)}`);
   const reason = [...failures.values()].find((error) => error.reason !== 'OTHER')?.reason;
-  return unavailable(`no member has completed the request in time${outcome}${causes}`, { outcomeUnknown, reason });
+  return unavailable([`no member has completed the request in time${outcome}`, ...problems, ...causes].join('; '), { outcomeUnknown, reason });
 }
 
 function tlsHint({ protocol }: URL, { cause }: Error): string {

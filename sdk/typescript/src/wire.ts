@@ -1,5 +1,6 @@
 // Requests, and the encodings of the HTTP API.
 
+import { types } from 'node:util';
 import type { components } from './openapi.js';
 
 /** The schemas of the HTTP API. */
@@ -38,7 +39,7 @@ export function target({ path, query, waitMs }: Request): string {
 }
 
 export function contentOf({ body }: Request): Uint8Array {
-  return body instanceof Uint8Array ? body : Buffer.from(body ? JSON.stringify(body) : '');
+  return types.isUint8Array(body) ? body : Buffer.from(body ? JSON.stringify(body) : '');
 }
 
 /** The time by which a request can take longer than others. A large body gets one millisecond per KiB. */
@@ -57,7 +58,7 @@ export function duration(ms: number | undefined): string | undefined {
 
 /** Returns a copy, so that each attempt of a request sends the same bytes. */
 export function toBuffer(value: Bytes): Buffer {
-  if (value instanceof Uint8Array) return Buffer.from(value);
+  if (types.isUint8Array(value)) return Buffer.from(value); // Jest has its own class
   if (typeof value !== 'string') throw new TypeError(`expected a string or a Uint8Array, not ${typeof value}; use JSON.stringify()`);
   if (/\p{Surrogate}/u.test(value)) throw new TypeError('the string contains an unpaired surrogate, which UTF-8 cannot represent');
   return Buffer.from(value);

@@ -25,11 +25,11 @@ test('a job with a lost response is done', async (t) => {
 });
 
 test('a call tries each member, although other calls fail', async ({ signal }) => {
-  const transport = new Transport({ endpoints: 'localhost:1,localhost:2,localhost:3' }, 60_000, assert.ifError);
+  const transport = new Transport({ endpoints: '127.0.0.1:1,127.0.0.1:2,127.0.0.1:3' }, 60_000, assert.ifError);
   const call = async (failures: number, during?: () => Promise<unknown>) => {
     const ports: string[] = [];
     await transport.retry({ signal }, async ({ endpoint }) => {
-      if (ports.push(endpoint.port) > failures) return;
+      if (ports.push(endpoint.url.port) > failures) return;
       if (ports.length === 2) await during?.();
       throw unavailable('no response');
     });

@@ -22,8 +22,20 @@ import (
 
 var names = []string{"python", "asyncio", "typescript", "go", "shell"}
 
+func (s *scenario) saveProfiles(endpoints []string) (err error) {
+	for _, name := range names {
+		p := s.profile
+		p.Path, p.Endpoints = s.path(name+".json"), endpoints
+		endpoints, err = slices.Concat(endpoints[1:], endpoints[:1]), errors.Join(err, p.Save()) // each member has clients
+	}
+	return err
+}
+
 func (s *scenario) startClients(ctx context.Context) error {
-	p := s.profile
+	endpoints := s.profile.Endpoints
+	if s.failover {
+		endpoints = withPort(clusterName)
+	}
 	first, err := kv.Put(ctx, s.store, counterKey, "0")
 	if err != nil {
 		return err
@@ -32,7 +44,7 @@ func (s *scenario) startClients(ctx context.Context) error {
 	repository, rootErr := cluster.Root()
 	self, selfErr := os.Executable()
 	events, err := os.OpenFile(s.path("events"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err = errors.Join(err, rootErr, selfErr); err != nil {
+	if err = errors.Join(err, rootErr, selfErr, s.saveProfiles(endpoints)); err != nil {
 		return err
 	}
 	defer events.Close()
@@ -46,13 +58,10 @@ func (s *scenario) startClients(ctx context.Context) error {
 	}
 	s.clients = map[string]*process{}
 	for _, name := range names {
-		p.Path, p.Endpoints = s.path(name+".json"), slices.Concat(p.Endpoints[1:], p.Endpoints[:1]) // each member has clients
-		if err := p.Save(); err != nil {
-			return err
-		}
 		cmd := exec.Command(commands[name][0], commands[name][1], name, fmt.Sprint(s.start))
 		cmd.Dir, cmd.Stdout, cmd.SysProcAttr = s.Dir, events, &syscall.SysProcAttr{Setpgid: true}
-		cmd.Env = append(os.Environ(), "CONCORD_PROFILE="+p.Path, "CONCORD="+s.Program, "PYTHONPATH="+filepath.Join(repository, "sdk/python/src"))
+		cmd.Env = append(os.Environ(), "CONCORD_PROFILE="+s.path(name+".json"), "CONCORD="+s.Program,
+			"PYTHONPATH="+filepath.Join(repository, "sdk/python/src"))
 		started, err := cluster.Start(cmd, s.path(name+".log"))
 		if err != nil {
 			return err

@@ -35,8 +35,9 @@ const timeout = 3 * time.Minute
 
 type options struct {
 	cluster.Workspace
-	faults int
-	seed   uint64
+	faults   int
+	seed     uint64
+	failover bool
 }
 
 func main() {
@@ -44,6 +45,7 @@ func main() {
 	o.AddFlags()
 	flag.IntVar(&o.faults, "faults", 30, "number of faults; the first three kill, pause and disconnect the leader")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the later faults")
+	flag.BoolVar(&o.failover, "failover", false, "instead of random faults, run the table of failovers behind one name; needs nft")
 	worker := flag.Bool("worker", false, "run as the Go client")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -61,6 +63,11 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
+	if o.failover {
+		if err := enterNamespace(); err != nil {
+			return err
+		}
+	}
 	if err := o.Prepare(ctx); err != nil {
 		return err
 	}
@@ -82,6 +89,9 @@ func (s *scenario) run(ctx context.Context) error {
 }
 
 func (s *scenario) injectFaults(ctx context.Context) error {
+	if s.failover {
+		return s.failOver(ctx)
+	}
 	random := rand.New(rand.NewPCG(s.seed, 0))
 	faults := []struct {
 		name   string

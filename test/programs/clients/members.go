@@ -42,7 +42,11 @@ func (s *scenario) stop() {
 
 // startMembers uses no TLS between the members, because the proxy reads the sender of each connection.
 func (s *scenario) startMembers(ctx context.Context) (err error) {
-	if _, err := cluster.Run(s.Program, "init", s.path("keys"), "--host", "localhost"); err != nil {
+	hosts := []string{"localhost"}
+	if s.failover {
+		hosts, err = append([]string{clusterName}, addresses...), s.prepareName()
+	}
+	if err := errors.Join(err, command(s.Program, "init", s.path("keys"), "--host", strings.Join(hosts, ","))); err != nil {
 		return err
 	}
 	var addrs, peers []string
@@ -54,6 +58,9 @@ func (s *scenario) startMembers(ctx context.Context) (err error) {
 		addrs, s.cleanups = append(addrs, addr), append(s.cleanups, release)
 	}
 	clientAddrs, peerAddrs := addrs[:3], addrs[3:]
+	if s.failover {
+		clientAddrs = withPort(addresses...)
+	}
 	if s.proxy, err = cluster.NewProxy(peerAddrs); err != nil {
 		return err
 	}
@@ -61,7 +68,7 @@ func (s *scenario) startMembers(ctx context.Context) (err error) {
 	for i := range peerAddrs {
 		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, s.proxy.Addr(i)))
 	}
-	for i, addr := range clientAddrs {
+	for i, addr := range clientAddrs[:3] {
 		name := fmt.Sprint("n", i+1)
 		m := &cluster.Member{Name: name, ClientAddr: addr, Program: s.Program, LogFile: s.path(name + ".log"), Args: []string{
 			"serve", "--name", name, "--data-dir", s.path(name), "--client-addr", addr, "--peer-addr", peerAddrs[i], "--dns-addr", "off",

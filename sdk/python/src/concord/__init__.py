@@ -10,6 +10,8 @@ from ._errors import (
     LockHeldError,
     LostError,
     PositionLostError,
+    QuotaError,
+    SchemaError,
     SettingsError,
     UnavailableError,
 )
@@ -56,7 +58,9 @@ __all__ = [
     "PositionLostError",
     "Put",
     "Queue",
+    "QuotaError",
     "Registration",
+    "SchemaError",
     "SettingsError",
     "TxnResult",
     "UnavailableError",

@@ -6,12 +6,11 @@ import selectors
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from ._resource import Resource
+from ._threads import Mailbox, original, start_thread
 
 T = TypeVar("T")
 
@@ -23,21 +22,15 @@ _loop: asyncio.AbstractEventLoop | None = None
 _tasks: set[asyncio.Task[Any]] = set()
 
 
-class _DaemonExecutor(ThreadPoolExecutor):
-    """Resolves host names also after the end of the main thread, when the standard executor rejects all work."""
-
-    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        future: Future[T] = Future()
-        future.set_running_or_notify_cancel()
-        threading.Thread(target=_settle, args=(future, lambda: function(*args, **kwargs)), daemon=True).start()
-        return future
-
-
-def _settle(future: Future[T], function: Callable[[], T]) -> None:
+def _serve(started: Callable[[asyncio.AbstractEventLoop | OSError], object]) -> None:
     try:
-        future.set_result(function())
-    except BaseException as error:
-        future.set_exception(error)
+        # A forked child shares an epoll instance with its parent, and its finalizers would change that instance.
+        loop = asyncio.SelectorEventLoop(selectors.PollSelector()) if sys.platform == "linux" else asyncio.new_event_loop()
+    except OSError as error:
+        started(error)
+        return
+    started(loop)
+    loop.run_forever()
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:
@@ -46,10 +39,10 @@ def _running_loop() -> asyncio.AbstractEventLoop:
         return _loop
     with _lock:
         if _loop is None:
-            # A forked child shares an epoll instance with its parent, and its finalizers would change that instance.
-            loop = asyncio.SelectorEventLoop(selectors.PollSelector()) if sys.platform == "linux" else asyncio.new_event_loop()
-            loop.set_default_executor(_DaemonExecutor())
-            threading.Thread(target=loop.run_forever, name="concord", daemon=True).start()
+            started = original("queue", "SimpleQueue")()
+            start_thread(lambda: _serve(started.put))
+            if isinstance(loop := started.get(), OSError):
+                raise loop
             _loop = loop
         return _loop
 
@@ -77,7 +70,7 @@ def run(awaitable: Awaitable[T]) -> T:
         if isinstance(awaitable, Coroutine):
             awaitable.close()
         raise RuntimeError("a log handler or a finalizer has called the client in its background thread, which cannot wait for itself")
-    ended: SimpleQueue[asyncio.Task[T]] = SimpleQueue()  # unlike a Future, it has no lock that an interruption could leave acquired
+    ended: Mailbox[asyncio.Task[T]] = Mailbox()
     task: asyncio.Task[T] | None = None
 
     def start() -> None:
@@ -91,13 +84,14 @@ def run(awaitable: Awaitable[T]) -> T:
 
     try:
         loop.call_soon_threadsafe(start)
-        return ended.get().result()
+        while not (finished := ended.get(3600)):  # gevent takes a wait without a timer for a deadlock
+            pass
+        return finished.result()
     except BaseException:
         # The additional step lets the task start. A release that is cancelled before its start would release nothing.
         loop.call_soon_threadsafe(loop.call_soon, abandon)
         if not (task and task.done()):
-            with suppress(Empty):
-                ended.get(timeout=_CLEANUP_SECONDS)
+            ended.get(_CLEANUP_SECONDS)
         raise
 
 

@@ -1,12 +1,12 @@
 """The blocking interface. Each method runs its counterpart for asyncio in the background thread."""
 
+import asyncio
 import functools
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import suppress
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 from ._background import iterate, run
 from ._client import AsyncClient, V
@@ -14,7 +14,7 @@ from ._errors import ClosedError
 from ._keys import Entry, Fence
 from ._live import AsyncLive
 from ._locks import AsyncLeadership, AsyncLease, AsyncLock, AsyncOwned, Leader
-from ._queues import AsyncJob, AsyncQueue, JobContent, logged_failure
+from ._queues import AsyncJob, AsyncQueue, JobContent, Stop, logged_failure
 from ._resource import Resource
 from ._services import AsyncRegistration, Instance
 from ._settings import Options
@@ -105,6 +105,7 @@ class Live(_Handle[AsyncLive[T]]):
     def __init__(self, client: AsyncClient, opening: Awaitable[AsyncLive[T]]) -> None:
         super().__init__(run(opening))
         self._client = client
+        self._restarts: dict[int, asyncio.Task[None]] = {}
 
     @property
     def value(self) -> T:
@@ -113,7 +114,7 @@ class Live(_Handle[AsyncLive[T]]):
 
     @property
     def error(self) -> Exception | None:
-        """The reason why ``value`` is outdated: the newest state is invalid, or no member provides it."""
+        """The reason why ``value`` is outdated: the newest state is invalid, no member provides it, or the updates were stopped."""
         return self._async.error
 
     def __iter__(self) -> Iterator[T]:
@@ -126,9 +127,11 @@ class Live(_Handle[AsyncLive[T]]):
         return self._resource
 
     async def _adopt(self) -> None:
-        if self._inherited:  # another thread may have been faster
-            self._pid = os.getpid()
-            await self._resource._restart(self._client._transport())
+        """All threads of the child wait for the same restart."""
+        if (pid := os.getpid()) not in self._restarts:
+            self._restarts[pid] = asyncio.create_task(self._resource._restart(self._client._transport()))
+        await asyncio.shield(self._restarts[pid])
+        self._pid = pid
 
 
 class _Owned(_Handle[OwnedT]):
@@ -183,7 +186,7 @@ class Leadership(Lock):
 class Job(Lock, JobContent):
     """A job that this process has claimed.
 
-    ``with`` calls ``done`` at the end of its block, or ``fail`` after an exception. After KeyboardInterrupt or SystemExit
+    ``with`` calls ``done`` at the end of its block, or ``fail`` after an exception. After KeyboardInterrupt or ``sys.exit(0)``
     it calls ``release``, which returns the job without counting the attempt.
     """
 
@@ -209,13 +212,15 @@ class Queue:
         job = run(self._async.claim(wait=wait))
         return Job(job) if job else None
 
-    def work(self, handler: Callable[[Job], object]) -> None:
-        """Run one job after another in this thread, until the client is closed. An exception is logged, and fails the job."""
-        with suppress(ClosedError):
-            while job := self.claim():
-                with logged_failure(self.name, job), job:
-                    if inspect.isawaitable(handler(job)):
-                        raise TypeError("an asynchronous handler needs an AsyncClient")
+    def work(self, handler: Callable[[Job], object], *, stop: Stop | None = None) -> None:
+        """Run one job after another in this thread. An exception is logged, and fails the job.
+
+        When the event ``stop`` is set, the call finishes its job, and returns. It also returns when the client is closed.
+        """
+        while claimed := run(self._async._next(stop)):
+            with logged_failure(self.name, claimed), Job(claimed) as job:
+                if inspect.isawaitable(handler(job)):
+                    raise TypeError("an asynchronous handler needs an AsyncClient")
 
 
 class Registration(_Handle[AsyncRegistration]):
@@ -238,8 +243,8 @@ class Client:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *error: object) -> None:
-        self.close()
+    def __exit__(self, *error: Any) -> None:
+        run(self._async.__aexit__(*error))
 
     close = _blocking(AsyncClient.close)
     get = _blocking(AsyncClient.get)
@@ -272,12 +277,16 @@ class Client:
             conflicts += 1
 
     @overload
-    def config(self, prefix: str) -> Live[dict[str, str]]: ...
+    def config(self, prefix: str, *, nested: Literal[False] = False, report: str | None = None) -> Live[dict[str, str]]: ...
     @overload
-    def config(self, prefix: str, parse: Callable[[dict[str, str]], T]) -> Live[T]: ...
-    def config(self, prefix: str, parse: Callable[[dict[str, str]], Any] = dict) -> Live[Any]:
+    def config(self, prefix: str, *, nested: bool, report: str | None = None) -> Live[dict[str, Any]]: ...
+    @overload
+    def config(self, prefix: str, parse: Callable[[dict[str, Any]], T], *, nested: bool = False, report: str | None = None) -> Live[T]: ...
+    def config(
+        self, prefix: str, parse: Callable[[dict[str, Any]], Any] = dict, *, nested: bool = False, report: str | None = None
+    ) -> Live[Any]:
         """Follow the keys that start with ``prefix``. See AsyncClient.config."""
-        return Live(self._async, self._async.config(prefix, parse))
+        return Live(self._async, self._async.config(prefix, parse, nested=nested, report=report))
 
     def follow_leader(self, name: str) -> Live[Leader | None]:
         """Follow the result of ``leader``."""

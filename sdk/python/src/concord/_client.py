@@ -6,22 +6,25 @@ import os
 import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar, Unpack, overload
+from types import TracebackType
+from typing import Any, Literal, TypeVar, Unpack, overload
 
 from . import _keys
-from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError
+from ._config import config_state, parse_nested
+from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError, is_orderly_stop
 from ._keeper import Keeper, acquire
 from ._keys import Condition, Entry, Fence, Operation, OperationResult, TxnResult, write_headers
-from ._live import AsyncLive, config_decoder
+from ._live import AsyncLive
 from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader, decode_leader
 from ._queues import AsyncQueue
 from ._resource import Opening, Resource, opening
 from ._services import AsyncRegistration, Instance, decode_instances, tag_list
 from ._settings import Options, resolve
 from ._stream import Stream
+from ._threads import in_thread
 from ._transport import Transport
 from ._watch import AsyncWatch
-from ._wire import Request, Value, duration, route, to_bytes, without_none
+from ._wire import Request, Value, duration, route, seconds, to_bytes, without_none
 
 T = TypeVar("T")
 V = TypeVar("V", bound=Value)
@@ -42,7 +45,7 @@ class AsyncClient(Resource):
     """
 
     def __init__(self, endpoints: str | Sequence[str] | None = None, *, timeout: float = 15, **options: Unpack[Options]) -> None:
-        if not timeout > 0:
+        if not seconds(timeout) > 0:
             raise ValueError("the timeout must be positive")
         self._settings, self._timeout = resolve(endpoints, options), timeout
         self._unused = [Transport(self._settings, timeout)]  # reports invalid files early
@@ -54,6 +57,11 @@ class AsyncClient(Resource):
         self._closed = True
         if transport := self._transports.get(asyncio.get_running_loop()):
             await transport.close()
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        if error and (transport := self._transports.get(asyncio.get_running_loop())):
+            transport.failed = not is_orderly_stop(error) and not isinstance(error, asyncio.CancelledError)
+        await self.close()
 
     async def get(self, key: str) -> Entry | None:
         """Return a key, or None if it does not exist. The read is linearizable."""
@@ -153,18 +161,35 @@ class AsyncClient(Resource):
         return await AsyncWatch(Stream(self._transport(), request, None if after is None else str(after)))._start()
 
     @overload
-    def config(self, prefix: str) -> Opening[AsyncLive[dict[str, str]]]: ...
+    def config(self, prefix: str, *, nested: Literal[False] = False, report: str | None = None) -> Opening[AsyncLive[dict[str, str]]]: ...
     @overload
-    def config(self, prefix: str, parse: Callable[[dict[str, str]], T]) -> Opening[AsyncLive[T]]: ...
+    def config(self, prefix: str, *, nested: bool, report: str | None = None) -> Opening[AsyncLive[dict[str, Any]]]: ...
+    @overload
+    def config(
+        self, prefix: str, parse: Callable[[dict[str, Any]], T], *, nested: bool = False, report: str | None = None
+    ) -> Opening[AsyncLive[T]]: ...
     @opening
-    async def config(self, prefix: str, parse: Callable[[dict[str, str]], Any] = dict) -> AsyncLive[Any]:
+    async def config(
+        self, prefix: str, parse: Callable[[dict[str, Any]], Any] = dict, *, nested: bool = False, report: str | None = None
+    ) -> AsyncLive[Any]:
         """Follow the keys that start with ``prefix``.
 
         ``parse`` runs in a thread, and receives the values of one revision by their names without the prefix. If it raises
         an exception for the first state, so does this call. Later, the last valid value remains in use.
+
+        Args:
+            nested: Pass the values as in the file of 'concord apply': with maps, lists, numbers and booleans.
+            report: Tell 'concord apply --wait' under this name whether ``parse`` has accepted a change.
         """
+        if nested and prefix and not prefix.endswith("/"):
+            raise ValueError("the prefix of a nested configuration must end with a slash")
+
+        def convert(texts: dict[str, str]) -> Awaitable[Any]:  # a slow function must not delay the renewal of locks
+            return in_thread(lambda: parse_nested(parse, texts) if nested else parse(dict(texts)))
+
+        reports = Request("PUT", "/v1/readers", body={"name": str(report), "prefixes": [prefix]}) if report else None
         request = Request("GET", "/v1/watch", {"prefix": to_bytes(prefix), "initial": True})
-        return await AsyncLive(f"the configuration {prefix!r}", request, config_decoder(prefix, parse))._start(self._transport())
+        return await AsyncLive(f"the configuration {prefix!r}", request, config_state(prefix), convert, reports)._start(self._transport())
 
     @opening
     async def lease(self, *, ttl: float = 10) -> AsyncLease:

@@ -37,13 +37,13 @@ class Connection(asyncio.Protocol):
         with connection._failures(sent=False):
             async with asyncio.timeout(patience):
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection, endpoint.host, endpoint.port, ssl=tls, server_hostname=name
+                    lambda: connection, endpoint.address or endpoint.host, endpoint.port, ssl=tls, server_hostname=name
                 )
         return connection
 
     async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes, patience: float) -> h11.Response:
         """Send a request, and return the status and the headers of its response."""
-        fields = [("Host", str(self.endpoint)), ("Content-Length", str(len(body))), *headers.items()]
+        fields = [("Host", self.endpoint.authority), ("Content-Length", str(len(body))), *headers.items()]
         events = (h11.Request(method=method, target=target, headers=fields), h11.Data(body), h11.EndOfMessage())
         self._socket.write(b"".join(self._http.send(event) or b"" for event in events))
         while not isinstance(event := await self._next_event(patience), h11.Response):

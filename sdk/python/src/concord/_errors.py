@@ -47,12 +47,22 @@ class PositionLostError(ConcordError):
     """A watch cannot continue: its next changes were compacted, or the cluster was replaced."""
 
 
+class QuotaError(ConcordError):
+    """The write would exceed a quota. Nothing was changed."""
+
+
+class SchemaError(ConcordError):
+    """The write violates the schema of its prefix. Nothing was changed."""
+
+
 class ClosedError(ConcordError):
     """The client or the object is closed, or belongs to the parent of a forked process."""
 
 
 _CLASSES: dict[str, type[ConcordError]] = {
     "CONDITION_FAILED": ConditionFailedError,
+    "QUOTA_EXCEEDED": QuotaError,
+    "SCHEMA_VIOLATION": SchemaError,
     "LOCK_HELD": LockHeldError,
     "LOCK_LOST": LostError,
     "LEASE_NOT_FOUND": LostError,
@@ -85,3 +95,8 @@ def is_temporary(error: ConcordError) -> bool:
     if error.reason in ("REQUEST_TOO_OLD", "NO_SPACE", "QUOTA_EXCEEDED"):
         return False
     return error.code in ("unavailable", "canceled", "resource_exhausted", "data_loss") or error.reason == "AUTH_OLD_REVISION"
+
+
+def is_orderly_stop(error: BaseException | None) -> bool:
+    """Report whether an exception ends the program without a failure. 130 and 143 are the exit codes after SIGINT and SIGTERM."""
+    return isinstance(error, KeyboardInterrupt) or (isinstance(error, SystemExit) and error.code in (None, 0, 130, 143))

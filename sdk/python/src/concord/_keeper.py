@@ -15,7 +15,7 @@ from typing import Any, Self
 from ._errors import ConcordError, LockHeldError, LostError, UnavailableError
 from ._resource import Resource
 from ._transport import PATIENCE, Transport, log, now
-from ._wire import Request, duration
+from ._wire import Request, duration, seconds
 
 _TRUSTED_SHARE = 0.8
 """The rest of the TTL is the time in which the owner stops its work."""
@@ -24,11 +24,16 @@ _POLL_SECONDS = 2.0
 
 class Keeper(Resource):
     def __init__(self, transport: Transport, what: str, ttl: float) -> None:
+        if not seconds(ttl) > 0:
+            raise ValueError("the ttl must be positive")
         self.transport = transport
         self.what = what
         self.id = f"{secrets.randbelow(2**63 - 1) + 1:x}"
         self.renewal = Request("PUT", f"/v1/leases/{self.id}")
         self.cleanup = [Request("DELETE", f"/v1/leases/{self.id}")]
+        self.undo: Request | None = None
+        """Returns a job without counting the attempt. After the delivery, only an orderly stop may do this."""
+        self.delivered = False
         self.ended = asyncio.Event()
         self.on_loss: Callable[[], None] | None = None
         self.released = False
@@ -75,6 +80,8 @@ class Keeper(Resource):
 
     def _end(self, cause: str) -> None:
         if not self.ended.is_set():
+            if self.delivered and (not self.remaining or self.transport.failed):
+                self.undo = None
             self._cause = cause
             self.ended.set()
             if self.on_loss:
@@ -101,7 +108,7 @@ class Keeper(Resource):
 
     async def _clean_up(self) -> None:
         try:
-            for request in self.cleanup:
+            for request in filter(None, [self.undo, *self.cleanup]):
                 with suppress(LostError):
                     await self.transport.send(request, timeout=min(self._ttl, self.transport.timeout), patience=self._patience)
         except ConcordError as error:
@@ -118,19 +125,19 @@ async def acquire(
     transport: Transport, what: str, request: Request, *, ttl: float, wait: float | None, undo: Request | None = None
 ) -> tuple[Keeper, Any] | None:
     """Wait for a lock or a job. Return its lease and the response, or None after ``wait`` seconds."""
-    deadline = math.inf if wait is None else now() + wait
+    deadline = math.inf if wait is None else now() + seconds(wait)
     while True:
         try:
             keeper = await Keeper(transport, what, ttl).start()
             if undo:
-                keeper.cleanup.insert(0, with_lease(undo, keeper))
+                keeper.undo = with_lease(undo, keeper)
             body = None
             try:
                 body = await _poll(keeper, with_lease(request, keeper), deadline)
             finally:
                 if not body:
                     await keeper.close()
-            keeper.renewal = with_lease(Request("PUT", request.path), keeper)
+            keeper.renewal, keeper.delivered = with_lease(Request("PUT", request.path), keeper), True
             return (keeper, body) if body else None
         except (LostError, UnavailableError) as error:
             transport.check_open()

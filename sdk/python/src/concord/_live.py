@@ -1,15 +1,16 @@
 """Values that follow the cluster: configuration, the leader of an election, and the instances of a service."""
 
 import asyncio
+import copy
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar
 
-from ._errors import ConcordError
-from ._keys import entry_fields
+from ._errors import ClosedError, ConcordError, unavailable
+from ._report import Reporter
 from ._resource import Resource
 from ._stream import Stream
-from ._transport import PATIENCE, Transport, log
+from ._transport import PATIENCE, Transport, log, now
 from ._wire import Request
 
 T = TypeVar("T")
@@ -24,17 +25,29 @@ class AsyncLive(Resource, Generic[T]):
     value: T
     """The latest valid value. Reading it sends no request."""
 
-    def __init__(self, what: str, request: Request, decode: Callable[[Any], Awaitable[T]]) -> None:
+    def __init__(
+        self,
+        what: str,
+        request: Request,
+        state_of: Callable[[Any], Awaitable[Any]],
+        parse: Callable[[Any], Awaitable[T]] | None = None,
+        report: Request | None = None,
+    ) -> None:
         self._what = what
         self._request = request
-        self._decode = decode
+        self._state_of, self._parse, self._report = state_of, parse, report
+        self._state: object = object()
         self._invalid: Exception | None = None
         self._disconnected: Exception | None = None
         self._closed = False
 
     @property
     def error(self) -> Exception | None:
-        """The reason why ``value`` is outdated: the newest state is invalid, or no member provides it."""
+        """The reason why ``value`` is outdated: the newest state is invalid, no member provides it, or the updates were stopped."""
+        if self._closed or self._task.done():
+            return ClosedError("the updates were stopped")
+        if (interruption := self._stream.interruption) and now() - interruption[0] > PATIENCE:
+            return self._disconnected or interruption[1]
         return self._disconnected or self._invalid
 
     async def close(self) -> None:
@@ -45,6 +58,7 @@ class AsyncLive(Resource, Generic[T]):
         self._stream.close()
         self._task.cancel()
         await asyncio.wait([self._task])
+        await self._reporter.close()
 
     async def __aiter__(self) -> AsyncIterator[T]:
         while not self._closed:
@@ -55,16 +69,18 @@ class AsyncLive(Resource, Generic[T]):
     async def _start(self, transport: Transport) -> Self:
         stream = Stream(transport, self._request)
         try:
-            self.value = await self._decode(await stream.read())
+            await self._update(data := await stream.read())
             transport.check_open()
         except BaseException:
             stream.close()
             raise
         self._follow(transport, stream)
+        self._reporter.record(data, self._state, None)
         return self
 
     async def _restart(self, transport: Transport) -> None:
         """Continue in a forked process. The inherited value can be old, so wait briefly for the current one."""
+        self._disconnected = unavailable("the value is from before the fork, and no member has responded since")
         self._follow(transport, Stream(transport, self._request))
         with suppress(TimeoutError):
             await asyncio.wait_for(self._received.wait(), PATIENCE)
@@ -72,6 +88,7 @@ class AsyncLive(Resource, Generic[T]):
     def _follow(self, transport: Transport, stream: Stream) -> None:
         self._transport, self._stream = transport, stream
         self._changed, self._received = asyncio.Event(), asyncio.Event()
+        self._reporter = Reporter(transport, self._report)
         self._task = asyncio.create_task(self._run())
         transport.resources.add(self)
 
@@ -85,45 +102,28 @@ class AsyncLive(Resource, Generic[T]):
                 self._disconnected = error
                 await asyncio.sleep(1)
                 continue
-            self._disconnected = None
             if data is not None:
                 await self._apply(data)
+                self._reporter.record(data, self._state, self._invalid)
                 self._received.set()
+            self._disconnected = None
+
+    async def _update(self, data: Any) -> bool:
+        """Report whether the state has changed. Parsed values can compare as equal although they differ."""
+        state = await self._state_of(data)
+        if state == self._state:
+            return False
+        try:
+            self.value, self._invalid = await self._parse(state) if self._parse else copy.deepcopy(state), None
+        finally:
+            self._state = state  # not earlier: a child that is forked meanwhile must parse the state itself
+        return True
 
     async def _apply(self, data: Any) -> None:
         try:
-            value = await self._decode(data)
-            if value != self.value:
-                self.value = value
+            if await self._update(data):
                 self._changed.set()
                 self._changed = asyncio.Event()
-            self._invalid = None
         except Exception as error:
             self._invalid = error
             log.warning("%s is invalid; the last valid value remains in use: %r", self._what, error)
-
-
-def config_decoder(prefix: str, parse: Callable[[dict[str, str]], T]) -> Callable[[Any], Awaitable[T]]:
-    values: dict[str, str] = {}
-
-    async def decode(data: Any) -> T:
-        if data.get("reset"):
-            values.clear()
-        for event in data["events"]:
-            entry = entry_fields(event)
-            name = entry["key"].removeprefix(prefix)
-            if event["type"] == "delete":
-                values.pop(name, None)
-            else:
-                values[name] = entry["value"].decode("utf-8-sig", "surrogateescape")
-        return await asyncio.to_thread(_call, parse, dict(values))  # a slow function must not delay the renewal of locks
-
-    return decode
-
-
-def _call(parse: Callable[[dict[str, str]], T], values: dict[str, str]) -> T:
-    """Convert the exceptions that asyncio cannot deliver: StopIteration never completes a future, and SystemExit stops the loop."""
-    try:
-        return parse(values)
-    except (StopIteration, SystemExit, KeyboardInterrupt) as error:
-        raise RuntimeError(f"the function of the configuration has raised {error!r}") from error

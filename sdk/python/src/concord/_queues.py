@@ -1,17 +1,24 @@
 """Queues of jobs."""
 
+import asyncio
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, Protocol
 
-from ._errors import ClosedError
+from ._errors import ClosedError, ConcordError, UnavailableError, is_orderly_stop
 from ._keeper import Keeper, acquire, with_lease
 from ._keys import Fence, write_headers
 from ._locks import AsyncLock
 from ._transport import Transport, log
 from ._wire import Request, Value, decode_field, duration, encode_field, route
+
+
+class Stop(Protocol):
+    """An Event of threading, multiprocessing, gevent or asyncio."""
+
+    def is_set(self) -> bool: ...
 
 
 class JobContent:
@@ -34,8 +41,8 @@ class JobContent:
 class AsyncJob(AsyncLock, JobContent):
     """A job that this process has claimed.
 
-    ``async with`` calls ``done`` at the end of its block, or ``fail`` after an exception. After a cancellation it calls
-    ``release``, which returns the job without counting the attempt.
+    ``async with`` calls ``done`` at the end of its block, or ``fail`` after an exception or a cancellation, such as that of a timeout.
+    ``release`` returns the job without counting the attempt.
     """
 
     def __init__(self, keeper: Keeper, body: Any, retries: Mapping[str, Any]) -> None:
@@ -55,6 +62,7 @@ class AsyncJob(AsyncLock, JobContent):
     async def _report(self, request: Request) -> None:
         keeper = self._keeper
         keeper.on_loss = None  # the request ends the lease, which a concurrent renewal can observe
+        keeper.undo = None
         try:
             await keeper.transport.send(with_lease(request, keeper))
             keeper.released, keeper.cleanup = True, []
@@ -66,10 +74,13 @@ class AsyncJob(AsyncLock, JobContent):
             return
         if error is None:
             await self.done()
-        elif isinstance(error, Exception) and self.held:
-            await self.fail(f"{type(error).__name__}: {error}")
-        else:
+        elif self.held and is_orderly_stop(error):
             await self.release()
+        else:
+            try:
+                await self.fail(f"{type(error).__name__}: {error}")
+            except ConcordError as failure:  # it must not replace the error of the program; the end of the lease counts the attempt
+                log.info("cannot store the failure of job %r: %s", self.id, failure)
 
 
 class AsyncQueue:
@@ -99,14 +110,51 @@ class AsyncQueue:
         claimed = await acquire(self._transport(), f"the job in {self.name!r}", request, ttl=self._ttl, wait=wait, undo=undo)
         return AsyncJob(claimed[0], claimed[1]["job"], self._retries) if claimed else None
 
-    async def work(self, handler: Callable[[AsyncJob], Awaitable[object]]) -> None:
-        """Run one job after another, until the task is cancelled or the client is closed. An exception is logged, and fails the job."""
-        with suppress(ClosedError):
-            while job := await self.claim():
-                with logged_failure(self.name, job):
-                    async with job:
-                        if inspect.isawaitable(result := handler(job)):  # a plain function has done its work already
-                            await result
+    async def work(self, handler: Callable[[AsyncJob], Awaitable[object]], *, stop: Stop | None = None) -> None:
+        """Run one job after another. An exception is logged, and fails the job.
+
+        When the event ``stop`` is set, the call finishes its job, and returns. If the task is cancelled or the client is
+        closed, the queue takes the job back without counting the attempt.
+        """
+        while job := await self._next(stop):
+            with logged_failure(self.name, job):
+                async with job:
+                    await _handle(handler, job)
+
+    async def _next(self, stop: Stop | None) -> AsyncJob | None:
+        """Wait for a job, also during an outage. Return None when the worker must end."""
+        with suppress(ClosedError, TimeoutError):
+            async with asyncio.timeout(None) as limit:
+                watcher = asyncio.create_task(_expire_at(stop, limit))
+                try:
+                    while not (stop and stop.is_set()):
+                        try:
+                            return await self.claim()
+                        except UnavailableError as error:
+                            log.warning("the worker of %r waits for the cluster: %s", self.name, error)
+                finally:
+                    watcher.cancel()
+        return None
+
+
+async def _expire_at(stop: Stop | None, limit: asyncio.Timeout) -> None:
+    while stop:
+        await asyncio.sleep(0.1)  # the event can belong to another thread
+        if stop.is_set():
+            limit.reschedule(0)
+            return
+
+
+async def _handle(handler: Callable[[AsyncJob], Awaitable[object]], job: AsyncJob) -> None:
+    try:
+        if inspect.isawaitable(result := handler(job)):  # a plain function has done its work already
+            await result
+    except asyncio.CancelledError as error:
+        if (worker := asyncio.current_task()) and not worker.cancelling():
+            raise RuntimeError("the handler has awaited a cancelled task") from error
+        if job.held:
+            await job.release()
+        raise
 
 
 @contextmanager

@@ -1,12 +1,14 @@
 """Finds the members and the credentials, with the same rules as the command line."""
 
 import codecs
+import hashlib
 import json
 import os
 import ssl
 import stat
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, TypedDict
 from urllib.parse import urlsplit
@@ -49,8 +51,14 @@ class Endpoint:
     host: str
     port: int
     tls: bool
+    address: str = ""
+    """One result of the lookup of ``host``."""
 
     def __str__(self) -> str:
+        return f"{self.authority} ({self.address})" if self.address else self.authority
+
+    @property
+    def authority(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
@@ -66,6 +74,21 @@ class Settings:
     tls_cert: str = ""
     tls_key: str = ""
     tls_server_name: str = ""
+    profile: str = ""
+    """The absolute path of the profile."""
+    cluster: str = ""
+    followed: frozenset[str] = frozenset()
+    """The fields that have their values from the profile."""
+
+    def reloaded(self) -> "Settings":
+        """Return the settings with the changes of the profile, unless it has become invalid, or belongs to another cluster."""
+        with suppress(SettingsError, OSError):
+            if self.profile and Path(self.profile).is_file():  # a pipe can be read only once
+                values: dict[str, Any] = _read_profile(self.profile, own_login="token" not in self.followed)
+                changed = replace(self, **{name: values[name] for name in self.followed if values[name]})
+                if values["cluster"] == self.cluster and changed.members():
+                    return changed
+        return self
 
     def members(self) -> list[Endpoint]:
         scheme = "https" if self.authorities or self.tls_ca or self.tls_cert or self.tls_server_name else "http"
@@ -124,7 +147,8 @@ def resolve(endpoints: str | Sequence[str] | None, options: Options) -> Settings
         raise SettingsError(f"missing password of user {values['user']}: set CONCORD_PASSWORD or the argument password")
     if bool(values["tls_cert"]) != bool(values["tls_key"]):
         raise SettingsError("a client certificate and its key must be specified together")
-    return Settings(**values)
+    followed = (name for name in ("endpoints", "token", "authorities", "tls_server_name") if values.get(name) and name not in given)
+    return Settings(**values, followed=frozenset(followed))
 
 
 def _default_profile(given: dict[str, str]) -> str:
@@ -163,11 +187,22 @@ def _read_profile(name: str, *, own_login: bool) -> dict[str, str]:
         profile = json.loads(_read_text(path, secret=True))
         if profile["version"] != 1 or not profile["endpoints"]:
             raise ValueError("it needs the version 1 and at least one endpoint")
-        values = {key: profile.get(key) or "" for key in ("token", "user", "authorities", "tls_cert", "tls_key")}
+        values = {key: profile.get(key) or "" for key in ("cluster", "token", "user", "authorities", "tls_cert", "tls_key")}
         values.update(endpoints=",".join(profile["endpoints"]), tls_server_name=profile.get("server_name", ""), token_file="")
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise SettingsError(f"invalid profile {path}: {error}") from None
-    return values | _parent_credentials(path, own_login=own_login)
+    values |= _rotated_keys(path.absolute(), values["token"])
+    return values | {"profile": str(path.absolute())} | _parent_credentials(path, own_login=own_login)
+
+
+def _rotated_keys(profile: Path, token: str) -> dict[str, str]:
+    """Return the keys with which 'concord cluster rotate-keys' has replaced those in the profile of a member's machine."""
+    directory = Path("/var/lib/concord") if profile.parent == Path("/etc/concord/profiles") else profile.parent
+    with suppress(SettingsError, ValueError, KeyError, TypeError):
+        login = json.loads(_read_text(directory / "rotated-keys" / "login.json", secret=True))
+        if hashlib.sha256(token.encode()).hexdigest() in login["replaces"]:
+            return {"token": login["token"], "authorities": login["authorities"]}
+    return {}
 
 
 def _parent_credentials(profile: Path, *, own_login: bool) -> dict[str, str]:

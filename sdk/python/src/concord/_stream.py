@@ -9,7 +9,7 @@ from typing import Any
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, from_json, is_temporary, unavailable
 from ._settings import Endpoint
-from ._transport import Transport
+from ._transport import Transport, now
 from ._wire import Request
 
 _HEARTBEAT, _SILENCE_SECONDS = "1s", 3.0
@@ -66,6 +66,8 @@ class Stream:
         self._request = request
         self._reader: _Reader | None = None
         self._closed = False
+        self.interruption: tuple[float, ConcordError] | None = None
+        """Since when and why the stream has no connection."""
 
     async def read(self) -> Any:
         """Return the data of the next event, or None if it has only a position. The stream remains usable after an error."""
@@ -90,7 +92,7 @@ class Stream:
                 return await reader.read()
             except ConcordError as error:
                 reader.connection.close()
-                self._reader = None
+                self._reader, self.interruption = None, (now(), error)
                 self._check_open()
                 if is_temporary(error):
                     self._transport.record_failure(reader.connection.endpoint, error)
@@ -106,5 +108,5 @@ class Stream:
             reader = _Reader(connection)
             first = await reader.read()
             self._check_open()
-        self._reader = reader
+        self._reader, self.interruption = reader, None
         return first

@@ -19,6 +19,7 @@ import h11
 
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
+from ._members import Members
 from ._resource import Resource, close_after
 from ._settings import Endpoint, Settings
 from ._wire import Request
@@ -57,20 +58,24 @@ class Transport:
         self.last_success = 0.0
         self.resources: set[Resource] = set()
         self.closing = False
+        self.failed = False
+        """An exception of the program closes the client, so its jobs count their attempts."""
         self._closed = False
-        self._settings = settings
-        self._endpoints = settings.members()
-        self._failure_counts = dict.fromkeys(self._endpoints, 0)  # since the last success
-        self._tls = settings.read_tls() if any(endpoint.tls for endpoint in self._endpoints) else None
-        self._tls_read_at = now()
+        self._members = Members(settings)
+        self._tls = settings.read_tls() if any(endpoint.tls for endpoint in settings.members()) else None
+        self._tls_read_at, self._tls_settings = now(), settings
         self._token = settings.read_token()
         self._needs_login = bool(settings.user)
         self._login_lock = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
-        self._idle: dict[Endpoint, list[Connection]] = {endpoint: [] for endpoint in self._endpoints}
+        self._idle: dict[Endpoint, list[Connection]] = {}
         # Members retain only the latest results of each client ID, so each sequence has one open request at most.
         self._sequences: list[Iterator[str]] = []
         self._calls = asyncio.Semaphore(_MAX_CALLS)
+
+    @property
+    def _settings(self) -> Settings:
+        return self._members.settings
 
     def bind(self) -> Self:
         """Use the current event loop. The loop would otherwise retain the connections of a client that was never closed."""
@@ -87,6 +92,7 @@ class Transport:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
             self._closed = True
+            self._members.close()
             _close_all(self._connections)
         await asyncio.sleep(0)  # the loop closes the sockets
 
@@ -129,14 +135,21 @@ class Transport:
         """Call ``attempt`` for one member after another, until it succeeds, fails permanently or times out."""
         started, unknown, rejections, tries, token = now(), False, 0, 0, self._token
         failures: dict[Endpoint, ConcordError] = {}
-        untried: list[Endpoint] = []
-        while (left := started + timeout - now()) > 0 and not self._closed:
+        tried: set[Endpoint] = set()  # the failures of other calls must not keep this call from a member
+        while True:
+            endpoints = await self._members.best_first(started + timeout - now())
+            if (left := started + timeout - now()) <= 0 or self._closed:
+                break
+            tries += 1
+            if not (endpoint := next((endpoint for endpoint in endpoints if endpoint not in tried), None)):
+                tried.clear()
+                await asyncio.sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1))
+                continue
             if unknown and request and request.once and token != self._token and not self._settings.user:
                 # Members store the result of a request ID for one token or user, so another token would repeat the write.
                 raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
-            untried = untried or list(self._endpoints)  # the failures of other calls must not keep this call from a member
-            endpoint, token = min(untried, key=self._failure_counts.__getitem__), self._token
-            limit = min(left, max(min(patience, timeout / min(3, len(self._endpoints))), (now() - started) / 2))
+            token = self._token
+            limit = min(left, max(min(patience, timeout / min(3, len(endpoints))), (now() - started) / 2))
             try:
                 token = await self._log_in(endpoint, limit)
                 result = await attempt(endpoint, limit)
@@ -152,25 +165,23 @@ class Transport:
                     failures[endpoint] = error
                 self.record_failure(endpoint, error)
             else:
-                self.last_success, self._failure_counts[endpoint] = now(), 0
+                self.last_success, self._members.failures[endpoint] = now(), 0
                 return result
-            untried.remove(endpoint)
-            tries += 1
-            if not untried:
-                await asyncio.sleep(min(0.02 * tries, patience / 2, started + timeout - now()) * random.uniform(0.5, 1))
+            tried.add(endpoint)
         if self._closed:
             raise ClosedError("the client is closed", outcome_unknown=unknown)
         outcome = "; the write may or may not have happened" if unknown else ""
-        causes = "".join(f"; {endpoint}: {error}" for endpoint, error in failures.items())
+        causes = "".join(f"; {endpoint}: {error}" for endpoint, error in (self._members.problems() | failures).items())
         timed_out = unavailable(f"no member has completed the request in time{outcome}{causes}", outcome_unknown=unknown)
         timed_out.reason = next((error.reason for error in failures.values() if error.reason != "OTHER"), "OTHER")
         raise timed_out
 
     def record_failure(self, endpoint: Endpoint, error: ConcordError) -> None:
         log.debug("request to %s failed: %s", endpoint, error)
-        self._failure_counts[endpoint] += 1
-        while self._idle[endpoint]:  # each of these connections could cost another timeout
-            self._idle[endpoint].pop().close()
+        self._members.failures[endpoint] += 1
+        self._members.refresh()
+        for connection in self._idle.pop(endpoint, []):  # each of them could cost another timeout
+            connection.close()
 
     @asynccontextmanager
     async def exchange(self, endpoint: Endpoint, request: Request, patience: float) -> AsyncIterator[tuple[Connection, h11.Response]]:
@@ -202,7 +213,7 @@ class Transport:
         if not isinstance(body, dict) or (status >= 300 and not {"code", "message"} <= body.keys()):
             message = f"unexpected response with the status {status}: {data[:200].decode(errors='replace').strip()!r}"
             raise ConcordError(message) if 300 <= status < 500 and status != 429 else unavailable(message, outcome_unknown=True)
-        idle = self._idle[connection.endpoint]
+        idle = self._idle.setdefault(connection.endpoint, [])
         if len(idle) < 2 * _MAX_CALLS and connection.recycle():
             idle.append(connection)
         else:
@@ -210,12 +221,15 @@ class Transport:
         return body
 
     async def _connect(self, endpoint: Endpoint, patience: float) -> Connection:
-        while self._idle[endpoint]:
+        while self._idle.get(endpoint):
             if not (connection := self._idle[endpoint].pop()).closed:
                 return connection
-        if (self._settings.tls_ca or self._settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS:
+        outdated = (self._settings.tls_ca or self._settings.tls_cert) and now() - self._tls_read_at > _TLS_RELOAD_SECONDS
+        if endpoint.tls and not self._tls:
+            self._tls = self._settings.read_tls()
+        elif outdated or self._tls_settings != self._settings:
             with suppress(SettingsError):  # another program is replacing the files
-                self._tls, self._tls_read_at = self._settings.read_tls(), now()
+                self._tls, self._tls_read_at, self._tls_settings = self._settings.read_tls(), now(), self._settings
         connection = await Connection.open(endpoint, self._tls if endpoint.tls else None, self._settings.tls_server_name, patience)
         if self._closed:
             connection.close()
@@ -225,11 +239,11 @@ class Transport:
 
     async def _log_in(self, endpoint: Endpoint, patience: float) -> str:
         """Return the token, after a login if one is due."""
-        failures = self._failure_counts[endpoint]
+        failures = self._members.failures[endpoint]
         async with self._login_lock:
             if not self._needs_login:
                 return self._token
-            if self._failure_counts[endpoint] > failures:
+            if self._members.failures[endpoint] > failures:
                 raise unavailable("the login of another call has failed")
             credentials = {"user": self._settings.user, "password": self._settings.password}
             request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
@@ -249,7 +263,7 @@ class Transport:
         """Report whether the next attempt has another token."""
         if not self._settings.user:
             with suppress(SettingsError):
-                self._token = self._settings.read_token()
+                self._token = self._settings.reloaded().read_token()
             return self._token != rejected
         if error.reason == "AUTH_FAILED" or (error.code == "permission_denied" and rejected):
             return False

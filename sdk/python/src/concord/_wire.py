@@ -47,8 +47,14 @@ def route(collection: str, name: str) -> str:
     return f"/v1/{collection}/{quote(to_bytes(name), safe='')}"
 
 
-def duration(seconds: float | None) -> str | None:
-    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
+def seconds(time: float) -> float:
+    if not hasattr(time, "__float__"):
+        raise TypeError(f"a time must be a number of seconds, not {type(time).__name__}")
+    return time
+
+
+def duration(time: float | None) -> str | None:
+    return None if time is None else f"{math.ceil(seconds(time) * 1000)}ms"
 
 
 def without_none(**fields: Any) -> dict[str, Any]:

@@ -1,0 +1,59 @@
+"""Tells the cluster which revision of a configuration this process uses. A failure never affects the program."""
+
+import asyncio
+import os
+import secrets
+import socket
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from ._config import rejected_keys
+from ._errors import ConcordError
+from ._transport import PATIENCE, Transport, log
+from ._wire import Request
+
+_RENEWAL_SECONDS = 5
+
+
+class Reporter:
+    """Without a request, it does nothing."""
+
+    def __init__(self, transport: Transport, request: Request | None) -> None:
+        self._transport = transport
+        self._request = request and replace(request, query={**request.query, "id": secrets.token_hex(8)})
+        self._state: dict[str, Any] = {"instance": f"{socket.gethostname()}, pid {os.getpid()}"}
+        self._changed = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    def record(self, data: Any, texts: Any, error: Exception | None) -> None:
+        if not self._request:
+            return
+        if error:  # its message can contain values
+            keys = ", ".join(sorted({name for name, _ in rejected_keys(error, texts)}))
+            reason = type(error).__name__ + (f" for {keys[:150]!a}" if keys else "")
+            self._state |= {"rejected": data["revision"], "reason": reason}
+        else:
+            self._state |= {"revision": data["revision"], "rejected": 0, "reason": ""}
+        self._changed.set()
+        self._task = self._task or asyncio.create_task(self._run(self._request))
+
+    async def close(self) -> None:
+        if self._request and self._task and self._task.cancel():
+            with suppress(ConcordError):  # the report expires instead
+                await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
+
+    async def _run(self, request: Request) -> None:
+        assert not isinstance(request.body, bytes)
+        warned = False
+        while True:
+            self._changed.clear()
+            try:
+                await self._transport.send(replace(request, body={**request.body, **self._state}), timeout=_RENEWAL_SECONDS)
+            except ConcordError as error:
+                if not warned:
+                    log.warning("cannot report the state of the configuration: %s", error)
+                warned = True
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RENEWAL_SECONDS):
+                    await self._changed.wait()

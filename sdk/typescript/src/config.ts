@@ -1,0 +1,90 @@
+// Converts the keys of a prefix to the value of a configuration.
+
+import { Entry } from './keys.js';
+import type { Abortable } from './signals.js';
+import { decodeText, type Schemas } from './wire.js';
+
+/** The values of the keys with a prefix, by their names without the prefix. */
+export type ConfigValues = Record<string, string | undefined>;
+
+/** The values as in the file of `concord apply`: with objects, arrays, numbers and booleans. */
+export type NestedValues = Record<string, unknown>;
+
+export interface ConfigOptions extends Abortable {
+  /** Delivers `NestedValues` instead of `ConfigValues`. */
+  nested?: boolean;
+  /** Tells `concord apply --wait` under this name whether `parse` has accepted a change. */
+  report?: string | undefined;
+}
+
+export function configState(prefix: string): (data: Schemas['Changes']) => ConfigValues {
+  const values = new Map<string, string>();
+  return ({ reset, events }) => {
+    if (reset) values.clear();
+    for (const event of events) {
+      const { key, value } = new Entry(event);
+      if (event.type === 'delete') values.delete(key.slice(prefix.length));
+      else values.set(key.slice(prefix.length), decodeText(value));
+    }
+    return Object.fromEntries(values);
+  };
+}
+
+/** Keys have no types. If the model rejects the type of a value, it receives the other reading of the text. */
+export async function parseNested<T>(parse: (values: NestedValues) => T | Promise<T>, texts: ConfigValues): Promise<T> {
+  const names = Object.keys(texts).filter((name) => name || texts[name]).sort();
+  for (const second = new Set<string>(); ; ) {
+    const readings = new Map(names.map((name) => [name, readingsOf(texts[name] ?? '')]));
+    try {
+      return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
+    } catch (error) {
+      const mistyped = issuesOf(error).filter(({ code }) => /^invalid_(type|value|literal|enum|union)/.test(code));
+      const changed = mistyped.filter(({ name }) => readings.get(name)?.length === 2 && !second.has(name));
+      if (changed.length === 0) throw error;
+      for (const { name } of changed) second.add(name);
+    }
+  }
+}
+
+/** A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and in `errors` in version 4. */
+interface Issue {
+  code?: string;
+  path?: unknown[];
+  errors?: Issue[][];
+  unionErrors?: unknown[];
+}
+
+/** Returns the problems in an error of zod, with their paths as names of keys. */
+export function issuesOf(error: unknown, parent: unknown[] = []): { name: string; code: string }[] {
+  const issues = (error as { issues?: Issue[] } | undefined)?.issues;
+  return (Array.isArray(issues) ? issues : []).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => [
+    { name: parent.concat(path).map(String).join('/'), code },
+    ...issuesOf({ issues: errors.flat() }, parent.concat(path)),
+    ...unionErrors.flatMap((alternative) => issuesOf(alternative)),
+  ]);
+}
+
+/** Returns the values that a text can mean. The text itself is first if the conversion would change it, as in 1.10. */
+function readingsOf(text: string): unknown[] {
+  try {
+    const value: unknown = JSON.parse(/^[a-z]+$/i.test(text) ? text.toLowerCase() : text || 'null');
+    if (typeof value === 'string' || (/^-?\d+$/.test(text) && !Number.isSafeInteger(value))) return [text];
+    return value !== null && (typeof value === 'object' || JSON.stringify(value) === text) ? [value, text] : [text, value];
+  } catch {
+    return [text];
+  }
+}
+
+/** The names are sorted, so a value precedes the keys below it. */
+function nest(values: [string, unknown][], parent = ''): NestedValues {
+  const leaves = new Map<string, unknown>();
+  const maps = new Map<string, [string, unknown][]>();
+  for (const [name, value] of values) {
+    const [first = '', rest] = name.split(/\/(.*)/s);
+    if (rest === undefined) leaves.set(first, value);
+    else if (leaves.has(first)) throw new TypeError(`the key ${JSON.stringify(parent + first)} has a value and also keys below it`);
+    else if (!maps.get(first)?.push([rest, value])) maps.set(first, [[rest, value]]);
+  }
+  for (const [name, inner] of maps) leaves.set(name, nest(inner, `${parent}${name}/`));
+  return Object.fromEntries(leaves); // an assignment would treat __proto__ specially
+}

@@ -1,0 +1,63 @@
+// Tells the cluster which revision of a configuration this process uses. A failure never affects the program.
+
+import { randomBytes } from 'node:crypto';
+import { hostname } from 'node:os';
+import { issuesOf, type ConfigValues } from './config.js';
+import { toError } from './errors.js';
+import { Scope, sleep } from './signals.js';
+import { defaultPatienceMs, type Transport } from './transport.js';
+import type { Request } from './wire.js';
+
+const renewalMs = 5000;
+
+export class Reporter {
+  readonly #request: Request;
+  readonly #state;
+  #reason = '';
+  #pause = new Scope();
+  #running: Promise<void> | undefined;
+
+  /** The report ends with the signal. */
+  constructor(readonly transport: Transport, prefix: string, name: string, readonly signal: AbortSignal) {
+    this.#request = { method: 'PUT', path: '/v1/readers', query: { id: randomBytes(8).toString('hex') } };
+    this.#state = { name, prefixes: [prefix], instance: `${hostname()}, pid ${process.pid}`, revision: 0, rejected: 0, reason: '' };
+  }
+
+  /** Returns the result of `parse`, and notes the reason of its failure. The message of an error can contain values. */
+  async judge<T>(texts: ConfigValues, parse: () => T): Promise<Awaited<T>> {
+    try {
+      const value = await parse();
+      this.#reason = '';
+      return value;
+    } catch (error) {
+      const keys = new Set(issuesOf(error).map(({ name }) => name).filter((name) => Object.hasOwn(texts, name)));
+      this.#reason = (toError(error).name || 'Error') + (keys.size > 0 ? ` for ${JSON.stringify([...keys].join(', ').slice(0, 150))}` : '');
+      throw error;
+    }
+  }
+
+  /** Reports the last judgement for a revision. */
+  record(revision: number): void {
+    Object.assign(this.#state, { reason: this.#reason }, this.#reason ? { rejected: revision } : { revision, rejected: 0 });
+    this.#pause.abort();
+    if (!this.#reason) this.#running ??= this.#run();
+  }
+
+  async close(): Promise<void> {
+    await this.#running;
+  }
+
+  async #run(): Promise<void> {
+    const { transport, signal } = this;
+    transport.resources.add(this);
+    for (let failures = 0; !signal.aborted; this.#pause.abort()) {
+      this.#pause = new Scope(signal);
+      await transport.send({ ...this.#request, body: this.#state }, { signal, timeoutMs: renewalMs }).catch((error: unknown) => {
+        if (!signal.aborted && failures++ === 0) transport.warn('cannot report the state of the configuration', error);
+      });
+      await sleep(renewalMs, this.#pause.signal);
+    }
+    await transport.send({ ...this.#request, method: 'DELETE' }, { timeoutMs: defaultPatienceMs }).catch(() => undefined); // it expires
+    transport.resources.delete(this);
+  }
+}

@@ -1,0 +1,52 @@
+// Workers and configurations in the programs around them.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { test } from 'node:test';
+import { z } from 'zod';
+import { LostError, QuotaError, SchemaError } from '../src/index.js';
+import { command, open, until } from './support.js';
+
+function withFile(content: unknown, ...args: string[]): void {
+  execFileSync(process.env.CONCORD!, [...args, '-f', '-', '--timeout=2m'], { input: JSON.stringify(content), stdio: 'pipe' });
+}
+
+test('a model receives the types of the file', async () => {
+  await using client = open({ onError: () => undefined });
+  const file = { debug: false, db: { port: 1, password: '1234', hosts: ['a'], limit: null, pattern: '[1]' } };
+  withFile(file, 'apply', '--prefix', 'nested/', '--format', 'json');
+  const db = z.object({ port: z.int(), password: z.string(), hosts: z.string().array(), limit: z.int().nullable(), pattern: z.string() });
+  const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db]) });
+  const config = await client.config('nested/', (values) => model.parse(values), { nested: true });
+  assert.deepEqual(config.value, file);
+  await client.put('nested/db', 'x');
+  await until(() => config.error?.message.includes('also keys below'));
+});
+
+test('quotas and schemas have their own errors', async () => {
+  await using client = open();
+  withFile({ properties: { port: { type: 'integer' } } }, 'schema', 'set', 'ruled/');
+  await command('quota', 'set', 'ruled/', '--max-keys', '1');
+  await client.put('ruled/port', '1');
+  await assert.rejects(client.put('ruled/port', 'x'), SchemaError);
+  await assert.rejects(client.put('ruled/other', 'x'), QuotaError);
+});
+
+test('a failure counts the attempt, also during a stop or after a loss', async () => {
+  await using client = open({ onError: () => undefined });
+  const [queue, stop] = [client.queue('counted', { ttlMs: 3000, retryDelayMs: 1 }), new AbortController()];
+  await queue.add('x');
+  await queue.work((job) => {
+    while (job.held) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    stop.abort();
+    throw new Error('own');
+  }, { signal: stop.signal });
+  await (await queue.claim())?.[Symbol.asyncDispose]();
+  assert.equal((await queue.claim())?.attempt, 3);
+});
+
+test('the loss of a lock keeps the error of the action', async () => {
+  const [client, own] = [open(), new Error('own')];
+  const result = client.withLock('kept', () => client.close().then(() => Promise.reject(own)));
+  await assert.rejects(result, (error) => error instanceof LostError && error.cause === own);
+});
