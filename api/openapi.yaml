@@ -235,8 +235,8 @@ paths:
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getClusterSchemas
     put:
-      summary: Create or replace the schema of a prefix. Existing keys are not checked.
-      description: Requires the role root or concord:cluster.
+      summary: Create or replace the schema of a prefix. Only a strict schema checks existing keys.
+      description: The caller must manage the cluster, or own the schema.
       requestBody:
         required: true
         content:
@@ -251,7 +251,7 @@ paths:
       operationId: putClusterSchemas
     delete:
       summary: Remove the schema of a prefix.
-      description: Requires the role root or concord:cluster.
+      description: The caller must manage the cluster, or own the schema.
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, example: app/, description: The exact prefix.}
       responses:
@@ -1287,6 +1287,48 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: patchClusterSecretKeys
+  /v1/readers:
+    get:
+      summary: List the programs that report on keys with a prefix.
+      parameters:
+        - {name: prefix, in: query, schema: {type: string}, example: app/, description: The caller needs the permission to read it.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ConfigReaders'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getReaders
+    put:
+      summary: Report the revision that a program uses, and the revision that it has rejected.
+      description: The caller needs the permission to read the keys. Repeat the request every 5 seconds; a report expires after 20.
+      parameters:
+        - {name: id, in: query, required: true, schema: {type: string}, example: 4f1c9a, description: 1 to 64 random letters and digits for each process.}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/ConfigReader'}, example: {"name": "web", "prefixes": ["app/"], "revision": 17}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ReaderID'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putReaders
+    delete:
+      summary: Remove a report of the caller.
+      parameters:
+        - {name: id, in: query, required: true, schema: {type: string}, example: 4f1c9a, description: 1 to 64 random letters and digits for each process.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ReaderID'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteReaders
   /v1/login:
     post:
       summary: Check a password or a token, and store the token in a cookie.
@@ -2167,6 +2209,7 @@ components:
         prefix: {type: string, description: It ends with a slash.}
         document: {type: string, description: The text of a JSON Schema. A request needs it.}
         warn: {type: boolean, description: 'Whether violations are accepted, and only counted and logged.'}
+        strict: {type: boolean, description: Whether each write is judged by the whole prefix afterwards.}
     PlannedWrites:
       type: object
       required: [writes]
@@ -3063,6 +3106,29 @@ components:
         prefixes: {type: array, items: {type: string}}
         patterns: {type: array, items: {type: string}, description: 'Each matches a whole key, or its rest after a slash. * stands for any text.'}
         remove: {type: boolean}
+    ConfigReaders:
+      type: object
+      required: [readers]
+      properties:
+        readers: {type: array, items: {$ref: '#/components/schemas/ConfigReader'}}
+    ConfigReader:
+      type: object
+      required: [name, revision]
+      properties:
+        id: {type: string}
+        caller: {type: string}
+        name: {type: string}
+        instance: {type: string}
+        prefixes: {type: array, items: {type: string}}
+        keys: {type: array, items: {type: string}}
+        revision: {type: integer, format: int64}
+        rejected: {type: integer, format: int64}
+        reason: {type: string}
+    ReaderID:
+      type: object
+      required: [id]
+      properties:
+        id: {type: string}
     Login:
       type: object
       description: Either user and password, or token.

@@ -145,3 +145,9 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	}
 	t.DialContext, t.DialTLSContext = checked(t.DialContext), checked(t.DialTLSContext)
 }
+
+// RespondingCluster returns the cluster at the current endpoint, or 0 if it does not respond. It needs no valid credentials.
+func (c *Client) RespondingCluster(ctx context.Context) kv.ClusterID {
+	id, _ := anonymousClusterID(context.WithValue(ctx, checkingKey{}, true), c.current.Load().conn.Load())
+	return id
+}

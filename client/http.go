@@ -227,3 +227,11 @@ func responseTooLarge(address, method, path string) error {
 	}
 	return kv.WithNextStep(err, "request less data at a time")
 }
+
+// sinceVersion explains the error of a route that older members lack, and that otherwise never returns [kv.NotFound].
+func sinceVersion(err error, version string) error {
+	if err != nil && kv.CodeOf(err) == kv.NotFound {
+		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")
+	}
+	return err
+}

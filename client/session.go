@@ -2,6 +2,9 @@ package client
 
 import (
 	"context"
+	"crypto/pbkdf2"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -176,4 +179,19 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[str
 		return failed == nil, failed
 	}
 	return false, err
+}
+
+// CredentialID returns a text that is equal for clients with the same credentials. It is a slow hash, because a password can be weak.
+func (c *Client) CredentialID() string {
+	secret, salt, rounds := c.cfg.Password, "concord "+c.cfg.User, 100_000
+	if c.cfg.User == "" {
+		rounds = 1
+		if shown := c.session.current(); shown != nil {
+			secret = (*shown)[rpctypes.TokenFieldNameGRPC]
+		} else if t := c.cfg.tls(); t != nil && len(t.Certificates) > 0 && t.Certificates[0].Leaf != nil {
+			salt += t.Certificates[0].Leaf.Subject.String()
+		}
+	}
+	id, _ := pbkdf2.Key(sha256.New, secret, []byte(salt), rounds, 16) // fails only in the mode FIPS 140-only; all IDs are then equal
+	return hex.EncodeToString(id)
 }

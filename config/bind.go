@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -20,12 +21,16 @@ type Binding[T any] struct {
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the binding no longer follows the keys
 	hasValue atomic.Bool
+	source   source
 
 	mu       sync.Mutex
 	value    T
 	revision kv.Revision // of value
 	err      error       // of the newest state
 	changed  chan struct{}
+	rejected kv.Revision // of the newest state, if it is invalid
+	reporter *report.Reporter
+	ended    bool
 }
 
 // Bind fills a struct with the values of the keys that start with prefix. It updates the struct after each
@@ -81,7 +86,7 @@ func validate(value any) error {
 // bind returns a binding without a cache. The parameters prefix and single have the
 // same meaning as in the function follow.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
-	return start(ctx, func(ctx context.Context, b *Binding[T]) error {
+	return start(ctx, source{ctx, s, prefix, single}, func(ctx context.Context, b *Binding[T]) error {
 		for view, err := range follow(ctx, s, prefix, single) {
 			if err != nil {
 				return err
@@ -97,12 +102,13 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 }
 
 // start calls run in a goroutine, and waits until it has set a value or has returned the reason for its end.
-func start[T any](ctx context.Context, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
+func start[T any](ctx context.Context, from source, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
-	b := &Binding[T]{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
+	b := &Binding[T]{source: from, cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
 	first := b.changed
 	go func() {
 		defer close(b.done)
+		defer b.endReport()
 		b.set(nil, 0, run(ctx, b))
 	}()
 	<-first
@@ -116,7 +122,7 @@ func start[T any](ctx context.Context, run func(context.Context, *Binding[T]) er
 // setResult stores the result of decoding the keys. After an error, the previous value remains.
 func (b *Binding[T]) setResult(value T, revision kv.Revision, err error) {
 	if err != nil {
-		b.set(nil, 0, err)
+		b.set(nil, revision, err)
 	} else {
 		b.set(&value, revision, nil)
 	}
@@ -130,6 +136,10 @@ func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 		b.hasValue.Store(true)
 		b.value, b.revision = *value, revision
 	}
+	if b.rejected = 0; value == nil {
+		b.rejected = revision
+	}
+	b.reporter.Update(b.describe)
 	close(b.changed)
 	b.changed = make(chan struct{})
 }

@@ -44,23 +44,23 @@ func (e *CachedError) Unwrap() error { return e.Err }
 // BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
 // its values are invalid, the binding uses the saved keys until the store provides valid ones.
 //
-// A file that is damaged, or is for another cluster or prefix, is not used. If the store denies access, the saved keys are
-// erased. BindCached returns an error if the path contains a file that is not a cache.
+// A file that is damaged, or is for another cluster or prefix, is not used. If the cluster of the file rejects its credential,
+// the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{prefix: prefix, read: (*keymirror.Snapshot).Prefix, decode: fieldDecoder(prefix, defaults)}
+	f := &cachedFollower[T]{prefix: prefix, decode: fieldDecoder(prefix, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
 }
 
 // BindJSONCached is like [BindJSON], with a file as in [BindCached].
 func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{prefix: key, read: (*keymirror.Snapshot).Key, decode: jsonDecoder(key, defaults)}
+	f := &cachedFollower[T]{prefix: key, single: true, decode: jsonDecoder(key, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
 // cachedFollower updates a binding and its cache. It reads the keys after each change, because a watch does not identify its cluster.
 type cachedFollower[T any] struct {
 	prefix string
-	read   func(*keymirror.Snapshot, context.Context, string) ([]kv.KeyValue, error)
+	single bool
 	decode func(*View) (T, error)
 	cache  *lastgood.Cache
 
@@ -82,10 +82,10 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	if f.cache, err = lastgood.Open(s, o); err != nil {
 		return nil, err
 	}
-	return start(ctx, func(ctx context.Context, b *Binding[T]) error {
+	return start(ctx, source{ctx, s, f.prefix, f.single}, func(ctx context.Context, b *Binding[T]) error {
 		defer f.cache.Close()
 		keys := keymirror.NewTracker(s)
-		keys.OnError = f.cache.EraseIfDenied
+		keys.Review = f.cache.Review
 		defer keys.Close()
 		for ctx.Err() == nil {
 			if err := f.update(ctx, keys, b); err != nil && ctx.Err() == nil {
@@ -156,7 +156,11 @@ func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause e
 }
 
 func (f *cachedFollower[T]) view(ctx context.Context, s *keymirror.Snapshot) (*View, error) {
-	keys, err := f.read(s, ctx, f.prefix)
+	read := s.Prefix
+	if f.single {
+		read = s.Key
+	}
+	keys, err := read(ctx, f.prefix)
 	view := &View{Revision: s.Revision(), Keys: map[string]kv.KeyValue{}}
 	for _, k := range keys {
 		view.Keys[string(k.Key[len(f.prefix):])] = k

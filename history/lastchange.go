@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -91,8 +92,8 @@ func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 
 // examine returns the revisions to revert, or nil if the search continues with earlier records.
 func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
-	if a := record.Admin; a != nil && a.Action == "schema override" { // it accompanies a change of keys
-		return nil, nil
+	if a := record.Admin; a != nil && (a.Action == "schema override" || strings.HasSuffix(a.Details, schemakey.AuditNote)) {
+		return nil, nil // it accompanies a change of keys
 	} else if a != nil {
 		return nil, inDoubt(nil, "the caller's last change, %q, cannot be undone", strings.TrimSpace(a.Action+" "+a.Target))
 	}

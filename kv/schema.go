@@ -11,6 +11,12 @@ const (
 	MaxTotalSchemaBytes = 16 << 20
 )
 
+// MaxStrictKeys and MaxStrictBytes limit the keys, and the size of keys and values, of a prefix with a strict [Schema].
+const (
+	MaxStrictKeys  = 2000
+	MaxStrictBytes = 4 << 20
+)
+
 // Errors of schemas.
 var (
 	// ErrSchemaViolation: a write does not match the [Schema] of its prefix, and the transaction has changed nothing.
@@ -27,6 +33,8 @@ type Schema struct {
 	Document string
 	// Warn accepts violations. The member counts and logs them.
 	Warn bool
+	// Strict accepts a write only if the whole prefix is valid or empty afterwards. Nothing is exempt. It needs feature level 4.
+	Strict bool
 }
 
 // Violation describes a write that does not match a [Schema]. It does not contain the value.
@@ -52,6 +60,7 @@ func (v Violation) String() string {
 
 // SchemaCompiler returns the function that checks a put, or the deletion of one key, against a schema. That function
 // returns nil for a valid write, and is safe for concurrent use. Package schema has the implementation.
+// For a strict schema, the function instead receives a transaction that puts all keys of the prefix.
 type SchemaCompiler func(Schema) (check func(*Op) *Violation, err error)
 
 // SchemaAdmin manages schemas. Changes need feature level 3 and the right [ManageCluster]. Without this right, a caller
@@ -61,7 +70,7 @@ type SchemaAdmin interface {
 	Schemas(ctx context.Context) ([]Schema, error)
 	// Schema returns [ErrSchemaNotFound] unless exactly this prefix has a schema.
 	Schema(ctx context.Context, prefix string) (Schema, error)
-	// SetSchema creates or replaces a schema. It does not check existing keys. It fails if the prefix contains that of
+	// SetSchema creates or replaces a schema. Only a strict one checks existing keys. It fails if the prefix contains that of
 	// another schema, or is contained in it.
 	SetSchema(ctx context.Context, s Schema) error
 	RemoveSchema(ctx context.Context, prefix string) error

@@ -11,11 +11,14 @@ import (
 
 // Compile is a [kv.SchemaCompiler]. It never reads files or the network.
 func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
-	compiled, err := keyschema.Compile([]byte(s.Document))
+	compiled, err := keyschema.CompileMode([]byte(s.Document), s.Strict)
 	if err != nil {
 		return nil, err
 	}
 	return func(op *kv.Op) *kv.Violation {
+		if op.Kind == kv.OpTxn {
+			return checkAll(compiled, s.Prefix, op.Txn.Success)
+		}
 		var v *keyschema.Violation
 		optional := ""
 		if name := string(op.Key[len(s.Prefix):]); op.Kind == kv.OpPut {
@@ -30,4 +33,17 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 		}
 		return &kv.Violation{Key: string(op.Key), Rule: v.Rule, Expected: v.Expected, Warn: s.Warn, OptionalMap: optional}
 	}, nil
+}
+
+// checkAll returns the first violation of all keys of a prefix.
+func checkAll(compiled *keyschema.Schema, prefix string, puts []kv.Op) *kv.Violation {
+	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
+	for i := range puts {
+		name := string(puts[i].Key[len(prefix):])
+		d.Keys[name] = keyschema.Key{Name: name, Value: puts[i].Value}
+	}
+	if all := compiled.CheckAll(d); len(all) > 0 {
+		return &kv.Violation{Key: prefix + all[0].Name, Rule: all[0].Rule, Expected: all[0].Expected}
+	}
+	return nil
 }

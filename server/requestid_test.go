@@ -103,6 +103,7 @@ func TestWriteHeaders(t *testing.T) {
 	for range 2 {
 		b.expect("PUT /v1/keys/a", "Idempotency-Key: x", "1", 201, `{"revision":2}`)
 		b.expect("PUT /v1/keys/b", "Idempotency-Key: x", "1", 201, `{"revision":3}`)
+		b.expect("PUT /v1/keys/b", "Idempotency-Key: x", "other", 422, "")
 	}
 	b.expect("PUT /v1/keys/a", requestID(100), "2", 200, "")
 	b.expect("PUT /v1/keys/a?request-id=0123456789abcdef:100", "", "2", 200, `{"revision":4}`)

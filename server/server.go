@@ -147,12 +147,12 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 		log.Warn("the server refuses some functions, because a wrapper of the member hides them or changes keys or values",
 			"functions", found.Hidden)
 	}
-	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Access: found.Access}
+	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Wiring: found}
 }
 
 func (s *Server) auditLogLevel(ctx context.Context, level string) {
-	if s.member.Access != nil {
-		s.member.Access.Audit(ctx, "log-level change", s.member.Cluster.Status().Member.String(), level)
+	if s.member.Wiring.Access != nil {
+		s.member.Wiring.Access.Audit(ctx, "log-level change", s.member.Cluster.Status().Member.String(), level)
 	}
 }
 
@@ -162,7 +162,8 @@ func (s *Server) newHTTPServer() *http.Server {
 	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
 	more := adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger, s.auditLogLevel)
 	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute())
-	more = append(more, adminapi.AccessRoutes(wiring.Member{Capabilities: s.member.Caps, Access: s.member.Access})...)
+	more = append(more, adminapi.AccessRoutes(s.member.Wiring)...)
+	more = append(more, adminapi.ReaderRoutes(s.member.Wiring.Readers)...)
 	s.router.AddAPI(s.member.Store, append(more, s.joinRoutes()...)...)
 	pages.AddIndex(s.router, cfg.Console)
 	pages.AddHealth(s.router, s.ready)

@@ -88,7 +88,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		}},
 		{"Configuration:", constructors{
 			config.NewApplyCommand, config.NewDumpCommand, config.NewLoadCommand, config.NewEditCommand, config.NewRunCommand,
-			config.NewTemplateCommand, config.NewSchemaCommand,
+			config.NewTemplateCommand, config.NewSchemaCommand, config.NewReadersCommand,
 		}},
 		{"Service discovery:", constructors{services.NewServiceCommand, services.NewDNSCommand}},
 		{"Start members:", constructors{

@@ -2,6 +2,7 @@ package member
 
 import (
 	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/readers"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -23,5 +24,5 @@ func (n *Node) Capabilities() kv.Capabilities {
 
 // Wiring returns all functions that a server can use.
 func (n *Node) Wiring() wiring.Member {
-	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access}
+	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}}
 }

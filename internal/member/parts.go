@@ -93,7 +93,7 @@ func (n *Node) levelAdmin() *levels.Admin {
 
 func (n *Node) newRulesHost() *rules.Host {
 	return &rules.Host{
-		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize,
+		Machine: n.machine, Log: n.log, Compile: n.cfg.CompileSchema, Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize, Txn: n.Txn,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) (any, error) {
 			if err := n.conflictError(); err != nil {
 				return nil, err

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -128,6 +129,9 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 		if err := n.reserveResult(t); err != nil {
 			return kv.TxnResult{}, err
 		}
+	}
+	if requestid.IsFingerprint(t.ID.Seq) && n.machine.Settings().Level < machine.Level4 {
+		t.ID.Seq = 1
 	}
 	write := n.writeTxn
 	if size > machine.DirectBytes {

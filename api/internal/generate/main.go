@@ -59,7 +59,7 @@ func routes() []httpapi.Route {
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil, nil), keysapi.Routes(keysapi.Config{}),
 		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
-		adminapi.AccessRoutes(wiring.Member{}),
+		adminapi.AccessRoutes(wiring.Member{}), adminapi.ReaderRoutes(nil),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
 		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
 	)

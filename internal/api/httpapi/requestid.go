@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -32,7 +33,7 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 		if strings.Trim(keys[0], `"`) == "" || len(keys[0]) > maxIdempotencyKey {
 			return id, Invalid("the header Idempotency-Key must have 1 to 255 bytes", "send a random text, such as a UUID")
 		}
-		id = kv.RequestID{Client: wire.HTTPClientID(user, r.Method+" "+r.URL.RequestURI()+" "+keys[0]), Seq: 1}
+		id = kv.RequestID{Client: wire.HTTPClientID(user, r.Method+" "+r.URL.RequestURI()+" "+keys[0]), Seq: requestid.Fingerprint(nil)}
 		return id, r.Member.idempotencyKeys.admit(user, id.Client, keysPerUser)
 	}
 	parts := requestIDPattern.FindStringSubmatch(cmp.Or(r.Header.Get(wire.RequestIDHeader), r.Params.Text(wire.RequestIDParam)))
@@ -50,7 +51,11 @@ func (r *Request) Seed() []byte {
 	if r.once == nil {
 		return nil
 	}
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(r.once.id.Client[:], r.once.id.Seq))
+	seq := r.once.id.Seq
+	if requestid.IsFingerprint(seq) {
+		seq = 1
+	}
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(r.once.id.Client[:], seq))
 	return sum[:]
 }
 

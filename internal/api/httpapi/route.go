@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/internal/text/spelling"
 	"github.com/concord-kv/concord/kv"
 )
@@ -148,6 +149,9 @@ func (r *Request) ReadBody() ([]byte, error) {
 	case err != nil:
 		return nil, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the request body is incomplete: %w; nothing was done", err),
 			"send the request again")
+	}
+	if r.once != nil && requestid.IsFingerprint(r.once.id.Seq) {
+		r.once.id.Seq = requestid.Fingerprint(out.Bytes())
 	}
 	return out.Bytes(), nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/history"
+	"github.com/concord-kv/concord/internal/layout/requestid"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,7 +22,7 @@ var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the form
 var ErrOtherCluster = &kv.Error{Code: kv.FailedPrecondition, Message: "the request is for another cluster"}
 
 // ErrRequestIDReused is the error of an HTTP request whose ID has the result of other operations.
-var ErrRequestIDReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different request has used this request ID; nothing was done"}
+var ErrRequestIDReused = requestid.ErrReused
 
 // errorTable has one row for each error variable of package kv. It is searched from the top with
 // errors.Is, so the row of an error must be above the rows of the errors that it wraps. Clients depend

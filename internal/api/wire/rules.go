@@ -8,6 +8,8 @@ import (
 
 var rulePrefix = []Param{{Name: "prefix", Required: true, Example: "app/", Description: "The exact prefix."}}
 
+const schemaRight = "The caller must manage the cluster, or own the schema."
+
 // The endpoints for quotas and schemas.
 var (
 	GetQuotas = Endpoint[None, Quotas]{
@@ -31,13 +33,14 @@ var (
 		Description: GetQuotas.Description,
 	}
 	SetSchema = Endpoint[KeySchema, KeySchema]{
-		Method: http.MethodPut, Path: "/v1/cluster/schemas", Right: kv.ManageCluster, MaxBody: 7 * kv.MaxSchemaBytes,
-		Summary: "Create or replace the schema of a prefix. Existing keys are not checked.",
-		Example: `{"prefix": "app/", "document": "{\"required\": [\"port\"]}"}`,
+		Method: http.MethodPut, Path: "/v1/cluster/schemas", Right: kv.AnyUser, MaxBody: 7 * kv.MaxSchemaBytes,
+		Summary:     "Create or replace the schema of a prefix. Only a strict schema checks existing keys.",
+		Description: schemaRight,
+		Example:     `{"prefix": "app/", "document": "{\"required\": [\"port\"]}"}`,
 	}
 	RemoveSchema = Endpoint[None, RemovedRule]{
-		Method: http.MethodDelete, Path: "/v1/cluster/schemas", Right: kv.ManageCluster, Params: rulePrefix,
-		Summary: "Remove the schema of a prefix.",
+		Method: http.MethodDelete, Path: "/v1/cluster/schemas", Right: kv.AnyUser, Params: rulePrefix,
+		Summary: "Remove the schema of a prefix.", Description: schemaRight,
 	}
 	CheckWrites = Endpoint[PlannedWrites, Violations]{
 		Method: http.MethodPost, Path: "/v1/cluster/schemas/check", Right: kv.AnyUser, MaxBody: 2 << 20,
@@ -83,6 +86,7 @@ type KeySchema struct {
 	Prefix   string `json:"prefix" doc:"It ends with a slash."`
 	Document string `json:"document,omitempty" doc:"The text of a JSON Schema. A request needs it."`
 	Warn     bool   `json:"warn,omitempty" doc:"Whether violations are accepted, and only counted and logged."`
+	Strict   bool   `json:"strict,omitempty" doc:"Whether each write is judged by the whole prefix afterwards."`
 }
 
 // KeySchemas is a list of schemas.

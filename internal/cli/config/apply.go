@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -47,6 +49,11 @@ type applyOptions struct {
 	inputs
 	prefix, name                string
 	prune, adopt, check, dryRun bool
+	wait                        time.Duration
+	undoIf                      []string
+	schemaFile                  string
+	// schema is the content of schemaFile, and oldSchema the stored one. Both can be nil.
+	schema, oldSchema *kv.Schema
 }
 
 // NewApplyCommand returns the command 'concord apply'.
@@ -59,7 +66,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		Example: "  concord apply -f config/ --prefix app/\n  concord apply -f app.yaml --prefix app/ --prune\n" +
 			"  concord apply -f base.yaml -f prod.yaml --prefix app/ --check\n" +
 			"  concord apply -f application.yml --document base --document spring.config.activate.on-profile=prod --prefix app/",
-		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("prefix", "name")),
+		Annotations: cmdutil.Properties(cmdutil.WritesKeys, cmdutil.SingleValue("prefix", "name", "schema")),
 	}
 	flags := cmd.Flags()
 	flags.VarP(&opts.files, "file", "f", "directory or file with the configuration; - means standard input; can be repeated")
@@ -74,6 +81,10 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	flags.BoolVar(&opts.adopt, "adopt", false, "take over the keys in the files that exist already, so that a later --prune can delete them")
 	flags.BoolVar(&opts.check, "check", false, "change nothing; if there are differences, the exit code is 4")
 	flags.BoolVar(&opts.dryRun, "dry-run", false, "change nothing and display the differences")
+	flags.StringVar(&opts.schemaFile, "schema", "", "also set the schema of the prefix to this file, in the same change; a new one is strict")
+	flags.Var(duration.Flag(&opts.wait, 0), "wait", "fail unless all programs that report on the keys accept them within this time")
+	flags.StringArrayVar(&opts.undoIf, "undo-if", nil,
+		"with --wait, undo the change if this reader rejects it: NAME or NAME@CALLER, in which * means any text; can be repeated")
 	env.AddYesFlag(flags)
 	env.AddValueFlags(flags)
 	_ = cmd.MarkFlagFilename("file") // fails only for unknown flags
@@ -81,6 +92,9 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, []string{"value", "json"}, func(ctx context.Context, _ []string) error {
 		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
+		}
+		if flags.Changed("wait") && opts.wait == 0 {
+			return clierr.Usagef("--wait must be positive")
 		}
 		if !flags.Changed("name") {
 			opts.name = opts.prefix
@@ -108,6 +122,13 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 	if o.check && o.dryRun {
 		return clierr.Usagef("--check and --dry-run cannot be combined")
 	}
+	if o.wait < 0 || o.wait == 0 && len(o.undoIf) > 0 {
+		return clierr.Usagef("--wait must not be negative, and --undo-if requires it")
+	}
+	if o.wait > 0 && (o.check || o.dryRun) {
+		fmt.Fprintln(env.Err, "note: nothing is written, so --wait has no effect")
+		o.wait = 0
+	}
 	file, err := o.read(env.Streams, o.prune)
 	if err != nil {
 		return err
@@ -118,6 +139,9 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 			output.Printable([]byte(o.prefix+entries[0].Key)))
 	}
 	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) error {
+		if err := o.loadSchema(ctx, env, s); err != nil {
+			return err
+		}
 		p, err := o.plan(ctx, s, file)
 		if err != nil {
 			return err
@@ -128,18 +152,24 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if err := checkSchemas(ctx, env.Err, s, o, file, p); err != nil {
 			return err
 		}
-		if o.check || o.dryRun || p.Empty() {
-			if err := printChanges(&env.Printer, p, 0); err != nil || !o.check || len(p.Changes) == 0 {
-				return err
-			}
+		if !o.check && !o.dryRun && !p.Empty() {
+			return commitPlan(ctx, env, s, o, file, p)
+		}
+		if err := printChanges(&env.Printer, p, 0); err != nil {
+			return err
+		} else if o.check && len(p.Changes) > 0 {
 			return clierr.Exit(clierr.ExitConflict)
 		}
-		return commitPlan(ctx, env, s, o, file, p)
+		readers, err := startRollout(ctx, env, s, o) // a repeated pipeline must fail again
+		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
 }
 
 func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {
 	p, err := apply.New(ctx, s, apply.Request{Prefix: o.prefix, Entries: file.Entries, Name: o.name, Prune: o.prune, Adopt: o.adopt})
+	if err == nil && o.schema != nil {
+		err = p.SetSchema(ctx, s, o.oldSchema, o.schema)
+	}
 	if err == nil {
 		slices.SortFunc(p.Changes, func(a, b apply.Change) int { return cmp.Compare(a.Key, b.Key) })
 	}

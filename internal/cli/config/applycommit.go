@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,13 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 			return err
 		}
 	}
+	readers, err := startRollout(ctx, env, s, o)
+	if err != nil {
+		return err
+	}
+	if err := o.prepareSchema(ctx, s, p); err != nil {
+		return err
+	}
 	revision, err := commitChecked(ctx, env, s, o, file, p)
 	switch {
 	case errors.Is(err, apply.ErrConflict):
@@ -39,13 +47,13 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 		return err
 	}
 	if env.Format == "json" {
-		return printChanges(&env.Printer, p, revision)
+		return cmp.Or(printChanges(&env.Printer, p, revision), readers.await(ctx, p, revision))
 	}
 	fmt.Fprintf(env.Err, "OK, revision %d\n", revision)
 	if len(p.Changes) > 0 {
 		env.HintUndo(ctx, s, revision)
 	}
-	return nil
+	return readers.await(ctx, p, revision)
 }
 
 func isTooLarge(err error) bool {
@@ -60,7 +68,7 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	const attempts = 20
 	pause := retry.Backoff{First: 10 * time.Millisecond, Max: 300 * time.Millisecond}
 	for p, attempt := shown, 1; ; attempt++ {
-		if attempt > 1 || env.Interactive() {
+		if attempt > 1 || env.Interactive() || o.schema != nil {
 			if p, err = checkAgain(ctx, env, c, o, file, shown); err != nil {
 				return 0, err
 			}

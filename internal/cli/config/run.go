@@ -7,26 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/lastgood"
+	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
-	"github.com/concord-kv/concord/internal/keys/retry"
-	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -42,8 +38,9 @@ Repeat --prefix to merge several prefixes. If they contain the same name, the la
 After a change of the keys, the command restarts the program. With --signal, it sends a
 signal to the program instead. It first waits for a random time, so that not all machines
 restart the program at the same time. All values are always from the same revision. If the
-new keys are invalid or fail --check, the program continues with the old values. With --cache,
-the program can also start with its last good values, even while the cluster is unavailable.
+new keys are invalid or fail --check, the program continues with the old values. With --settle,
+a program that fails after a change returns to its previous values. With --cache, it can also
+start with its last good values, even while the cluster is unavailable.
 
 With --files and --signal, the files are symbolic links, and the command replaces all of
 them in one atomic step. The link DIR/.current refers to a directory whose files never change.
@@ -59,7 +56,8 @@ type runOptions struct {
 	prefixes                layers
 	files, signal           string
 	checkCommand, cacheFile string
-	checkTimeout            time.Duration
+	ready, report           string
+	checkTimeout, settle    time.Duration
 	access                  accessFlags
 	keepNames               bool
 	randomDelay, grace      time.Duration
@@ -74,7 +72,7 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 		Long: runHelp, Args: cobra.MinimumNArgs(1),
 		Example: "  concord run --prefix app/ -- ./app --verbose\n  concord run --prefix nginx/ --files /run/web --signal HUP -- " +
 			"nginx -c /run/web/nginx.conf -g 'daemon off;'",
-		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files", "check", "cache")),
+		Annotations: cmdutil.Properties(cmdutil.LongRunning, cmdutil.SingleValue("files", "check", "cache", "ready")),
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // flags after PROGRAM belong to the program
@@ -87,8 +85,11 @@ func NewRunCommand(std cmdutil.Streams) *cobra.Command {
 	flags.Var(duration.Flag(&opts.grace, 10*time.Second), "grace", "time from SIGTERM to SIGKILL when the program is restarted")
 	flags.StringVar(&opts.checkCommand, "check", "",
 		"shell command that must accept new values; it receives their variables, or with --files their directory as {}")
-	flags.Var(duration.Flag(&opts.checkTimeout, 30*time.Second), "command-timeout", "time limit of --check; 0 means no limit")
+	flags.Var(duration.Flag(&opts.checkTimeout, 30*time.Second), "command-timeout", "time limit of --check and --ready; 0 means no limit")
 	flags.StringVar(&opts.cacheFile, "cache", "", cacheUsage)
+	flags.Var(duration.Flag(&opts.settle, 0), "settle", "return to the previous values if the program fails within this time after a change")
+	flags.StringVar(&opts.ready, "ready", "", "shell command that must succeed at the end of --settle")
+	flags.StringVar(&opts.report, "report", "", reportUsage)
 	env.AddConnectionFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return runProgram(cmd.Context(), env, &opts, args)
@@ -107,6 +108,8 @@ func (o *runOptions) check() error {
 	case o.files != "" && o.checkCommand != "" && !strings.Contains(o.checkCommand, "{}"):
 		return clierr.Usage(errors.New("--check does not contain {}, so it would check the old files"),
 			"Write {} for the directory of the new files, for example --check 'nginx -t -c {}/nginx.conf'.")
+	case o.settle < 0 || o.settle == 0 && o.ready != "":
+		return clierr.Usagef("--settle must not be negative, and --ready requires it")
 	case o.files != "" && o.keepNames:
 		return clierr.Usagef("--files and --keep-names cannot be combined")
 	case o.files == "" && o.access != (accessFlags{}):
@@ -128,9 +131,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	if err != nil {
 		return err
 	}
-	var reload os.Signal
+	var signal os.Signal
 	if o.signal != "" {
-		if reload, err = parseSignal(o.signal); err != nil {
+		if signal, err = parseSignal(o.signal); err != nil {
 			return err
 		}
 	}
@@ -141,9 +144,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") { // not an error, because it can be JSON
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
-	return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) (err error) {
 		r := runner{
-			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: reload, signals: make(chan os.Signal, 1),
+			std: env.Streams, runOptions: o, keys: keymirror.NewTracker(s), program: program, reload: signal, signals: make(chan os.Signal, 1),
 			dir: keyfiles.Files{Dir: o.files, Access: access}, noted: map[string]bool{}, profile: env.ProfileVariables(),
 		}
 		defer r.keys.Close()
@@ -152,7 +155,9 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 			return err
 		}
 		defer r.cache.Close()
-		r.keys.OnError = r.cache.EraseIfDenied
+		r.keys.Review = r.cache.Review
+		r.setLoop(newLoop(ctx, env, s, r.keys, "run", o.report))
+		defer func() { r.loop.Reporter.Close(err != nil && ctx.Err() == nil) }()
 		if err := r.loadFirst(ctx); err != nil {
 			return err
 		}
@@ -188,10 +193,14 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
-	// working is the configuration of the last start.
-	working []configfile.Entry
-	// unsaved is the source of entries until the program has started with them. It is nil for old values.
-	unsaved *keymirror.Snapshot
+	// previous is the configuration to which the program can return, or nil. mayUseCache is true until there was one.
+	previous    []configfile.Entry
+	mayUseCache bool
+	// failed contains the last values with which the program has failed, and failure the cause.
+	failed   map[string]string
+	failure  error
+	restarts bool // the running process must end for new values
+	loop     *reload.Loop
 	// revision and cluster are those of the last read.
 	revision kv.Revision
 	cluster  kv.ClusterID
@@ -218,117 +227,6 @@ func (r *runner) notePrefixes() {
 	}
 }
 
-// errRestart is the cancellation cause when 'concord run' restarts the user's program.
-var errRestart = errors.New("the configuration has changed")
-
-// run runs the user's program until it exits, and restarts it when the configuration changes.
-func (r *runner) run(ctx context.Context) error {
-	var unwritten map[string]string // the last values whose files could not be written
-	for {
-		entries := r.entries
-		env, err := r.environment(entries)
-		if err == nil {
-			err = r.writeFiles()
-		}
-		if err != nil {
-			// The disk can fill after prepareFiles. Each attempt restarts the program, so the same values get only one more.
-			if values := r.received(entries); !maps.Equal(values, unwritten) {
-				unwritten = values
-				r.keys.SetChanged()
-			}
-			if err := r.loadOld(ctx, err); err != nil {
-				return err
-			}
-			continue
-		}
-		running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
-		watching, endWatch := context.WithCancel(ctx)
-		var follower sync.WaitGroup
-		cmd := exec.Command(r.program[0], r.program[1:]...)
-		cmd.Env = append(append(os.Environ(), r.profile...), env...)
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = r.std.In, r.std.Out, r.std.Err
-		status, err := childprocess.Run(running, cmd, childprocess.Options{
-			Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals,
-			OnStart: func() { follower.Go(func() { r.follow(watching, stop) }) },
-		})
-		endWatch()
-		follower.Wait()
-		restart := errors.Is(context.Cause(running), errRestart)
-		stop(nil)
-		if errors.Is(err, syscall.E2BIG) {
-			err = r.loadOld(ctx, errors.New("the values are too large for environment variables; use --files"))
-			restart = err == nil
-		} else if err == nil {
-			r.working = entries
-		}
-		if restart && ctx.Err() == nil {
-			continue
-		}
-		if err != nil && ctx.Err() == nil {
-			fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
-		}
-		status.Raise()
-		if status.Code == 0 {
-			return nil
-		}
-		return clierr.Exit(status.Code)
-	}
-}
-
-// follow waits for changes of the keys. After a change, it either sends a signal to the user's
-// program, or calls the function stop so that the program restarts.
-func (r *runner) follow(ctx context.Context, stop context.CancelCauseFunc) {
-	if r.unsaved != nil {
-		r.cache.Save(r.unsaved)
-	}
-	var pause time.Duration // before a failed check or write is repeated; 0 if none has failed
-	for problems := (problemLog{out: r.std.Err}); r.awaitChange(ctx, pause); {
-		entries, snapshot, err := r.read(ctx)
-		if err == nil {
-			_, err = r.environment(entries)
-		}
-		revision, same := snapshot.Revision(), maps.Equal(r.received(entries), r.received(r.entries))
-		if err == nil && !same {
-			err, pause = r.runCheck(ctx, entries), nextPause(pause)
-		}
-		changed := err == nil && ctx.Err() == nil && (!same || r.files != "" && r.dir.Outdated(r.entries, revision))
-		if changed {
-			err, pause = r.prepareFiles(entries, revision), max(pause, nextPause(0))
-		}
-		switch {
-		case ctx.Err() != nil:
-			r.keys.SetChanged() // for the next start of the program
-			return
-		case err == nil:
-			pause = 0
-			problems.clear()
-		case kv.CodeOf(err) == kv.Unavailable: // cmdutil.ReportOutages reports it
-			continue
-		case errors.As(err, new(*readError)):
-			problems.printf("concord run: the new configuration cannot be read yet; the program continues: %v", err)
-			continue
-		default:
-			problems.printf("concord run: the program continues with the old configuration: %v", withoutTemporaryName(err))
-			continue
-		}
-		if !changed {
-			r.cache.Save(snapshot)
-			continue
-		}
-		if r.entries, r.revision = entries, revision; r.signal == "" {
-			fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
-			r.unsaved = snapshot
-			stop(errRestart)
-			return
-		}
-		select {
-		case r.signals <- r.reload:
-		default: // the program has yet to receive the previous signal
-		}
-		r.cache.Save(snapshot)
-	}
-}
-
 // received returns the values of the program by the names of their variables or files.
 func (r *runner) received(entries []configfile.Entry) map[string]string {
 	values := map[string]string{}
@@ -343,26 +241,6 @@ func (r *runner) nameOf(e configfile.Entry) string {
 		return e.Key
 	}
 	return variableName(e.Key)
-}
-
-// awaitChange waits for a change of the keys, but at most for limit unless it is 0, and then for the random delay.
-// It returns false if ctx ends first.
-func (r *runner) awaitChange(ctx context.Context, limit time.Duration) bool {
-	var again <-chan time.Time
-	if limit > 0 {
-		again = time.After(limit)
-	}
-	select {
-	case <-again:
-	case <-r.keys.Changed():
-	case <-ctx.Done():
-		return false
-	}
-	if !retry.Sleep(ctx, rand.N(r.randomDelay+1)) || ctx.Err() != nil {
-		r.keys.SetChanged() // for the next start of the program
-		return false
-	}
-	return true
 }
 
 // environment converts entries to sorted environment variables. With --files, it only checks that

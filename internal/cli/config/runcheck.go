@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 )
@@ -25,23 +26,24 @@ func (r *runner) loadFirst(ctx context.Context) error {
 		err = r.runCheck(ctx, entries)
 	}
 	if err == nil {
-		r.revision, r.unsaved = snapshot.Revision(), snapshot
+		r.revision, r.mayUseCache = snapshot.Revision(), true
+		r.loop.Record(reload.Result{Keys: snapshot, New: true})
 		return nil
 	}
 	return r.loadCached(ctx, err)
 }
 
-// loadOld replaces a configuration with which the program cannot start by the working one, or at the first start by that of the
+// loadOld replaces a configuration with which the program cannot run by the previous one, or at the first start by that of the
 // cache. It returns an error if there is none.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
-	working, unsaved := r.working, r.unsaved
-	r.working, r.unsaved = nil, nil
+	previous, mayUseCache := r.previous, r.mayUseCache
+	r.previous, r.mayUseCache = nil, false
 	switch {
-	case working != nil:
+	case previous != nil:
 		fmt.Fprintf(r.std.Err, "concord run: restart with the old configuration: %v\n", cause)
-		r.entries = working
+		r.entries = previous
 		return nil
-	case unsaved != nil:
+	case mayUseCache:
 		return r.loadCached(ctx, cause)
 	}
 	return cause

@@ -14,11 +14,6 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// readError is a failed request, in contrast to keys that the program cannot use.
-type readError struct{ error }
-
-func (e *readError) Unwrap() error { return e.error }
-
 // read returns the current configuration in the cluster.
 func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot *keymirror.Snapshot, err error) {
 	if r.files != "" {
@@ -43,7 +38,7 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 			err = fmt.Errorf("read the prefix %s: %w", output.Printable([]byte(prefix)), err)
 		}
 		if err != nil {
-			return nil, &readError{err}
+			return nil, err
 		}
 		layer := configfile.Layer{Name: prefix, Directory: true}
 		for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {

@@ -1,7 +1,9 @@
 package config
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -15,14 +17,15 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyschema"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
 const schemaHelp = `Attach a JSON Schema to a prefix. The schema describes the file that 'concord apply' reads:
 with the prefix app/, the property db.port describes the key app/db/port.
 
-The cluster rejects a wrong type or range, a forbidden name, and the deletion of a required
-key. Rules that relate several keys are checked only by 'concord apply'.
+With --strict, the cluster accepts a write only if the whole prefix is valid or empty afterwards.
+Without it, the cluster checks each key by itself, and only 'concord apply' checks all together.
 See /usr/share/doc/concord/docs/guides/schemas.md.`
 
 // NewSchemaCommand returns the command 'concord schema'.
@@ -36,29 +39,53 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
 		Use: "set PREFIX -f FILE", Short: "Create or replace a schema, and list the keys that violate it", Long: schemaHelp,
-		Args: cobra.ExactArgs(1), Example: "  concord schema set app/ -f app.schema.json\n  concord schema set app/ -f app.schema.json --warn",
+		Args: cobra.ExactArgs(1), Example: "  concord schema set app/ -f app.json --strict\n  concord schema set app/ -f app.schema.json --warn",
 		Annotations: cmdutil.Properties(cmdutil.Writes, cmdutil.SingleValue("file")),
 	}
-	file := cmd.Flags().StringP("file", "f", "", "file with the schema in JSON; - means standard input")
+	file := cmd.Flags().StringP("file", "f", "", "file with the schema in JSON, YAML or TOML; - means standard input")
 	warn := cmd.Flags().Bool("warn", false, "accept writes that violate the schema, and only report them")
+	strict := cmd.Flags().Bool("strict", false, "judge each write by the whole prefix, which must be valid or empty")
 	dryRun := cmd.Flags().Bool("dry-run", false, "change nothing, and list the keys that violate the schema")
 	_ = cmd.MarkFlagFilename("file") // fails only for unknown flags
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if err := cmdutil.CheckKey("prefix", args[0]); err != nil {
 			return err
-		} else if !strings.HasSuffix(args[0], "/") {
-			return clierr.Usagef("the prefix of a schema must end with a slash, as in app/")
 		}
-		document, err := readSchema(std, *file)
+		if *warn && *strict {
+			return clierr.Usagef("--warn and --strict cannot be combined")
+		}
+		s, err := loadSchemaFile(std, *file, kv.Schema{Prefix: args[0], Warn: *warn, Strict: *strict})
 		if err != nil {
 			return err
 		}
-		s, err := compileSchema(kv.Schema{Prefix: args[0], Document: document, Warn: *warn})
-		if err != nil {
-			return clierr.Usage(fmt.Errorf("%s: %w", *file, err), "Nothing was changed. See /usr/share/doc/concord/docs/reference/schemas.md.")
-		}
-		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return setSchema(ctx, env, c, s, *dryRun) })
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if old, _ := c.Schema(ctx, s.Prefix); old.Strict && !*warn && !cmd.Flags().Changed("strict") { // SetSchema reports other errors
+				return clierr.Usagef("the current schema is strict; add --strict, or --strict=false to give that up")
+			}
+			return setSchema(ctx, env, c, s, *dryRun)
+		})
 	})
+}
+
+// loadSchemaFile compiles s with the document in a file.
+func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledSchema, err error) {
+	if !strings.HasSuffix(s.Prefix, "/") {
+		return nil, clierr.Usagef("the prefix of a schema must end with a slash, as in app/")
+	}
+	if s.Document, err = readSchema(std, path); err != nil {
+		return nil, err
+	}
+	compiled, err := compileSchema(s)
+	if err != nil {
+		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. See /usr/share/doc/concord/docs/reference/schemas.md.")
+	}
+	return compiled, nil
+}
+
+func (s *compiledSchema) warnOfIgnored(w io.Writer) {
+	if ignored := s.rules.Ignored(); len(ignored) > 0 {
+		fmt.Fprintf(w, "warning: these keywords have no effect: %s\n", cmdutil.NameList(ignored[:min(len(ignored), 20)]))
+	}
 }
 
 func readSchema(std cmdutil.Streams, path string) (string, error) {
@@ -83,10 +110,14 @@ func readSchema(std cmdutil.Streams, path string) (string, error) {
 	if len(data) > limit || len(text) > kv.MaxSchemaBytes {
 		err = fmt.Errorf("a schema can have at most %s", output.FormatBytes(kv.MaxSchemaBytes))
 	} else if err == nil {
-		err = configfile.CheckDocument(configfile.JSON, []byte(text))
+		format, _ := configfile.FormatOf(path)
+		if !format.HasTypes() {
+			format = configfile.JSON
+		}
+		text, err = configfile.ToJSON(format, text)
 	}
 	if err != nil {
-		return "", clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must contain a JSON Schema in JSON.")
+		return "", clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must contain a JSON Schema in JSON, YAML or TOML.")
 	}
 	return text, nil
 }
@@ -125,21 +156,26 @@ func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compi
 		violations = s.violations(keyschema.Document{Keys: values})
 		result += "; " + output.Count(len(violations), "violation") + " in " + output.Count(len(values), "existing key")
 	}
-	if ignored := s.rules.Ignored(); len(ignored) > 0 {
-		fmt.Fprintf(env.Err, "warning: these keywords have no effect: %s\n", cmdutil.NameList(ignored[:min(len(ignored), 20)]))
+	s.warnOfIgnored(env.Err)
+	relations := []string{}
+	if !s.Strict {
+		relations = append(relations, s.rules.Relations()...)
 	}
-	relations := append([]string{}, s.rules.Relations()...)
+	var refusal error
+	if dryRun && s.Strict && len(violations) > 0 {
+		refusal = fmt.Errorf("%w: a strict schema needs a valid prefix", kv.ErrSchemaViolation)
+	}
 	if env.Format == "json" {
-		return output.PrintJSON(env.Out, map[string]any{
+		return cmp.Or(output.PrintJSON(env.Out, map[string]any{
 			"prefix": s.Prefix, "checked_keys": len(values), "violations": wire.FromViolations(violations).Violations, "only_apply": relations,
-		})
+		}), refusal)
 	}
 	if len(relations) > 0 {
 		fmt.Fprintf(env.Err, "note: only 'concord apply' fully checks the rules that relate several keys: %s\n", strings.Join(relations, ", "))
 	}
 	cmdutil.PrintViolations(env.Out, violations)
 	_, err = fmt.Fprintln(env.Out, result)
-	return err
+	return cmp.Or(err, refusal)
 }
 
 func newSchemaGetCommand(std cmdutil.Streams) *cobra.Command {
@@ -163,16 +199,48 @@ func newSchemaListCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(&cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List the prefixes that have a schema", Args: cobra.NoArgs, Example: "  concord schema ls",
 	}, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
-		all, err := cmdutil.Call(ctx, env, (*client.Client).Schemas)
-		if err != nil {
-			return err
-		} else if env.Format == "json" {
-			return output.PrintJSON(env.Out, wire.FromSchemas(all))
-		}
-		var rows [][]string
-		for _, s := range all {
-			rows = append(rows, []string{output.Printable([]byte(s.Prefix)), map[bool]string{false: "enforce", true: "warn"}[s.Warn]})
-		}
-		return output.PrintTable(env.Out, []string{"PREFIX", "MODE"}, rows)
+		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return listSchemas(ctx, env, c) })
 	})
+}
+
+func listSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client) error {
+	all, err := c.Schemas(ctx)
+	if err != nil {
+		return err
+	}
+	type listed struct {
+		wire.KeySchema
+		State string `json:"state"`
+	}
+	list, rows := []listed{}, [][]string{}
+	for _, s := range all {
+		state, err := stateOf(ctx, c, s.Prefix)
+		if err != nil && kv.CodeOf(err) != kv.PermissionDenied && !errors.Is(err, kv.ErrSchemaNotFound) {
+			return err
+		}
+		list = append(list, listed{wire.KeySchema(s), state})
+		rows = append(rows, []string{output.Printable([]byte(s.Prefix)), schemakey.Mode(&s), state})
+	}
+	if env.Format == "json" {
+		return output.PrintJSON(env.Out, map[string]any{"schemas": list})
+	}
+	return output.PrintTable(env.Out, []string{"PREFIX", "MODE", "STATE"}, rows)
+}
+
+// stateOf checks the keys of a schema.
+func stateOf(ctx context.Context, c *client.Client, prefix string) (string, error) {
+	stored, err := c.Schema(ctx, prefix)
+	s, invalid := compileSchema(stored)
+	if err != nil || invalid != nil {
+		return "unknown", err
+	}
+	switch values, err := s.readKeys(ctx, c); {
+	case err != nil:
+		return "unknown", err
+	case len(values) == 0:
+		return "empty", nil
+	case len(s.violations(keyschema.Document{Keys: values})) > 0:
+		return "invalid", nil
+	}
+	return "valid", nil
 }

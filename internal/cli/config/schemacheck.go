@@ -18,14 +18,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema checks all keys of a prefix together, which members do not.
+// compiledSchema checks all keys of a prefix together, with the types in their file.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
 }
 
 func compileSchema(s kv.Schema) (*compiledSchema, error) {
-	rules, err := keyschema.Compile([]byte(s.Document))
+	rules, err := keyschema.CompileMode([]byte(s.Document), s.Strict)
 	return &compiledSchema{s, rules}, err
 }
 
@@ -76,6 +76,10 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 	} else if err != nil && kv.CodeOf(err) != kv.Unsupported {
 		return fmt.Errorf("read the schemas: %w", err)
 	}
+	if o.schema != nil {
+		schemas = append(slices.DeleteFunc(schemas, func(s kv.Schema) bool { return s.Prefix == o.prefix }), *o.schema)
+	}
+	askMember := o.schema != nil
 	check := planCheck{notes, c, o.prefix, p, o.prune, file, map[string]bool{}}
 	keys := make([]string, 0, len(file.Entries)+len(p.Changes))
 	for _, e := range file.Entries {
@@ -91,11 +95,18 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 	var all []kv.Violation
 	for _, s := range schemas {
 		if i, _ := slices.BinarySearch(keys, s.Prefix); i < len(keys) && strings.HasPrefix(keys[i], s.Prefix) {
-			found, err := check.violations(ctx, s.Prefix)
+			found, err := check.violations(ctx, s)
 			if err != nil {
 				return fmt.Errorf("check the schema of %q: %w", s.Prefix, err)
 			}
-			all = append(all, found...)
+			all, askMember = append(all, found...), askMember || s.Strict
+		}
+	}
+	if askMember && len(all) == 0 && (o.dryRun || o.check) && !kv.AuthorOf(ctx).OverrideSchema { // it also knows the limits and the rights
+		if all, err = c.CheckWrites(ctx, p.Writes()); isTooLarge(err) || errors.Is(err, kv.ErrPermissionDenied) {
+			fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
+		} else if err != nil {
+			return err
 		}
 	}
 	cmdutil.PrintViolations(notes, all)
@@ -106,10 +117,12 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 }
 
 // violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.
-func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violation, error) {
-	stored, err := c.client.Schema(ctx, prefix)
-	if err != nil {
-		return nil, err
+func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Violation, err error) {
+	prefix := stored.Prefix
+	if stored.Document == "" {
+		if stored, err = c.client.Schema(ctx, prefix); err != nil {
+			return nil, err
+		}
 	}
 	stored.Warn = stored.Warn || kv.AuthorOf(ctx).OverrideSchema
 	s, err := compileSchema(stored)
@@ -126,17 +139,17 @@ func (c *planCheck) violations(ctx context.Context, prefix string) ([]kv.Violati
 	tolerated := map[kv.Violation]bool{}
 	for _, v := range s.violations(keyschema.Document{Keys: values}) {
 		_, exists := values[v.Key[len(prefix):]]
-		tolerated[v] = !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
+		tolerated[v] = !s.Strict && !c.own[v.Key] && (exists || !strings.HasPrefix(v.Key+"/", c.prefix))
 	}
 	replacesAll := (c.prune || len(values) == 0) && strings.HasPrefix(prefix, c.prefix)
-	if rejected := c.deleteKeys(s, values); len(rejected) > 0 && !s.Warn {
+	if rejected := c.deleteKeys(s, values); len(rejected) > 0 && !s.Warn && !s.Strict {
 		c.plan.DeleteAsRanges(prefix)
 	}
 	d := c.document(prefix)
 	maps.Copy(values, d.Keys)
 	showsMaps := !slices.ContainsFunc(c.file.Entries, func(e configfile.Entry) bool { return e.Path == nil })
 	d.Keys, d.Complete = values, showsMaps && replacesAll && len(values) == len(d.Keys)
-	if !s.Warn {
+	if !s.Warn && !s.Strict {
 		c.plan.DependOn(prefix, maps.Keys(values), len(s.rules.Relations()) > 0)
 	}
 	all := s.violations(d)
@@ -163,6 +176,10 @@ func (c *planCheck) document(prefix string) keyschema.Document {
 				k.Type = keyschema.List
 			} else if e.Text {
 				k.Type = keyschema.Text
+			} else if e.Null {
+				k.Type = keyschema.Null
+			} else if e.Path != nil {
+				k.Type = keyschema.Literal
 			}
 			d.Keys[name] = k
 		}

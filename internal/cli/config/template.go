@@ -15,18 +15,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 	"github.com/concord-kv/concord/internal/config/lastgood"
+	"github.com/concord-kv/concord/internal/config/reload"
 	"github.com/concord-kv/concord/internal/config/render"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
-	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/internal/text/textfile"
-	"github.com/concord-kv/concord/kv"
 )
 
 const templateHelp = `Render a Go template from keys and services into FILE, and again after each change, until
@@ -53,7 +53,7 @@ reload fails.`
 
 type templateOptions struct {
 	check, reload, datacenter string
-	cacheFile                 string
+	report, cacheFile         string
 	access                    accessFlags
 	delimiters                render.Delimiters
 	once, dryRun              bool
@@ -75,6 +75,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&opts.check, "check", "", "shell command that must accept the new file; {} stands for its path")
 	flags.StringVar(&opts.reload, "reload", "", "shell command to run after FILE was replaced")
 	flags.StringVar(&opts.cacheFile, "cache", "", cacheUsage)
+	flags.StringVar(&opts.report, "report", "", reportUsage)
 	flags.StringVar(&opts.datacenter, "datacenter", "", "name that means this cluster in the template, as dc1 in \"app/port@dc1\"")
 	flags.StringVar(&opts.delimiters.Left, "left-delimiter", "{{", "text that starts an action of the template")
 	flags.StringVar(&opts.delimiters.Right, "right-delimiter", "}}", "text that ends an action of the template")
@@ -100,7 +101,7 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 			}
 		}
 		defer r.reserved.Release()
-		return env.WithStore(cmd.Context(), r.run)
+		return env.WithClient(cmd.Context(), r.run)
 	}
 	return cmd
 }
@@ -127,6 +128,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 	switch {
 	case file == "" && !o.dryRun:
 		return nil, clierr.Usage(errors.New("missing argument FILE"), "To print the output, specify --dry-run.")
+	case o.report != "" && (o.once || o.dryRun):
+		return nil, clierr.Usagef("--report cannot be combined with --once or --dry-run")
 	case file == "-":
 		return nil, clierr.Usage(errors.New("FILE cannot be standard output"), "To print the output, specify --dry-run.")
 	case o.wait < 0 || o.maxWait < 0 || o.runTimeout < 0:
@@ -195,7 +198,7 @@ func (r *renderer) render(ctx context.Context, snapshot *keymirror.Snapshot) ([]
 	return text, err
 }
 
-func (r *renderer) run(ctx context.Context, s kv.Store) error {
+func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	if r.dryRun {
 		output, err := r.render(ctx, keymirror.NewSnapshot(s))
 		if err != nil {
@@ -215,9 +218,8 @@ func (r *renderer) run(ctx context.Context, s kv.Store) error {
 		return r.follow(ctx, s)
 	}
 	_, err = r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
-		err := use(keymirror.NewSnapshot(s))
-		r.cache.EraseIfDenied(err)
-		return err
+		snapshot := keymirror.NewSnapshot(s)
+		return r.cache.Review(snapshot, use(snapshot))
 	})
 	if err != nil {
 		return err
@@ -266,16 +268,11 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 	return rejected, err
 }
 
-// nextPause returns the time until a failed write, check or reload is repeated. last is 0 after the first failure.
-func nextPause(last time.Duration) time.Duration {
-	return backoff.Next(last, time.Second, 30*time.Second)
-}
-
 // follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps
 // trying, because an operator can correct the cause.
-func (r *renderer) follow(ctx context.Context, s kv.Store) error {
+func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	keys := keymirror.NewTracker(s)
-	keys.OnError = r.cache.EraseIfDenied
+	keys.Review = r.cache.Review
 	defer keys.Close()
 	var stopReports func()
 	defer func() {
@@ -283,48 +280,61 @@ func (r *renderer) follow(ctx context.Context, s kv.Store) error {
 			stopReports()
 		}
 	}()
-	problems := problemLog{out: r.env.Err}
-	for first, pause := true, time.Duration(0); ; first = false {
-		repeat, err := r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
-			return keys.Read(ctx, func(snapshot *keymirror.Snapshot) error {
-				err := use(snapshot)
-				if snapshot.Revision() != 0 && stopReports == nil { // before that, each read reports its error
-					stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, snapshot.FirstKey())
-				}
-				return err
-			})
-		})
-		var again <-chan time.Time
-		if r.template.UsesDNS() {
-			again = time.After(r.template.NextLookup())
+	var failure error // of the last attempt
+	loop := newLoop(ctx, r.env, s, keys, "template", r.report)
+	defer loop.Reporter.Close(false)
+	loop.Quiet, loop.MaxQuiet = r.wait, r.maxWait
+	loop.Update = func(ctx context.Context) (result reload.Result) {
+		result, failure = r.attempt(ctx, keys)
+		if result.Keys != nil && stopReports == nil { // before that, each read reports its error
+			stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, result.Keys.FirstKey())
 		}
-		switch {
-		case err == nil:
-		case ctx.Err() != nil:
-			return nil
-		case !repeat && first && clierr.ExitCode(err) == clierr.ExitDenied:
-			return err
-		case !repeat:
-			err = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
-		}
-		// Also after an error: the program may not have loaded the last good file yet.
-		if failure := r.reloadAndSave(ctx); failure != nil {
-			err, repeat = errors.Join(err, failure), true
-		}
-		if repeat {
-			pause = nextPause(pause)
-			again = time.After(pause)
-		}
-		if err == nil {
-			pause = 0
-			problems.clear()
-		} else if ctx.Err() == nil {
-			problems.printf("concord template: %v", withoutTemporaryName(err))
-		}
-		if !r.awaitChanges(ctx, keys.Changed(), again) {
-			return nil
-		}
+		return result
 	}
+	first := loop.Update(ctx)
+	if ctx.Err() != nil {
+		return nil
+	} else if failure != nil && !first.Repeat && clierr.ExitCode(failure) == clierr.ExitDenied {
+		return failure
+	}
+	loop.Record(first)
+	return loop.Run(ctx)
+}
+
+// attempt updates the file, and reloads its program. It also returns the error of the update.
+func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result reload.Result, err error) {
+	result.Repeat, err = r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
+		err := keys.Read(ctx, func(s *keymirror.Snapshot) error {
+			result.Keys = s
+			return use(s)
+		})
+		if result.Keys.Revision() == 0 || err != nil && result.Keys.Failed() {
+			result.Keys = nil
+		} else if err != nil {
+			result.Reason = "the template cannot be rendered"
+		}
+		return err
+	})
+	problem := err
+	switch {
+	case ctx.Err() != nil && err != nil:
+		return result, err
+	case result.Repeat:
+		result.Reason = "the output fails the check, or cannot be written"
+	case err != nil:
+		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
+	}
+	// Also after an error: the program may not have loaded the last good file yet.
+	if failure := r.reloadAndSave(ctx); failure != nil {
+		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
+	}
+	if problem != nil {
+		result.Problem = withoutTemporaryName(problem)
+	}
+	if r.template.UsesDNS() {
+		result.Refresh = max(r.template.NextLookup(), 1)
+	}
+	return result, err
 }
 
 // withoutTemporaryName returns the message of err without a path that is different for each attempt.
@@ -333,23 +343,4 @@ func withoutTemporaryName(err error) string {
 		return strings.ReplaceAll(err.Error(), path.Path, "the new file")
 	}
 	return err.Error()
-}
-
-// awaitChanges waits for again, or for the end of a burst of changes. It returns false if ctx ends first.
-func (r *renderer) awaitChanges(ctx context.Context, changed <-chan struct{}, again <-chan time.Time) bool {
-	var quiet, latest <-chan time.Time
-	for {
-		select {
-		case <-changed:
-			if again, quiet = nil, time.After(r.wait); latest == nil {
-				latest = time.After(max(r.wait, r.maxWait))
-			}
-			continue
-		case <-again:
-		case <-quiet:
-		case <-latest:
-		case <-ctx.Done():
-		}
-		return ctx.Err() == nil
-	}
 }

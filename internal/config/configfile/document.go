@@ -1,6 +1,8 @@
 package configfile
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"strings"
@@ -67,4 +69,21 @@ func checkUniqueNames(n *yaml.Node) error {
 		}
 	}
 	return nil
+}
+
+// ToJSON converts a YAML, JSON or TOML file with one map. It leaves plain JSON unchanged.
+func ToJSON(format Format, text string) (string, error) {
+	if json.Valid([]byte(text)) {
+		return text, CheckDocument(JSON, []byte(text))
+	}
+	trees, err := parseTrees(format, text)
+	if err != nil {
+		return "", err
+	} else if len(trees) != 1 || trees[0].root == nil || trees[0].root.kind != mapNode {
+		return "", errors.New("the file must contain one map")
+	}
+	var line strings.Builder
+	var indented bytes.Buffer
+	err = cmp.Or(trees[0].root.writeJSON(&line, ":"), json.Indent(&indented, []byte(line.String()), "", "  "))
+	return indented.String(), err
 }

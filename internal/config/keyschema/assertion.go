@@ -19,6 +19,8 @@ type assertion struct {
 	accepts           func(*budget, *value) bool
 	// onlyFor is the type to which the keyword applies, or "" for all types.
 	onlyFor string
+	// types contains the types of the values of "enum" or "const".
+	types map[string]bool
 }
 
 var typeNames = map[string]string{
@@ -29,7 +31,7 @@ var typeNames = map[string]string{
 func (t *visit) checkValue() {
 	actual := t.v.jsonType()
 	n, isNumber := t.v.number()
-	if integer := isNumber && n == math.Trunc(n) && t.n.allows("integer"); !integer && !t.n.allows(actual) {
+	if integer := isNumber && n == math.Trunc(n) && !t.v.notInteger && t.n.allows("integer"); !integer && !t.n.allows(actual) {
 		t.fail("type", t.n.expectedType)
 	}
 	for _, a := range t.n.assertions {
@@ -42,6 +44,7 @@ func (t *visit) checkValue() {
 		}
 		if t.certain = t.certain && t.v.hasData(); !a.accepts(&t.budget, v) {
 			t.fail(a.keyword, a.expected)
+			t.failures[len(t.failures)-1].otherType = a.types != nil && !a.types[actual]
 		}
 	}
 }
@@ -68,7 +71,7 @@ func (c *compiler) assertion(n *node, v *value) {
 		encoder.SetEscapeHTML(false)
 		_ = encoder.Encode(v.data) // the data was JSON before
 		expected = strings.Replace(expected, "%s", shorten(strings.TrimSpace(text.String())), 1)
-		n.assertions = append(n.assertions, assertion{v.name, expected, accepts, onlyFor})
+		n.assertions = append(n.assertions, assertion{v.name, expected, accepts, onlyFor, listedTypes(v)})
 	}
 	switch currentKeyword(v) {
 	case "const":
@@ -93,6 +96,10 @@ func (c *compiler) assertion(n *node, v *value) {
 	case "pattern":
 		p := c.pattern(v, c.text(v))
 		add("string", "text that matches %s", func(b *budget, v *value) bool { return p.matches(b, v.data.(string)) })
+	case "format":
+		if matches := c.format(v); matches != nil {
+			add("string", "text in the format %s", func(b *budget, v *value) bool { return b.spend(8*v.cost) && matches(v.data.(string)) })
+		}
 	case "minItems":
 		add("array", "a list with a length of at least %s", c.library(v, &jsonschema.Schema{MinItems: new(c.count(v))}))
 	case "maxItems":
@@ -101,6 +108,19 @@ func (c *compiler) assertion(n *node, v *value) {
 		c.expect(v.jsonType() == "boolean", v, "true or false")
 		add("array", "a list without repeated items", c.library(v, &jsonschema.Schema{UniqueItems: v.data == true}))
 	}
+}
+
+func listedTypes(keyword *value) (types map[string]bool) {
+	switch keyword.name {
+	case "const":
+		types = map[string]bool{keyword.jsonType(): true}
+	case "enum":
+		types = map[string]bool{}
+		for _, member := range keyword.children {
+			types[member.jsonType()] = true
+		}
+	}
+	return types
 }
 
 // currentKeyword translates the exclusive bounds of draft 4, which are flags for "minimum" and "maximum".

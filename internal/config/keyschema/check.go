@@ -10,6 +10,8 @@ import (
 type failure struct {
 	at             *value
 	rule, expected string
+	// otherType is true if the rule accepts no value of this type.
+	otherType bool
 }
 
 func (f *failure) wrongType(v *value) bool { return f.at == v && f.rule == "type" }
@@ -101,7 +103,7 @@ func (t *visit) done() bool { return t.exhausted() || t.failed() && t.v.kind != 
 func (t *visit) fail(rule, expected string) { t.failAt(t.v, rule, expected) }
 
 func (t *visit) failAt(v *value, rule, expected string) {
-	t.failures, t.certain = append(t.failures, failure{v, rule, expected}), false
+	t.failures, t.certain = append(t.failures, failure{v, rule, expected, rule == "type"}), false
 }
 
 // include adds a result that must also be valid.
@@ -182,6 +184,7 @@ func (t *visit) failAlternatives(keyword string, failures []failure) {
 			t.fail(keyword, "a value that matches one of the alternatives")
 			return
 		}
+		combined.otherType = combined.otherType && (f.otherType || f.at != combined.at)
 		if f.at == combined.at && f.expected != combined.expected {
 			combined.expected = shorten(combined.expected + " or " + f.expected)
 			if f.rule != combined.rule {

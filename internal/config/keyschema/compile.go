@@ -25,12 +25,15 @@ type compiler struct {
 }
 
 // Compile compiles a JSON Schema of draft 4 to 2020-12. It reads no file and opens no connection.
-func Compile(document []byte) (*Schema, error) {
+func Compile(document []byte) (*Schema, error) { return CompileMode(document, false) }
+
+// CompileMode is like [Compile]. A strict schema gives each text one type, accepts only the numbers of JSON, and checks formats.
+func CompileMode(document []byte, strict bool) (*Schema, error) {
 	if len(document) > MaxSize {
 		return nil, errors.New("the schema is larger than 1 MiB")
 	}
 	c := &compiler{
-		budget: budget{maxSteps}, schema: &Schema{}, idKeyword: "$id",
+		budget: budget{maxSteps}, schema: &Schema{strict: strict}, idKeyword: "$id",
 		nodes: map[*value]*node{}, patterns: map[string]pattern{}, dynamicAnchors: map[string]bool{},
 	}
 	root, err := c.parse(string(document))
@@ -149,7 +152,7 @@ func (c *compiler) node(v *value, base *url.URL, keyword string) *node {
 		if c.stopped() {
 			break
 		}
-		if !strings.Contains(knownKeywords, " "+member.name+" ") && !strings.HasPrefix(member.name, "x-") {
+		if !strings.Contains(knownKeywords, " "+member.name+" ") && !strings.HasPrefix(member.name, "x-") && c.format(member) == nil {
 			c.schema.ignored = append(c.schema.ignored, shorten(member.name))
 		}
 		c.referenceKeyword(n, member, base)

@@ -2,6 +2,7 @@ package keyschema
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -15,9 +16,11 @@ type Type uint8
 
 // The types.
 const (
-	Other Type = iota // a number, a boolean, null, or a value without a type, such as that of a stored key
+	Other Type = iota // a value without a type, such as that of a stored key
 	Text
 	List
+	Null
+	Literal // a number or a boolean
 )
 
 // Key is a key, with the details that only its file has.
@@ -70,6 +73,9 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	for _, name := range slices.Sorted(maps.Keys(d.Keys)) {
 		one := c.schema.newChecker(maxKeySteps)
 		path, v, violation := one.resolve(d.Keys[name])
+		if c.schema.strict && violation == nil && root.hasValueAbove(path) {
+			violation = &Violation{name, "strict", "no key below a key that has a value"}
+		}
 		if violation != nil {
 			out, v = append(out, *violation), &value{kind: unknown}
 		}
@@ -160,19 +166,28 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		parser := budget{maxSteps} // JSON above the limits is still text
 		all := slices.Collect(parser.readings(string(k.Value)))
 		c.spend(maxSteps - parser.steps)
-		if k.Type != List {
+		if text := strings.TrimRight(string(k.Value), "\r\n"); c.schema.strict && len(all) > 1 && all[1].jsonType() == "number" {
+			if all[1].notInteger = strings.ContainsAny(text, ".eE"); !json.Valid([]byte(text)) {
+				all = all[:1]
+			}
+		}
+		if k.Type != List && k.Type != Null {
 			all = append(all, all[0])
 		} else if len(all) == 1 {
 			c.exhaust()
 		}
 		readings = slices.Values(all[1:])
 	}
+	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
 	for v := range readings {
+		if binding && tried && v.jsonType() == "string" { // a type that the schema allows must meet the rules for this type
+			break
+		}
 		f := c.probe(path, v)
 		if f == nil {
 			return v, nil
 		}
-		if best == nil || !f.wrongType(v) {
+		if tried = tried || !f.otherType || f.at != v; best == nil || !f.wrongType(v) {
 			best = f
 		}
 	}
@@ -185,6 +200,16 @@ func (v *value) child(name string) *value {
 		v.add(name, &value{kind: allKeys})
 	}
 	return v.byName[name]
+}
+
+func (v *value) hasValueAbove(path []string) bool {
+	for i := 0; i < len(path) && v != nil; i++ {
+		if v.kind == exact {
+			return true
+		}
+		v = v.byName[path[i]]
+	}
+	return false
 }
 
 // insert adds a key. The keys below it must follow; they extend a JSON object, and replace any other value.

@@ -42,9 +42,13 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 }
 
 func (c *checker) checkText(path []string, text string) (best *failure) {
+	if c.schema.strict && len(path) > 0 {
+		_, best = c.read(path, Key{Value: []byte(text)})
+		return best
+	}
 	for v := range c.readings(text) {
 		if len(path) == 0 && c.schema.root.types == nil && c.schema.root.describesMap && v.jsonType() != "object" {
-			best = &failure{v, "type", typeNames["object"]} // many schemas omit the type of the file
+			best = &failure{v, "type", typeNames["object"], true} // many schemas omit the type of the file
 			continue
 		}
 		f := c.probe(path, v)

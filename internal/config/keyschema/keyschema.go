@@ -30,7 +30,8 @@ const RuleLimit = "limit"
 
 // Schema is a compiled schema. It is safe for concurrent use. Names are relative to the prefix, such as "db/port".
 type Schema struct {
-	root *node
+	root   *node
+	strict bool
 	// slashNames is true if the schema declares a name with a slash.
 	slashNames bool
 	// unevaluated is true if the schema contains unevaluatedProperties or unevaluatedItems.

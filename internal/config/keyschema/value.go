@@ -28,6 +28,8 @@ type value struct {
 	// asNumber is the number in the text of a key, or nil.
 	asNumber *value
 	kind     kind
+	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
+	notInteger bool
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
 	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -48,11 +47,12 @@ type Cache struct {
 	options Options
 	store   kv.KV
 
-	mu       sync.Mutex
-	denied   time.Time // of the last denial
-	inUse    bool      // from a successful Fallback until the next Save
-	reported string
-	unsaved  *content // of the last Save, while its write is repeated
+	mu        sync.Mutex
+	denied    time.Time // of the last denial
+	inUse     bool      // from a successful Fallback until the next Save
+	reported  string
+	savedWith string   // the credential of the last Save; the client replaces it only after a rejection
+	unsaved   *content // of the last Save, while its write is repeated
 }
 
 // Open returns an error if the path cannot be a cache, for example because it is another file. It writes nothing.
@@ -81,7 +81,8 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next := &content{Record: s.Record(), Subject: c.options.Subject, Endpoints: c.endpoints()}
+	next := &content{Record: s.Record(), Subject: c.options.Subject, Endpoints: c.endpoints(), Credential: c.credential()}
+	c.savedWith = next.Credential
 	if next.Time.Before(c.denied) { // access was denied while the values were checked
 		return
 	}
@@ -160,28 +161,6 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-func isDenial(err error) bool {
-	return err != nil && (kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated)
-}
-
-// EraseIfDenied must receive the result of each read and watch. It erases the values if the cluster has denied access.
-func (c *Cache) EraseIfDenied(result error) {
-	if c == nil || !isDenial(result) {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.denied, c.unsaved = time.Now(), nil
-	if _, err := readFile(c.options.Path); errors.Is(err, errEmpty) || errors.Is(err, errErased) || errors.Is(err, errOtherFile) {
-		return
-	}
-	if err := writeFile(c.options.Path, &content{Erased: true}); err != nil {
-		c.report("delete the cache %s: the cluster has denied access, but the file cannot be erased: %v", err)
-	} else {
-		c.report("the cache %s was erased, because the cluster has denied access")
-	}
-}
-
 // Fallback is for a start that has failed with cause. It passes the saved keys to use, which must check them like keys from
 // the cluster. The result is nil if use has succeeded, and otherwise the error of the start.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
@@ -217,9 +196,6 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 // start can have ended before some of them.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
-	if errors.Is(cause, retry.ErrOtherCluster) {
-		return nil, retry.ErrOtherCluster
-	}
 	c.mu.Lock()
 	saved, err := readFile(c.options.Path)
 	if err == nil && !c.denied.IsZero() { // the file could not be erased
@@ -233,9 +209,11 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	if available && saved.Subject == c.options.Subject {
 		limited, cancel := context.WithTimeout(ctx, cmp.Or(c.options.Wait, DefaultWait))
 		defer cancel()
-		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Outage(err) {
-			c.EraseIfDenied(err)
+		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
+		}
+		if cluster != saved.Cluster { // another cluster counts as an outage
+			cluster = 0
 		}
 	}
 	return saved, c.mismatch(saved, cluster)

@@ -87,28 +87,28 @@ func TestFallback(t *testing.T) {
 		"invalid values":       {func(*fixture) {}, errInvalid, nil, "invalid value"},
 		"other subject":        {func(f *fixture) { f.open(Options{Subject: "b"}) }, down, down, "saved for"},
 		"other profile":        {func(f *fixture) { f.open(Options{Cluster: 2}) }, down, down, "cluster 1, not 2"},
-		"other cluster":        {func(f *fixture) { f.cluster = 2 }, errInvalid, errInvalid, "cluster 1, not 2"},
+		"other cluster":        {func(f *fixture) { f.cluster = 2 }, errInvalid, nil, "using"},
 		"unread key denied":    {func(f *fixture) { f.err = kv.ErrPermissionDenied }, errInvalid, kv.ErrPermissionDenied, "was erased"},
 		"damaged":              {func(f *fixture) { f.must(os.Truncate(f.path, 150)) }, down, down, "damaged"},
 		"repaired":             {func(f *fixture) { f.must(os.Truncate(f.path, 9)); f.save() }, down, nil, "using"},
-		"foreign member":       {func(*fixture) {}, foreign, foreign, "not used"},
-		"foreign member later": {func(f *fixture) { f.err = foreign }, errInvalid, errInvalid, "not used"},
+		"foreign member":       {func(*fixture) {}, foreign, nil, "using"},
+		"foreign member later": {func(f *fixture) { f.err = foreign }, errInvalid, nil, "using"},
 		"only zeros":           {func(f *fixture) { f.must(os.WriteFile(f.path, make([]byte, 99), 0o600)); f.save() }, down, nil, "using"},
 		"disk image":           {func(f *fixture) { f.must(os.WriteFile(f.path, []byte{99: 1}, 0o600)); f.save() }, down, down, "not a cache"},
 		"replaced by another file": {func(f *fixture) {
 			f.must(os.WriteFile(f.path, []byte("notes"), 0o600))
 			f.save()
-			f.cache.EraseIfDenied(kv.ErrPermissionDenied)
+			f.cache.Review(nil, kv.ErrPermissionDenied)
 		}, down, down, "not a cache"},
 		"denied during the check": {func(f *fixture) {
 			s := f.read(keymirror.NewSnapshot(f))
 			time.Sleep(time.Second)
-			f.cache.EraseIfDenied(kv.ErrInvalidAuthToken)
+			f.cache.Review(nil, kv.ErrInvalidAuthToken)
 			f.cache.Save(s)
 			f.open(Options{})
 		}, down, down, "were erased"},
 		"permitted again": {func(f *fixture) {
-			f.cache.EraseIfDenied(kv.ErrPermissionDenied)
+			f.cache.Review(nil, kv.ErrPermissionDenied)
 			time.Sleep(time.Second)
 			f.save()
 			f.open(Options{})
@@ -162,7 +162,7 @@ func TestRepeatedSave(t *testing.T) {
 	}{
 		"repeated":      {func(*fixture) {}, 1},
 		"closed":        {func(f *fixture) { f.cache.Close() }, 0},
-		"denied":        {func(f *fixture) { f.cache.EraseIfDenied(kv.ErrPermissionDenied) }, 0},
+		"denied":        {func(f *fixture) { f.cache.Review(nil, kv.ErrPermissionDenied) }, 0},
 		"later save":    {func(f *fixture) { f.cluster = 2; f.save() }, 2},
 		"other process": {func(f *fixture) { f.cluster = 2; f.open(Options{}); f.save() }, 2},
 	} {

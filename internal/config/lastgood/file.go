@@ -23,6 +23,8 @@ type content struct {
 	keymirror.Record
 	Subject   string
 	Endpoints []string
+	// Credential identifies the credential that has read the keys. It is empty if that is unknown.
+	Credential string `json:",omitempty"`
 	// Erased is true after the cluster has denied access. The other fields are then empty.
 	Erased bool
 }

@@ -2,6 +2,7 @@ package keymirror
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 	"strings"
@@ -17,9 +18,9 @@ import (
 // revisions, so a Tracker uses them only to detect changes, and reads the keys again at one revision.
 // Its methods are not safe for concurrent use.
 type Tracker struct {
-	// OnError, if not nil, receives the errors of [Tracker.Read] and those that end a watch. Set it before the first read.
-	// It must be safe for concurrent use.
-	OnError func(error)
+	// Review, if not nil, can replace the result of each [Tracker.Read]. It also receives the errors that end a watch, without
+	// a snapshot. Set it before the first read. It must be safe for concurrent use.
+	Review func(*Snapshot, error) error
 
 	source  Source
 	changed chan struct{}
@@ -78,7 +79,8 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	default:
 	}
 	s := NewSnapshot(t.source)
-	err := t.report(read(s))
+	err := t.review(s, read(s))
+	s.failed = s.failed || errors.Is(err, retry.ErrOtherCluster)
 	if err != nil && s.failed {
 		t.cancelRepeat()
 		t.again = time.AfterFunc(failurePause, t.SetChanged)
@@ -104,17 +106,17 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
-	for t.report(Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
+	for t.review(nil, Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
 	}
 }
 
-func (t *Tracker) report(err error) error {
-	if err != nil && t.OnError != nil {
-		t.OnError(err)
+func (t *Tracker) review(s *Snapshot, err error) error {
+	if t.Review == nil {
+		return err
 	}
-	return err
+	return t.Review(s, err)
 }
 
 func (t *Tracker) cancelRepeat() {
@@ -174,6 +176,9 @@ func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
+
+// Failed reports whether a read has returned an error.
+func (s *Snapshot) Failed() bool { return s.failed }
 
 // FirstKey returns the start of the first successful read: a key that the caller is permitted to read.
 func (s *Snapshot) FirstKey() []byte { return s.first }

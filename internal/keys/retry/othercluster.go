@@ -4,6 +4,3 @@ import "errors"
 
 // ErrOtherCluster matches client.ErrOtherCluster, for packages that must not depend on the client and gRPC.
 var ErrOtherCluster = errors.New("a member of another cluster has responded")
-
-// Outage is like [Temporary], but is false if a member of another cluster has responded.
-func Outage(err error) bool { return Temporary(err) && !errors.Is(err, ErrOtherCluster) }

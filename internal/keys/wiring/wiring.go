@@ -20,6 +20,8 @@ type Member struct {
 	kv.Capabilities
 	// Access is nil for a store that is no member.
 	Access Access
+	// Readers is nil for a store that is no member, or that changes keys.
+	Readers kv.ReaderRegistry
 	// Hidden names the fields of Capabilities that are nil only because of a wrapper.
 	Hidden []string
 }
@@ -39,6 +41,9 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	// These functions name keys, and do not pass through the store. A wrapper that states its capabilities decides itself.
 	if !unchanged && m.Owner != any(store) {
 		m.History, m.Quotas, m.Schemas = nil, nil, nil
+	}
+	if !unchanged {
+		m.Readers = nil
 	}
 	if m.TokenLimits == nil { // a wrapper cannot lift the limits that the cluster stores
 		m.TokenLimits = all.TokenLimits

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -16,21 +17,30 @@ var errNoValidator = kv.Errorf(kv.FailedPrecondition,
 // Check is the result of [Host.Check].
 type Check struct {
 	machine.Verdict
-	causes []error // of Verdict.Invalid
+	causes    []error // of Verdict.Invalid
+	rejection error   // of Verdict.Rejected
 }
 
 // Check checks the writes in all branches of t against the schemas that this member knows. Only the state machine
 // rejects t, because it selects the branches, and detects newer schemas and repeated requests.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	schemas, concerned := h.Machine.Schemas(), false
-	if len(schemas.All()) > 0 {
-		machine.EachWrite(t, func(op *kv.Op) { concerned = concerned || schemas.For(op) != nil })
-	}
-	if !concerned || h.authorize(ctx, t) != nil { // a caller without permission causes no work
+	machine.EachWrite(t, func(op *kv.Op) { concerned = concerned || schemas.Concern(op) })
+	if !concerned {
 		return c
 	}
 	author := kv.AuthorOf(ctx)
-	if c.Schemas, c.Override = schemas.Revision, author != nil && author.OverrideSchema; c.Override {
+	override := author != nil && author.OverrideSchema
+	effect, violation, rejection := h.judge(ctx, t, override)
+	if effect == nil { // the state machine finds the same error
+		return c
+	}
+	if violation != nil {
+		rejection = violationError(violation)
+	}
+	schemas, c.rejection = effect.Schemas, rejection
+	c.Verdict = machine.Verdict{Schemas: schemas.Revision, Override: override, Basis: effect.Basis, Rejected: rejection != nil}
+	if override {
 		return c
 	}
 	var position uint64
@@ -41,7 +51,7 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 		if v != nil && v.Warn {
 			warning = cmp.Or(warning, v)
 		} else if v != nil {
-			err = kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
+			err = violationError(v)
 		}
 		if err != nil {
 			c.Invalid, c.causes = append(c.Invalid, position), append(c.causes, err)
@@ -58,15 +68,68 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 func (h *Host) Explain(c *Check, err error) error {
 	if i, ok := errors.AsType[machine.InvalidWrite](err); ok {
 		h.Rejections.Add(1)
-		return c.causes[i]
+		return append(c.causes, c.rejection)[i]
 	}
 	return err
 }
 
-func (h *Host) authorize(ctx context.Context, t *kv.Txn) error {
+func violationError(v *kv.Violation) error {
+	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
+}
+
+// judge validates the new schemas of t, and its strict prefixes. The effect is nil if t fails for another reason.
+func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
-	return view.AuthorizeTxn(t)
+	if err := view.AuthorizeTxn(t); err != nil { // a caller without permission causes no work
+		return nil, nil, err
+	}
+	e, err := view.Effect(t)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, s := range e.Changes {
+		if err := h.compiles(s); err != nil {
+			return &e, nil, err
+		}
+	}
+	for i := 0; i < len(e.Strict) && !override; i++ {
+		if v, err := h.validateAll(ctx, e.Strict[i], view.After(&e, e.Strict[i].Prefix)); v != nil || err != nil {
+			return &e, v, err
+		}
+	}
+	return &e, nil, nil
+}
+
+func (h *Host) compiles(s kv.Schema) error {
+	if s.Document == "" {
+		return nil
+	} else if h.Compile == nil {
+		return errNoValidator
+	}
+	if _, err := h.Compile(s); err != nil {
+		return kv.Errorf(kv.InvalidArgument, "%v", err)
+	}
+	return nil
+}
+
+// validateAll checks all keys of a strict schema together.
+func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
+	size := 0
+	for i := range keys {
+		op := &keys[i]
+		if size += len(op.Key) + len(op.Value); op.Lease != 0 || op.TTL != 0 {
+			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}, nil
+		}
+	}
+	switch {
+	case len(keys) == 0:
+		return nil, nil
+	case len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes:
+		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
+		return &kv.Violation{Key: s.Prefix, Rule: "strict", Expected: expected}, nil
+	}
+	return h.validate(ctx, s, &kv.Op{Kind: kv.OpTxn, Txn: &kv.Txn{Success: keys}})
 }
 
 // validate checks op against s, which can be nil. It returns an error if it cannot check an enforced schema.
@@ -104,11 +167,17 @@ func (h *Host) CheckWrites(ctx context.Context, ops []kv.Op) (all []kv.Violation
 			return nil, kv.ErrEmptyKey
 		}
 	}
-	if err := cmp.Or(h.Barrier(ctx, kv.Strong), h.authorize(ctx, &kv.Txn{Success: ops})); err != nil {
+	if err := h.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
 	}
+	effect, whole, err := h.judge(ctx, &kv.Txn{Success: ops}, false)
+	if err != nil {
+		return nil, err
+	} else if whole != nil {
+		all = append(all, *whole)
+	}
 	for i := range ops {
-		v, err := h.validate(ctx, h.Machine.Schemas().For(&ops[i]), &ops[i])
+		v, err := h.validate(ctx, effect.Schemas.For(&ops[i]), &ops[i])
 		if err != nil {
 			return nil, err
 		} else if v != nil {

@@ -2,12 +2,15 @@
 package rules
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync/atomic"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -22,6 +25,7 @@ type Host struct {
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
+	Txn       func(context.Context, kv.Txn) (kv.TxnResult, error)
 	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (any, error)
 
 	// Rejections and Warnings count the transactions that have violated a schema.
@@ -89,7 +93,7 @@ func (h *Host) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
 	}
 	for _, s := range h.Machine.Schemas().All() {
 		if !hidden(s.Prefix) {
-			all = append(all, kv.Schema{Prefix: s.Prefix, Warn: s.Warn})
+			all = append(all, kv.Schema{Prefix: s.Prefix, Warn: s.Warn, Strict: s.Strict})
 		}
 	}
 	return all, nil
@@ -108,26 +112,54 @@ func (h *Host) Schema(ctx context.Context, prefix string) (kv.Schema, error) {
 }
 
 func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
-	if err := cmp.Or(h.admit(ctx, "a schema", s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
+	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	if h.Compile == nil {
-		return errNoValidator
+	if s.Strict && s.Warn {
+		return kv.Errorf(kv.InvalidArgument, "a schema cannot be strict and only warn")
 	}
-	if _, err := h.Compile(s); err != nil {
-		return kv.Errorf(kv.InvalidArgument, "%v", err)
+	if err := h.compiles(s); err != nil {
+		return err
 	}
 	return h.changeSchema(ctx, &s)
 }
 
 func (h *Host) RemoveSchema(ctx context.Context, prefix string) error {
-	if err := h.admit(ctx, "a schema", prefix); err != nil {
+	if err := h.admitSchema(ctx, prefix); err != nil {
 		return err
+	} else if h.Machine.Schemas().Get(prefix) == nil {
+		return kv.ErrSchemaNotFound
 	}
 	return h.changeSchema(ctx, &kv.Schema{Prefix: prefix})
 }
 
-func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
-	_, err := h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
+func (h *Host) admitSchema(ctx context.Context, prefix string) error {
+	err := h.admit(ctx, "a schema", prefix)
+	if errors.Is(err, kv.ErrPermissionDenied) && h.Machine.Settings().Level >= machine.Level4 {
+		return machine.CheckSchemaOwner(new(h.Machine.Subject(h.Caller(ctx))), prefix)
+	}
 	return err
+}
+
+func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
+	if err := h.Machine.RequireLevel(machine.Level4, "a strict schema"); err != nil {
+		if !s.Strict {
+			_, err = h.Propose(ctx, func(dst []byte) []byte { return machine.EncodeSchema(dst, s) })
+		}
+		return err
+	}
+	steps, old := []*kv.Schema{s}, h.Machine.Schemas().Get(s.Prefix)
+	if old != nil { // an undo needs the key of a schema that is older than the level
+		steps = []*kv.Schema{&old.Schema, s}
+	}
+	for _, step := range steps {
+		op := schemakey.Op(step)
+		if stored, _ := h.Machine.Get(op.Key); old != nil && *step == old.Schema && bytes.Equal(stored.Value, op.Value) {
+			continue
+		}
+		if _, err := h.Txn(ctx, kv.Txn{Success: []kv.Op{op}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -25,7 +25,7 @@ type Member struct {
 	Store   kv.Store
 	Cluster kv.Cluster
 	Caps    kv.Capabilities
-	Access  wiring.Access
+	Wiring  wiring.Member
 }
 
 // AddIndex adds the page /. With the console, it also adds its files, and sends browsers from / to them.

@@ -133,6 +133,9 @@ func (m *Machine) authorizeLease(id kv.LeaseID) error {
 }
 
 func (m *Machine) authorizeTxn(t *kv.Txn) error {
+	if m.managesSchema(&m.access.caller, t) {
+		return nil
+	}
 	return authorizeTxnOps(&m.access.caller, t, m.authorizePut)
 }
 
@@ -200,6 +203,9 @@ func (v View) AuthorizeWatch(w *kv.WatchRequest) error {
 // AuthorizeTxn returns nil if the caller may run t. It does not check the permissions for the other
 // keys of a lease that t uses; only [Machine.Apply] checks those.
 func (v View) AuthorizeTxn(t *kv.Txn) error {
+	if v.m.managesSchema(&v.caller, t) {
+		return nil
+	}
 	return authorizeTxnOps(&v.caller, t, func(op *kv.Op) error { return v.caller.CheckKeys(kv.WriteAccess, op.Key, nil) })
 }
 

@@ -167,6 +167,14 @@ func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, erro
 	return decodeResult(s.data())
 }
 
+// highest returns the highest sequence number that the client of id has used, or 0.
+func (r *requestResults) highest(id kv.RequestID) uint64 {
+	if c := r.clientNumber(&id.Client); c != 0 {
+		return r.windows[c].highest
+	}
+	return 0
+}
+
 // record retains the result of a new request and adds it to the state hash.
 func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResult, h *runningHash) {
 	c := r.clientNumber(&id.Client)

@@ -7,14 +7,15 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
 // The state machine stores schemas, but never interprets them; see [Verdict]. They need cluster level 3.
-// A command with an empty document removes the schema.
+// A command with an empty document removes the schema. From level 4, transactions replace the command; see [Effect].
 //
 //	command = prefix document warn (1 byte)
-//	section = revision n (prefix document warn (1 byte) revision)…
+//	section = revision n (prefix document mode (1 byte: enforce, warn, strict) revision)…
 
 // Schema is a stored schema.
 type Schema struct {
@@ -46,10 +47,15 @@ func (m *Machine) Schemas() *Schemas { return &m.config.Load().schemas }
 // All returns the schemas, sorted by prefix. The caller must not modify the result.
 func (s *Schemas) All() []*Schema { return s.table.rules }
 
-// For returns the schema against which op must be checked, or nil.
+// Get returns the schema of exactly this prefix, or nil.
+func (s *Schemas) Get(prefix string) *Schema { return s.table.get(prefix) }
+
+// For returns the schema against which op must be checked by itself, or nil.
 func (s *Schemas) For(op *kv.Op) *Schema {
 	if op.Kind == kv.OpPut && !op.IgnoreValue || op.Kind == kv.OpDelete && len(op.End) == 0 {
-		return s.table.of(op.Key)
+		if one := s.table.of(op.Key); one != nil && !one.Strict {
+			return one
+		}
 	}
 	return nil
 }
@@ -85,31 +91,49 @@ func (m *Machine) runSchema(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	c := *m.config.Load()
-	c.schemas.Revision++
-	switch table, err := &c.schemas.table, cmp.Or(m.RequireLevel(Level3, "a schema"), c.schemas.Admit(&next)); {
-	case next.Document == "" && table.get(next.Prefix) == nil:
+	if next.Document == "" && m.Schemas().Get(next.Prefix) == nil {
 		return kv.ErrSchemaNotFound
-	case next.Document == "":
-		*table = table.with(next.Prefix, nil)
-		m.audit("schema remove", next.Prefix, "")
-	case err != nil:
-		return err
-	default:
-		*table = table.with(next.Prefix, &Schema{Schema: next, revision: c.schemas.Revision})
-		mode := [...]string{"enforce", "warn"}[boolByte(next.Warn)]
-		m.audit("schema set", next.Prefix, fmt.Sprintf("mode %s, SHA-256 %.6x", mode, sha256.Sum256([]byte(next.Document))))
 	}
-	m.setConfig(&c)
-	m.applied.hash.bytes(EncodeSchema(nil, &next))
+	schemas, err := m.Schemas().with(&next)
+	if err = cmp.Or(m.RequireLevel(Level3, "a schema"), err); err != nil {
+		return err
+	}
+	m.setSchemas(schemas, []kv.Schema{next}, "")
 	return m.headerResult()
+}
+
+// with returns the schemas after a change. An empty document removes a schema.
+func (s *Schemas) with(change *kv.Schema) (*Schemas, error) {
+	var rule *Schema
+	if change.Document != "" {
+		if err := s.Admit(change); err != nil {
+			return nil, err
+		}
+		rule = &Schema{Schema: *change, revision: s.Revision + 1}
+	}
+	return &Schemas{s.Revision + 1, s.table.with(change.Prefix, rule)}, nil
+}
+
+func (m *Machine) setSchemas(next *Schemas, changes []kv.Schema, note string) {
+	for _, s := range changes {
+		if s.Document == "" {
+			m.audit("schema remove", s.Prefix, note)
+		} else {
+			details := fmt.Sprintf("mode %s, SHA-256 %.6x %s", schemakey.Mode(&s), sha256.Sum256([]byte(s.Document)), note)
+			m.audit("schema set", s.Prefix, strings.TrimSpace(details))
+		}
+		m.applied.hash.bytes(EncodeSchema(nil, &s))
+	}
+	c := *m.config.Load()
+	c.schemas = *next
+	m.setConfig(&c)
 }
 
 func (s *Schemas) write(w *sectionWriter) {
 	w.uint(s.Revision)
 	s.table.write(w, func(one *Schema) {
 		w.string(one.Document)
-		w.byte(boolByte(one.Warn))
+		w.byte(boolByte(one.Warn) + 2*boolByte(one.Strict))
 		w.uint(one.revision)
 	})
 }
@@ -117,7 +141,9 @@ func (s *Schemas) write(w *sectionWriter) {
 func (s *Schemas) read(r *sectionReader) {
 	s.Revision = r.uint()
 	s.table = readPrefixTable(r, kv.MaxSchemas, func(prefix string) *Schema {
-		stored := kv.Schema{Prefix: prefix, Document: string(r.bytes(kv.MaxSchemaBytes)), Warn: r.byte() == 1}
+		stored := kv.Schema{Prefix: prefix, Document: string(r.bytes(kv.MaxSchemaBytes))}
+		mode := r.byte()
+		stored.Warn, stored.Strict = mode == 1, mode == 2
 		return &Schema{Schema: stored, revision: r.atMost(s.Revision)}
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 
+	"github.com/concord-kv/concord/internal/layout/requestid"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,6 +30,13 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 	}
 	if t.ID.IsZero() || t.ReadOnly() {
 		return m.runNewTxn(t, d.uploadIncomplete)
+	}
+	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
+		if used := m.requests.highest(t.ID); used == 1 { // the first copy is older than the level
+			t.ID.Seq = 1
+		} else if used != 0 && used != t.ID.Seq {
+			return requestid.ErrReused
+		}
 	}
 	earlier, err := m.requests.find(t.ID, m.applied.time)
 	switch {
@@ -73,8 +82,12 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	}
 	err := p.check(t)
 	var overriding []*kv.Op
+	var effect Effect
 	if err == nil {
-		overriding, err = m.checkSchemas(tx, t, p.writes)
+		effect, err = m.effectOf(&p, &m.access.caller)
+	}
+	if err == nil {
+		overriding, err = m.checkSchemas(tx, t, &effect)
 	}
 	if err == nil {
 		err = m.checkQuotas(tx, p.writes)
@@ -93,8 +106,11 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	} else {
 		tx.Discard()
 	}
+	if effect.Changes != nil {
+		m.setSchemas(effect.Schemas, effect.Changes, schemakey.AuditNote)
+	}
 	if overriding != nil {
-		m.auditOverride(overriding)
+		m.auditOverride(overriding, effect.Strict)
 	}
 	setHeaders(result, m.header())
 	return result

@@ -6,13 +6,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/kv"
 )
 
 // flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs cluster level 3.
 //
-//	verdict = override allowance (1 byte each) schemas n position…
+//	verdict = bits allowance (1 byte each) schemas n position… [basis]
+//
+// The bits are 1 for Override, and from level 4 also 2 for Rejected and 4 for a basis.
 const flagVerdict = 1 << 6
 
 // Verdict is the result of the checks by the member that proposes a transaction. All members follow it, so their
@@ -25,12 +28,16 @@ type Verdict struct {
 	// Override accepts all writes. It needs the right [kv.ManageCluster], and is audited.
 	Override  bool
 	Allowance Allowance
+	// Basis is that of the [Effect] that the member has validated. Rejected means that this effect is invalid.
+	Basis    uint64
+	Rejected bool
 }
 
-// ErrSchemasChanged is the result of a write whose schema is newer than its [Verdict]. The member must check it again.
+// ErrSchemasChanged is the result of a write whose schema or strict prefix is newer than its [Verdict]. The member must check it again.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
 // InvalidWrite is the result of a transaction that would execute the write [Verdict.Invalid][i].
+// The length of that list stands for [Verdict.Rejected].
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -57,10 +64,13 @@ func (v *Verdict) Append(cmd []byte) []byte {
 		return cmd
 	}
 	cmd[1] |= flagVerdict
-	cmd = append(cmd, boolByte(v.Override), byte(v.Allowance))
+	cmd = append(cmd, boolByte(v.Override)+2*boolByte(v.Rejected)+4*boolByte(v.Basis != 0), byte(v.Allowance))
 	cmd = binary.AppendUvarint(binary.AppendUvarint(cmd, v.Schemas), uint64(len(v.Invalid)))
 	for _, position := range v.Invalid {
 		cmd = binary.AppendUvarint(cmd, position)
+	}
+	if v.Basis != 0 {
+		cmd = binary.AppendUvarint(cmd, v.Basis)
 	}
 	return cmd
 }
@@ -69,12 +79,16 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	if flags&flagVerdict == 0 {
 		return v
 	}
-	v.Override, v.Allowance, v.Schemas = d.byte() == 1, Allowance(d.byte()), d.uint()
+	bits := d.byte()
+	v.Override, v.Rejected, v.Allowance, v.Schemas = bits&1 != 0, bits&2 != 0, Allowance(d.byte()), d.uint()
 	if v.Allowance > AnySize {
 		d.fail(errUnknown)
 	}
 	for n := d.count(1); n > 0; n-- {
 		v.Invalid = append(v.Invalid, d.uint())
+	}
+	if bits&4 != 0 {
+		v.Basis = d.uint()
 	}
 	return v
 }
@@ -96,14 +110,22 @@ func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 
 // hasRule reports whether key has a quota or a schema.
 func (c *config) hasRule(key []byte) bool {
-	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil
+	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
 // checkSchemas applies the verdict to the writes that t will execute. It returns those that override a schema.
-func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, writes []*kv.Op) (overriding []*kv.Op, _ error) {
-	schemas, invalid := m.Schemas(), m.verdict.invalidWrites(t)
-	for _, op := range writes {
-		switch s := schemas.For(op); {
+func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
+	switch {
+	case e.Basis != m.verdict.Basis:
+		return nil, ErrSchemasChanged
+	case m.verdict.Rejected:
+		return nil, InvalidWrite(len(m.verdict.Invalid))
+	}
+	invalid := m.verdict.invalidWrites(t)
+	for _, op := range e.writes {
+		switch s := e.Schemas.For(op); {
+		case m.verdict.Override && len(e.Strict) > 0 && (schemakey.Changes(op) || e.Schemas.strictFor(nil, op) != nil):
+			overriding = append(overriding, op)
 		case s == nil || s.Warn:
 		case s.revision > m.verdict.Schemas:
 			return nil, ErrSchemasChanged
@@ -124,14 +146,19 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, writes []*kv.Op) (overrid
 }
 
 // auditOverride records writes that were not checked.
-func (m *Machine) auditOverride(writes []*kv.Op) {
+func (m *Machine) auditOverride(writes []*kv.Op, strict []*Schema) {
 	const listed = 10
 	var prefixes, keys []string
 	for _, op := range writes {
-		prefixes = append(prefixes, m.Schemas().For(op).Prefix)
+		if s := m.Schemas().For(op); s != nil {
+			prefixes = append(prefixes, s.Prefix)
+		}
+	}
+	for _, s := range strict {
+		prefixes = append(prefixes, s.Prefix)
 	}
 	for _, op := range writes[:min(len(writes), listed)] {
-		keys = append(keys, DescribeRange(op.Key, nil))
+		keys = append(keys, DescribeRange(op.Key, op.End))
 	}
 	if len(writes) > listed {
 		keys = append(keys, fmt.Sprintf("and %d more", len(writes)-listed))

@@ -191,14 +191,14 @@ export interface paths {
          */
         get: operations["getClusterSchemas"];
         /**
-         * Create or replace the schema of a prefix. Existing keys are not checked.
-         * @description Requires the role root or concord:cluster.
+         * Create or replace the schema of a prefix. Only a strict schema checks existing keys.
+         * @description The caller must manage the cluster, or own the schema.
          */
         put: operations["putClusterSchemas"];
         post?: never;
         /**
          * Remove the schema of a prefix.
-         * @description Requires the role root or concord:cluster.
+         * @description The caller must manage the cluster, or own the schema.
          */
         delete: operations["deleteClusterSchemas"];
         options?: never;
@@ -1044,6 +1044,28 @@ export interface paths {
          * @description Requires the role root or concord:cluster.
          */
         patch: operations["patchClusterSecretKeys"];
+        trace?: never;
+    };
+    "/v1/readers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the programs that report on keys with a prefix. */
+        get: operations["getReaders"];
+        /**
+         * Report the revision that a program uses, and the revision that it has rejected.
+         * @description The caller needs the permission to read the keys. Repeat the request every 5 seconds; a report expires after 20.
+         */
+        put: operations["putReaders"];
+        post?: never;
+        /** Remove a report of the caller. */
+        delete: operations["deleteReaders"];
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/login": {
@@ -1902,6 +1924,8 @@ export interface components {
             document?: string;
             /** @description Whether violations are accepted, and only counted and logged. */
             warn?: boolean;
+            /** @description Whether each write is judged by the whole prefix afterwards. */
+            strict?: boolean;
         };
         PlannedWrites: {
             writes: components["schemas"]["PlannedWrite"][];
@@ -3110,6 +3134,25 @@ export interface components {
             /** @description Each matches a whole key, or its rest after a slash. * stands for any text. */
             patterns?: string[];
             remove?: boolean;
+        };
+        ConfigReaders: {
+            readers: components["schemas"]["ConfigReader"][];
+        };
+        ConfigReader: {
+            id?: string;
+            caller?: string;
+            name: string;
+            instance?: string;
+            prefixes?: string[];
+            keys?: string[];
+            /** Format: int64 */
+            revision: number;
+            /** Format: int64 */
+            rejected?: number;
+            reason?: string;
+        };
+        ReaderID: {
+            id: string;
         };
         /** @description Either user and password, or token. */
         Login: {
@@ -5824,6 +5867,103 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["SecretKeys"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getReaders: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The caller needs the permission to read it.
+                 * @example app/
+                 */
+                prefix?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ConfigReaders"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putReaders: {
+        parameters: {
+            query: {
+                /**
+                 * @description 1 to 64 random letters and digits for each process.
+                 * @example 4f1c9a
+                 */
+                id: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "name": "web",
+                 *       "prefixes": [
+                 *         "app/"
+                 *       ],
+                 *       "revision": 17
+                 *     }
+                 */
+                "application/json": components["schemas"]["ConfigReader"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ReaderID"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteReaders: {
+        parameters: {
+            query: {
+                /**
+                 * @description 1 to 64 random letters and digits for each process.
+                 * @example 4f1c9a
+                 */
+                id: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ReaderID"];
                 };
             };
             default: components["responses"]["Error"];

@@ -181,7 +181,8 @@ function timeoutError(failures: Map<Endpoint, ConcordError>, problems: string[],
   const outcome = outcomeUnknown ? '; the write may or may not have happened' : '';
   const causes = [...failures].map(([{ label, url }, error]) => `${label}: ${error.message}${tlsHint(url, error)}`);
   const reason = [...failures.values()].find((error) => error.reason !== 'OTHER')?.reason;
-  return unavailable([`no member has completed the request in time${outcome}`, ...problems, ...causes].join('; '), { outcomeUnknown, reason });
+  const message = [`no member has completed the request in time${outcome}`, ...problems, ...causes].join('; ');
+  return unavailable(message, { outcomeUnknown, reason });
 }
 
 function tlsHint({ protocol }: URL, { cause }: Error): string {

@@ -47,11 +47,14 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the later faults")
 	flag.BoolVar(&o.failover, "failover", false, "instead of random faults, run the table of failovers behind one name; needs nft")
 	worker := flag.Bool("worker", false, "run as the Go client")
+	reader := flag.String("reader", "", "follow a configuration, and report with this name")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	if *worker {
 		err = runWorker(ctx, flag.Arg(0), flag.Arg(1))
+	} else if *reader != "" {
+		err = runReader(ctx, *reader)
 	} else {
 		err = run(ctx, o)
 	}

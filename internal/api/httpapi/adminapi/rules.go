@@ -60,7 +60,7 @@ func (a *api) setSchema(ctx context.Context, s *wire.KeySchema) (out wire.KeySch
 	if err != nil {
 		return out, err
 	}
-	return wire.KeySchema{Prefix: s.Prefix, Warn: s.Warn}, admin.SetSchema(ctx, kv.Schema(*s))
+	return wire.KeySchema{Prefix: s.Prefix, Warn: s.Warn, Strict: s.Strict}, admin.SetSchema(ctx, kv.Schema(*s))
 }
 
 func (a *api) checkWrites(ctx context.Context, p *wire.PlannedWrites) (out wire.Violations, err error) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/layout/applyrecord"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -64,8 +65,13 @@ type Plan struct {
 	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
 	// other configurations contain them.
 	NoOtherRecords bool
+	// SchemaLacksKey is true if the plan replaces a schema that has no key; see package schemakey.
+	SchemaLacksKey bool
 
 	adopt    bool
+	now      kv.Time                      // of revision
+	before   map[string]*kv.KeyValue      // the keys of the configuration and the pruned ones; nil for a new key
+	owned    map[string]applyrecord.Entry // the record before the plan
 	record   *record
 	others   otherRecords
 	revision kv.Revision // of the keys that New has read
@@ -95,10 +101,10 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.revision = current.Revision
+	p.revision, p.now, p.before, p.owned = current.Revision, current.Time, map[string]*kv.KeyValue{}, maps.Clone(record.keys)
 	wanted := make(map[string]bool, len(keys))
 	for i, key := range keys {
-		wanted[key] = true
+		wanted[key], p.before[key] = true, current.KVs[i]
 		if err := p.write(ctx, key, r.Entries[i].Value, current.KVs[i]); err != nil {
 			return nil, err
 		}
@@ -114,6 +120,32 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	}
 	return p, nil
 }
+
+// SetSchema adds the change of a schema. old can be nil.
+func (p *Plan) SetSchema(ctx context.Context, s kv.KV, old, next *kv.Schema) error {
+	if old != nil && *old == *next {
+		return nil
+	}
+	op := schemakey.Op(next)
+	change := Change{Key: string(op.Key), New: op.Value}
+	if old != nil {
+		change.Old = schemakey.Op(old).Value
+	}
+	stored, err := kv.GetKeys(ctx, s, 0, change.Key)
+	if err != nil {
+		return fmt.Errorf("read the key %s, which the owner of the schema must be able to read and write: %w", change.Key, err)
+	}
+	current := stored.KVs[0]
+	if current != nil && !bytes.Equal(current.Value, change.Old) {
+		return fmt.Errorf("%s: %w", change.Key, ErrConflict)
+	}
+	p.SchemaLacksKey, p.Changes = old != nil && current == nil, append(p.Changes, change)
+	p.compare, p.ops = append(p.compare, unchanged(change.Key, applyrecord.VersionOf(current).Changed)), slices.Insert(p.ops, 0, op)
+	return nil
+}
+
+// Writes returns the operations of the plan. The caller must not change them.
+func (p *Plan) Writes() []kv.Op { return p.ops }
 
 // Empty reports whether [Plan.Commit] would write nothing. A plan without Changes is not empty if a key
 // moves to another configuration.
@@ -195,7 +227,7 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 			p.Retained = append(p.Retained, key)
 		default:
 			delete(p.record.keys, key)
-			p.NoOtherRecords = p.others.denied
+			p.NoOtherRecords, p.before[key] = p.others.denied, found
 			p.Changes = append(p.Changes, Change{Key: key, Old: append([]byte{}, found.Value...)})
 			p.compare = append(p.compare, unchanged(key, found.ModRevision))
 			p.ops = append(p.ops, kv.Op{Kind: kv.OpDelete, Key: []byte(key)})

@@ -21,6 +21,7 @@ import { exportKeys } from './export.js';
 import { Heading } from './heading.js';
 import { InternalKeys } from './internal.js';
 import { keysLink, parentOf } from './links.js';
+import { Readers } from './readers.js';
 
 const maxKeys = 50;
 const maxPreviewBytes = 512 << 10;
@@ -100,6 +101,7 @@ export function Folder({ prefix, rev }) {
     <div class="detail-body" tabindex="0">
       <${Problem} error=${exporting.error} /><${InternalKeys} hidden=${query.data?.hidden} more=${query.data?.more} />
       <${Loaded} query=${query}>${table}<//>
+      ${prefix && !rev && html`<${Readers} prefix=${prefix} />`}
     </div>
     ${dialog}`;
 }

@@ -1,0 +1,60 @@
+package config
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/concord-kv/concord/internal/keys/report"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// source describes what a binding reads. ctx can contain its caller.
+type source struct {
+	ctx    context.Context
+	store  kv.Store
+	prefix string
+	single bool
+}
+
+// Report tells the cluster under a name which revision the binding uses, and whether it has rejected a newer one. The report
+// contains no values, and ends with the binding. Further calls have no effect.
+//
+// It returns [kv.ErrUnsupported] unless the store is a client or a member. Later failures go to [slog.Default].
+func (b *Binding[T]) Report(name string) error {
+	registry, ok := b.source.store.(kv.ReaderRegistry)
+	if !ok {
+		registry = wiring.Find(b.source.store, nil).Readers
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case registry == nil:
+		return kv.ErrUnsupported
+	case name == "":
+		return kv.Errorf(kv.InvalidArgument, "the name of the report is empty")
+	case b.reporter == nil && !b.ended:
+		b.reporter = report.Start(b.source.ctx, registry, name, func(err error) {
+			slog.Warn("cannot report the state of the configuration", "error", err)
+		})
+		b.reporter.Update(b.describe)
+	}
+	return nil
+}
+
+// describe fills the report. The caller holds mu.
+func (b *Binding[T]) describe(r *kv.ConfigReader) {
+	if r.Prefixes = []string{b.source.prefix}; b.source.single {
+		r.Prefixes, r.Keys = nil, r.Prefixes
+	}
+	if r.Revision, r.Rejected, r.Reason = int64(b.revision), int64(b.rejected), ""; b.rejected != 0 {
+		r.Reason = "a value does not fit its field, or Validate has failed" // the error can contain values
+	}
+}
+
+func (b *Binding[T]) endReport() {
+	b.mu.Lock()
+	b.ended = true
+	b.mu.Unlock()
+	b.reporter.Close(false)
+}

@@ -1,0 +1,155 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// rollout implements --wait and --undo-if. A nil rollout waits for nothing.
+type rollout struct {
+	env    *cmdutil.Env
+	client *client.Client
+	*applyOptions
+	// readers contains each reader that was seen since before the write, because the change can end a program.
+	readers []seenReader
+}
+
+type seenReader struct {
+	kv.ConfigReader
+	gone bool
+}
+
+// startRollout must be called before the write.
+func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
+	if o.wait == 0 {
+		return nil, nil
+	}
+	r := &rollout{env: env, client: c, applyOptions: o}
+	if err := r.refresh(ctx); err != nil {
+		return nil, fmt.Errorf("list the readers for --wait: %w; nothing was written", err)
+	}
+	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
+		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"), "'concord readers PREFIX' lists them.")
+	}
+	return r, nil
+}
+
+func (r *rollout) selects(reader seenReader) bool {
+	matches := func(pattern, text string) bool {
+		ok, _ := path.Match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(text, "/", "\x00")) // * also matches a slash
+		return ok
+	}
+	return slices.ContainsFunc(r.undoIf, func(pattern string) bool {
+		name, caller, verified := strings.Cut(pattern, "@")
+		return matches(name, reader.Name) && (!verified || matches(caller, reader.Caller))
+	})
+}
+
+func (r *rollout) refresh(ctx context.Context) error {
+	current, err := r.client.Readers(ctx, r.prefix)
+	if err != nil {
+		return err
+	}
+	index := map[[2]string]int{}
+	for i, old := range r.readers {
+		r.readers[i].gone, index[[2]string{old.Caller, old.ID}] = true, i
+	}
+	for _, reader := range current {
+		if i, seen := index[[2]string{reader.Caller, reader.ID}]; seen {
+			r.readers[i] = seenReader{ConfigReader: reader}
+		} else {
+			r.readers = append(r.readers, seenReader{ConfigReader: reader})
+		}
+	}
+	return nil
+}
+
+// verdicts is the state of the readers of a change.
+type verdicts struct {
+	accepted, pending int
+	problems          []string
+	undo              bool
+}
+
+func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v verdicts) {
+	for _, reader := range r.readers {
+		var needed int64
+		for key, revision := range versions { // the order has no effect
+			if reader.Reads(key) {
+				needed = max(needed, int64(revision))
+			}
+		}
+		problem := "has not accepted the change"
+		switch {
+		case needed == 0:
+			continue
+		case reader.Rejected >= needed:
+			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
+			v.undo = v.undo || needed == int64(written) && r.selects(reader)
+		case reader.Revision >= needed:
+			v.accepted++
+			continue
+		case reader.gone:
+			problem = "has ended without accepting the change"
+		default:
+			v.pending++
+		}
+		name := strings.TrimSuffix(reader.Name+"@"+reader.Caller, "@")
+		v.problems = append(v.problems, output.OneLine(fmt.Sprintf("%s (%s) %s", name, reader.Instance, problem)))
+	}
+	return v
+}
+
+// await waits for the readers of a plan. written is its revision, or 0 if it was empty.
+func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
+	if r == nil {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	versions := p.Versions(written)
+	v := r.judge(versions, written)
+	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, 250*time.Millisecond) {
+		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
+			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
+		}
+		v = r.judge(versions, written)
+	}
+	for _, problem := range v.problems {
+		fmt.Fprintln(r.env.Err, problem)
+	}
+	total := output.Count(v.accepted+len(v.problems), "reader")
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case v.undo:
+		revision, err := p.Revert(ctx, r.client, written)
+		if err != nil {
+			return fmt.Errorf("a reader has rejected the change, but its undo has failed: %w", err)
+		}
+		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
+	case len(v.problems) > 0:
+		return fmt.Errorf("the change remains, but only %d of %s accepted it", v.accepted, total)
+	case v.accepted == 0:
+		return clierr.WithHint(errors.New("the change remains, but no program reports on its keys"),
+			"Start the programs with 'concord run --report NAME', or with the option report of their library.")
+	}
+	if err := p.StillCurrent(ctx, r.client, written); err != nil {
+		return fmt.Errorf("the readers may use other values: %w", err)
+	}
+	fmt.Fprintf(r.env.Err, "accepted by %s\n", total)
+	return nil
+}

@@ -1,0 +1,189 @@
+package config
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/config/reload"
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/sys/childprocess"
+	"github.com/concord-kv/concord/kv"
+)
+
+// defaultSettle is how long a program without --settle must run before its values are saved and reported.
+const defaultSettle = 3 * time.Second
+
+// The reasons for reports. The errors themselves can contain names and values.
+const (
+	reasonKeys  = "the keys are missing, or cannot be variables or files"
+	reasonCheck = "the values fail --check"
+	reasonFiles = "the files cannot be written"
+)
+
+func (r *runner) setLoop(l *reload.Loop) {
+	r.loop, l.Update, l.Spread, l.Settle, l.OneAtATime = l, r.update, r.randomDelay, cmp.Or(r.settle, defaultSettle), r.settle > 0
+	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes = r.prefixes })
+	l.Good = func(s *keymirror.Snapshot) {
+		if r.previous, r.mayUseCache = r.entries, false; s != nil {
+			r.cache.Save(s)
+		}
+	}
+	if r.ready != "" {
+		l.Ready = func(ctx context.Context) error {
+			variables, _ := r.environment(r.entries) // the program has started with them
+			c := shellCommand{
+				flag: "--ready", text: r.ready, variables: slices.Concat(r.profile, variables), out: r.std.Err, timeout: r.checkTimeout,
+			}
+			return c.run(ctx, childprocess.RunHelper)
+		}
+	}
+}
+
+// run runs the user's program until it exits, and restarts it when the configuration changes.
+func (r *runner) run(ctx context.Context) error {
+	var unwritten map[string]string // the last values whose files could not be written
+	for {
+		env, err := r.environment(r.entries)
+		if err == nil {
+			err = r.writeFiles()
+		}
+		again := true
+		if err == nil {
+			again, err = r.runOnce(ctx, env)
+		} else {
+			// The disk can fill after prepareFiles. Each attempt restarts the program, so the same values get only one more.
+			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
+				unwritten = values
+				r.keys.SetChanged()
+			}
+			r.loop.Reject(reasonFiles)
+			err = r.loadOld(ctx, err)
+		}
+		if err != nil || !again {
+			return err
+		}
+	}
+}
+
+// runOnce runs one process of the program, and reports whether another one follows.
+func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error) {
+	entries := r.entries
+	status, failure, err := r.supervise(ctx, env)
+	switch {
+	case ctx.Err() != nil || status.KeyPressed:
+	case errors.Is(err, syscall.E2BIG):
+		if err = r.returnToOld(ctx, errors.New("the values are too large for environment variables; use --files")); err == nil {
+			return true, nil
+		}
+	case err != nil:
+	case r.restarts:
+		if r.settle == 0 {
+			r.previous, r.mayUseCache = entries, false
+		}
+		return true, nil
+	case failure != nil:
+		return true, r.returnToOld(ctx, failure)
+	case status.Code == 0:
+		r.loop.Prove()
+	case r.loop.Settling():
+		failure = fmt.Errorf("the program has failed with exit code %d", status.Code)
+		if r.loop.Reject(failure.Error()); r.settle > 0 && r.returnToOld(ctx, failure) == nil {
+			return true, nil
+		}
+	}
+	if err != nil && ctx.Err() == nil {
+		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
+	}
+	if status.KeyPressed { // Raise ends this process
+		r.loop.Reporter.Close(false)
+	}
+	if status.Raise(); status.Code == 0 {
+		return false, nil
+	}
+	return false, clierr.Exit(status.Code)
+}
+
+// supervise runs the program beside the loop, which stops it for a restart, or if it is not ready.
+func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, notReady, _ error) {
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	watching, endWatch := context.WithCancel(ctx)
+	var follower sync.WaitGroup
+	follow := func() {
+		r.loop.Started()
+		if notReady = r.loop.Run(watching); notReady != nil || r.restarts {
+			stop()
+		}
+	}
+	cmd := exec.Command(r.program[0], r.program[1:]...)
+	cmd.Env = slices.Concat(os.Environ(), r.profile, env)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, r.restarts = r.std.In, r.std.Out, r.std.Err, false
+	status, err := childprocess.Run(running, cmd, childprocess.Options{
+		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
+	})
+	endWatch()
+	follower.Wait()
+	return status, notReady, err
+}
+
+// returnToOld gives up the current values until the keys differ from them. cause must not contain values.
+func (r *runner) returnToOld(ctx context.Context, cause error) error {
+	r.failed, r.failure = r.received(r.entries), cause
+	r.loop.Reject(cause.Error())
+	return r.loadOld(ctx, cause)
+}
+
+// update reads the keys, and passes valid new values to the program.
+func (r *runner) update(ctx context.Context) (result reload.Result) {
+	entries, snapshot, err := r.read(ctx)
+	if err != nil && kv.CodeOf(err) == kv.Unavailable { // cmdutil.ReportOutages reports it
+		return result
+	} else if err != nil && snapshot.Failed() {
+		return reload.Result{Problem: "the new configuration cannot be read yet; the program continues: " + err.Error()}
+	}
+	reject := func(reason string, err error, repeat bool) reload.Result {
+		problem := "the program continues with the old configuration: " + withoutTemporaryName(err)
+		return reload.Result{Keys: snapshot, Reason: reason, Problem: problem, Repeat: repeat}
+	}
+	if err == nil {
+		_, err = r.environment(entries)
+	}
+	if err != nil {
+		return reject(reasonKeys, err, false)
+	}
+	values, revision := r.received(entries), snapshot.Revision()
+	same := maps.Equal(values, r.received(r.entries))
+	if !same && maps.Equal(values, r.failed) {
+		return reject(r.failure.Error(), r.failure, false)
+	}
+	if r.failed = nil; !same {
+		err = r.runCheck(ctx, entries)
+	} else if r.files == "" || !r.dir.Outdated(r.entries, revision) {
+		return reload.Result{Keys: snapshot}
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return reject(reasonCheck, err, true)
+	}
+	if err := r.prepareFiles(entries, revision); err != nil {
+		return reject(reasonFiles, err, true)
+	}
+	if r.entries, r.revision, r.restarts = entries, revision, r.signal == ""; r.restarts {
+		fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
+	} else {
+		select {
+		case r.signals <- r.reload:
+		default: // the program has yet to receive the previous signal
+		}
+	}
+	return reload.Result{Keys: snapshot, New: true, Restart: r.restarts}
+}

@@ -1,0 +1,86 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/applyrecord"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The methods in this file are for a plan that was committed at the revision written. They do not need the history.
+
+// Versions returns the revision at which each changed key got its planned state. If none has changed, it returns all keys.
+func (p *Plan) Versions(written kv.Revision) map[string]kv.Revision {
+	versions := map[string]kv.Revision{}
+	for _, c := range p.Changes {
+		if !schemakey.Is([]byte(c.Key)) {
+			versions[c.Key] = written
+		}
+	}
+	if len(versions) == 0 {
+		for key, k := range p.before { // the order has no effect
+			versions[key] = k.ModRevision
+		}
+	}
+	return versions
+}
+
+// StillCurrent returns an error if another client has written one of the changed keys since.
+func (p *Plan) StillCurrent(ctx context.Context, s kv.KV, written kv.Revision) error {
+	_, err := p.readChanged(ctx, s, written)
+	return err
+}
+
+func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (map[string]*kv.KeyValue, error) {
+	var keys []string
+	for _, c := range p.Changes {
+		keys = append(keys, c.Key)
+	}
+	res, err := kv.GetKeys(ctx, s, 0, keys...)
+	current := map[string]*kv.KeyValue{}
+	for i, k := range res.KVs {
+		if current[keys[i]] = k; (k == nil) != (p.Changes[i].New == nil) || k != nil && k.ModRevision != written {
+			return nil, kv.Errorf(kv.FailedPrecondition, "another client has changed %q since", keys[i])
+		}
+	}
+	return current, err
+}
+
+// Revert restores the changed keys and their owner at one revision, unless another client has written one of them since.
+func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
+	current, err := p.readChanged(ctx, s, written)
+	record := p.record
+	if err == nil && !p.NoRecord {
+		record, err = loadRecord(ctx, s, record.key[len(applyrecord.Prefix):], record.prefix)
+	}
+	if err != nil {
+		return 0, err
+	}
+	var back Plan
+	for _, c := range p.Changes {
+		op, old := kv.Op{Kind: kv.OpPut, Key: []byte(c.Key), Value: c.Old}, p.before[c.Key]
+		switch {
+		case old != nil && old.Expires != 0:
+			op.TTL = max(old.Expires.Sub(p.now), time.Millisecond)
+		case old != nil:
+			op.Lease = old.Lease
+		case c.Old != nil:
+		case schemakey.Is(op.Key):
+			op.Kind = kv.OpDelete
+		default:
+			op.Kind, op.End = kv.OpDelete, []byte(c.Key+"\x00") // see DeleteAsRanges
+		}
+		back.compare, back.ops = append(back.compare, unchanged(c.Key, applyrecord.VersionOf(current[c.Key]).Changed)), append(back.ops, op)
+		record.written(c.Key, current[c.Key], old != nil && p.owned[c.Key].Version == applyrecord.VersionOf(old))
+	}
+	if back.record = record; !p.NoRecord {
+		back.compare, back.ops = append(back.compare, unchanged(record.key, record.revision)), append(back.ops, record.op())
+	}
+	record.moved = true // Commit must not omit the last write
+	author := *cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
+	author.Reverts = written
+	return back.Commit(kv.WithAuthor(ctx, author), s)
+}

@@ -1,0 +1,84 @@
+package lastgood
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+// remote is implemented by the client.
+type remote interface {
+	RespondingCluster(context.Context) kv.ClusterID
+	CredentialID() string
+}
+
+func isDenial(err error) bool {
+	return err != nil && (kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated)
+}
+
+func (c *Cache) credential() string {
+	if r, ok := c.store.(remote); ok {
+		return r.CredentialID()
+	}
+	return ""
+}
+
+// Review must receive the result of each read and watch; s can be nil. It erases the values if their own cluster has rejected the
+// credential that has read them. If another cluster denies access or has none of the keys, it returns an outage instead.
+func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
+	empty := s != nil && s.Revision() != 0 && !hasKeys(s.Record())
+	if c == nil || !isDenial(result) && !empty {
+		return result
+	}
+	cluster := c.options.Cluster
+	r, isRemote := c.store.(remote)
+	if empty {
+		cluster = cmp.Or(s.ClusterID(), cluster)
+	} else if isRemote {
+		cluster = cmp.Or(r.RespondingCluster(context.Background()), cluster)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	saved, err := readFile(c.options.Path)
+	other := err == nil && cluster != 0 && saved.Cluster != 0 && cluster != saved.Cluster
+	if other && c.mismatch(saved, 0) == nil && (!empty || lacksSaved(s.Record(), saved.Record)) {
+		return kv.Errorf(kv.Unavailable, "%w: its cluster ID is %v, not %v", retry.ErrOtherCluster, cluster, saved.Cluster)
+	} else if !isDenial(result) {
+		return result
+	}
+	c.denied, c.unsaved = time.Now(), nil
+	switch {
+	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
+	case other, isRemote && cluster == 0: // without a response, the next read asks again
+	case err == nil && saved.Credential != "" && saved.Credential != c.savedWith && saved.Credential != c.credential():
+	default:
+		c.erase()
+	}
+	return result
+}
+
+func hasKeys(r keymirror.Record) bool {
+	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
+}
+
+// lacksSaved reports whether one of the reads had keys when the cache was saved.
+func lacksSaved(empty, saved keymirror.Record) bool {
+	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
+		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })
+	})
+}
+
+func (c *Cache) erase() {
+	if err := writeFile(c.options.Path, &content{Erased: true}); err != nil {
+		c.report("delete the cache %s: the cluster has denied access, but the file cannot be erased: %v", err)
+	} else {
+		c.report("the cache %s was erased, because the cluster has denied access")
+	}
+}

@@ -1,0 +1,182 @@
+// Package reload is the loop of the commands that keep a program or a file up to date with keys. It decides when they read the
+// keys, when values count as good, and what the cluster learns of them.
+package reload
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/report"
+	"github.com/concord-kv/concord/internal/sys/backoff"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Result is the result of one attempt to deliver the current keys.
+type Result struct {
+	// Keys is nil if they could not be read.
+	Keys *keymirror.Snapshot
+	// Reason says why Keys were rejected, without their values. It is empty if they were accepted.
+	Reason string
+	// Problem is the message for the operator, or "".
+	Problem string
+	// Repeat requests another attempt after a growing pause. Refresh requests one after this time, unless it is 0.
+	Repeat  bool
+	Refresh time.Duration
+	// New means that the program receives other values, which must settle. Restart means that it needs a new process for them.
+	New, Restart bool
+}
+
+// Loop is not safe for concurrent use. Changed, Update and Print are required.
+type Loop struct {
+	Changed <-chan struct{}
+	Update  func(context.Context) Result
+	// Print receives a problem once, until another one occurs or it is solved.
+	Print func(problem string)
+	// An attempt waits until there was no change for Quiet, but at most for MaxQuiet, and then for a random time up to Spread.
+	Quiet, MaxQuiet, Spread time.Duration
+	// Settle is how long the program must run with new values. Then Ready must succeed, and Good receives the values, or nil for old ones.
+	Settle time.Duration
+	Ready  func(context.Context) error
+	Good   func(*keymirror.Snapshot)
+	// OneAtATime delays changes while values settle, so that the previous values are always good ones.
+	OneAtATime bool
+	Reporter   *report.Reporter
+
+	attemptAt, changedAt, settledAt time.Time // zero if nothing is due; changedAt is that of the first unread change
+	pause                           time.Duration
+	problem                         string
+	unproven                        *keymirror.Snapshot
+	revision, unprovenRevision      kv.Revision // for the report
+}
+
+// Run makes attempts until one needs a restart, or ctx ends. It returns the error of Ready. A further call continues.
+func (l *Loop) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		attempt := at(l.attemptAt)
+		if l.OneAtATime && l.Settling() {
+			attempt = nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-l.Changed:
+			l.noteChange()
+		case <-at(l.settledAt):
+			if err := l.checkReady(ctx); err != nil {
+				return err
+			}
+		case <-attempt:
+			r := l.Update(ctx)
+			if ctx.Err() != nil && !r.New { // the attempt remains due
+				return nil
+			}
+			if l.Record(r); r.Restart {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+func at(t time.Time) <-chan time.Time {
+	if t.IsZero() {
+		return nil
+	}
+	return time.After(time.Until(t))
+}
+
+func (l *Loop) noteChange() {
+	if first := l.changedAt.IsZero(); first || l.Quiet > 0 {
+		l.changedAt = cmp.Or(l.changedAt, time.Now())
+		l.schedule(min(l.Quiet, max(l.Quiet, l.MaxQuiet)-time.Since(l.changedAt)))
+	}
+}
+
+func (l *Loop) schedule(after time.Duration) {
+	l.attemptAt = time.Now().Add(after + rand.N(l.Spread+1))
+}
+
+func (l *Loop) checkReady(ctx context.Context) (err error) {
+	if l.Ready != nil {
+		err = l.Ready(ctx)
+	}
+	if ctx.Err() != nil {
+		return nil
+	} else if err == nil {
+		l.Prove()
+	}
+	return err
+}
+
+// Record processes the result of an attempt. The caller makes the first attempt itself.
+func (l *Loop) Record(r Result) {
+	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) { // a repetition must not change the report
+		l.revision = r.Keys.Revision()
+	}
+	l.attemptAt, l.changedAt = time.Time{}, time.Time{}
+	if r.Repeat {
+		l.pause = backoff.Next(l.pause, time.Second, 30*time.Second)
+		l.schedule(l.pause)
+	} else if l.pause = 0; r.Refresh != 0 {
+		l.schedule(r.Refresh)
+	}
+	if r.Problem != "" && r.Problem != l.problem {
+		l.Print(r.Problem)
+	}
+	if l.problem = r.Problem; r.Keys == nil {
+		return
+	}
+	l.Reporter.Update(func(state *kv.ConfigReader) {
+		state.Prefixes, state.Keys = spansOf(r.Keys)
+		if state.Rejected, state.Reason = 0, r.Reason; r.Reason != "" {
+			state.Rejected = int64(l.revision)
+		}
+	})
+	if r.Reason != "" {
+		return
+	}
+	if l.unproven, l.unprovenRevision = r.Keys, l.revision; r.New {
+		l.Started()
+	} else if !l.Settling() {
+		l.Prove()
+	}
+}
+
+func spansOf(s *keymirror.Snapshot) (prefixes, keys []string) {
+	for _, read := range s.Record().Reads {
+		if read.Prefix && !read.Denied {
+			prefixes = append(prefixes, string(read.Key))
+		} else if !read.Denied {
+			keys = append(keys, string(read.Key))
+		}
+	}
+	return slices.Sorted(slices.Values(prefixes)), slices.Sorted(slices.Values(keys))
+}
+
+// Started begins the time in which the values of the program settle.
+func (l *Loop) Started() { l.settledAt = time.Now().Add(l.Settle) }
+
+// Settling reports whether the values of the program are not yet known to be good.
+func (l *Loop) Settling() bool { return !l.settledAt.IsZero() }
+
+// Prove declares the values of the program as good.
+func (l *Loop) Prove() {
+	if l.Good != nil {
+		l.Good(l.unproven)
+	}
+	if l.unproven != nil {
+		l.Reporter.Update(func(state *kv.ConfigReader) { state.Revision = int64(l.unprovenRevision) })
+	}
+	l.unproven, l.settledAt = nil, time.Time{}
+}
+
+// Reject declares the values that were settling as bad. reason must not contain them.
+func (l *Loop) Reject(reason string) {
+	if l.unproven != nil {
+		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = int64(l.revision), reason })
+	}
+	l.unproven, l.settledAt = nil, time.Time{}
+}

@@ -1,0 +1,99 @@
+// Package report tells the cluster which revision of a configuration a program uses. A failure never affects the program.
+package report
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	renewal = 5 * time.Second
+	// closeLimit is how long the last request can delay the end of the program.
+	closeLimit = time.Second
+)
+
+// Reporter sends one report in the background. Its methods are safe for concurrent use. A nil Reporter does nothing.
+type Reporter struct {
+	registry kv.ReaderRegistry
+	changed  chan struct{}
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+
+	mu    sync.Mutex
+	state kv.ConfigReader
+	keep  bool // see Close
+}
+
+// Start returns nil if name is empty. warn receives the first of each series of failures.
+func Start(ctx context.Context, registry kv.ReaderRegistry, name string, warn func(error)) *Reporter {
+	if name == "" {
+		return nil
+	}
+	host, _ := os.Hostname() // the name is only a description
+	r := &Reporter{registry: registry, changed: make(chan struct{}, 1)}
+	r.state = kv.ConfigReader{ID: rand.Text(), Name: name, Instance: fmt.Sprintf("%s, pid %d", host, os.Getpid())}
+	ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
+	r.running.Go(func() { r.run(ctx, warn) })
+	return r
+}
+
+// Update changes the report.
+func (r *Reporter) Update(change func(*kv.ConfigReader)) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change(&r.state)
+	select {
+	case r.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (r *Reporter) run(ctx context.Context, warn func(error)) {
+	for failing := false; ; {
+		select {
+		case <-r.changed:
+		case <-time.After(renewal):
+		case <-ctx.Done():
+			_ = r.send(context.WithoutCancel(ctx), closeLimit, true) // the report expires instead
+			return
+		}
+		err := r.send(ctx, renewal, false)
+		if err != nil && !failing && ctx.Err() == nil {
+			warn(err)
+		}
+		failing = err != nil
+	}
+}
+
+func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	r.mu.Lock()
+	state, keep := r.state, r.keep
+	r.mu.Unlock()
+	switch {
+	case len(state.Prefixes)+len(state.Keys) == 0:
+		return nil
+	case last && !keep:
+		return r.registry.RemoveReader(ctx, state.ID)
+	}
+	return r.registry.ReportReader(ctx, state)
+}
+
+// Close removes the report. If the program has failed, a rejection instead remains until it expires.
+func (r *Reporter) Close(failed bool) {
+	if r != nil {
+		r.Update(func(state *kv.ConfigReader) { r.keep = failed && state.Rejected != 0 })
+		r.stop()
+		r.running.Wait()
+	}
+}

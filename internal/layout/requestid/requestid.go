@@ -1,0 +1,24 @@
+// Package requestid defines the request IDs of clients that send only one request, such as those with an idempotency key.
+package requestid
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// ErrReused is the error of a request whose ID has the result of other operations.
+var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different request has used this request ID; nothing was done"}
+
+const mark = 0x7ffe << 48
+
+// Fingerprint returns a [kv.RequestID.Seq] that stands for 1, and identifies the content of the request. From feature level 4,
+// the store refuses a second fingerprint of the same client.
+func Fingerprint(content []byte) uint64 {
+	sum := sha256.Sum256(content)
+	return mark | binary.BigEndian.Uint64(sum[:])>>16
+}
+
+// IsFingerprint reports whether seq is a result of [Fingerprint].
+func IsFingerprint(seq uint64) bool { return seq>>48<<48 == mark }

@@ -1,0 +1,54 @@
+// Package schemakey defines the keys through which schemas change from feature level 4. A transaction can then change a schema
+// together with its values, and the history can revert both.
+//
+// A put or a deletion of the single key changes the schema. The deletion of a range removes only the key.
+package schemakey
+
+import (
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Prefix precedes the prefix of a schema. The value is a line with the [Mode], followed by the document.
+const Prefix = kv.ReservedPrefix + "schemas/"
+
+// AuditNote ends the details of an audit record whose change the history of the keys also contains.
+const AuditNote = "(see the history)"
+
+// Is reports whether key has the Prefix.
+func Is(key []byte) bool { return len(key) >= len(Prefix) && string(key[:len(Prefix)]) == Prefix }
+
+// Changes reports whether op changes a schema.
+func Changes(op *kv.Op) bool {
+	return Is(op.Key) && (op.Kind == kv.OpPut || op.Kind == kv.OpDelete && len(op.End) == 0)
+}
+
+// Mode returns warn, enforce or strict.
+func Mode(s *kv.Schema) string {
+	switch {
+	case s.Strict:
+		return "strict"
+	case s.Warn:
+		return "warn"
+	}
+	return "enforce"
+}
+
+// Op returns the write that sets s, or removes the schema if the document is empty.
+func Op(s *kv.Schema) kv.Op {
+	if s.Document == "" {
+		return kv.Op{Kind: kv.OpDelete, Key: []byte(Prefix + s.Prefix)}
+	}
+	return kv.Op{Kind: kv.OpPut, Key: []byte(Prefix + s.Prefix), Value: []byte(Mode(s) + "\n" + s.Document)}
+}
+
+// Parse is the inverse of [Op].
+func Parse(op *kv.Op) (kv.Schema, error) {
+	mode, document, _ := strings.Cut(string(op.Value), "\n")
+	s := kv.Schema{Prefix: string(op.Key[len(Prefix):]), Document: document, Warn: mode == "warn", Strict: mode == "strict"}
+	if op.Kind == kv.OpPut && (mode != Mode(&s) || document == "" || op.Lease != 0 || op.TTL != 0) {
+		return s, kv.Errorf(kv.InvalidArgument, "a key below %s must be permanent, and contain a mode and a schema", Prefix)
+	}
+	return s, nil
+}

@@ -1,0 +1,136 @@
+// Package readers stores the reports of programs about their configuration. Each is the JSON of a [kv.ConfigReader] in a key with a
+// lease. The member writes it, so that a program needs no write permission, and cannot state another caller.
+package readers
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	keyPrefix    = kv.ReservedPrefix + "readers/" // followed by CALLER/ID
+	ttl          = 20 * time.Second
+	maxPerCaller = 2000
+	maxBytes     = 16 << 10
+)
+
+var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
+
+// Host implements [kv.ReaderRegistry] with the parts of a member.
+type Host struct {
+	Store   kv.Store
+	Machine *machine.Machine
+	Caller  func(context.Context) *kv.Caller
+}
+
+// asMember returns a context without the caller and the token of ctx.
+func asMember(ctx context.Context) (context.Context, func()) {
+	own, cancel := context.WithCancel(kv.WithAuthor(context.Background(), kv.Author{Interface: kv.InterfaceCluster}))
+	stop := context.AfterFunc(ctx, cancel)
+	return own, func() { stop(); cancel() }
+}
+
+func (h *Host) user(ctx context.Context) string { return cmp.Or(h.Caller(ctx), new(kv.Caller)).User }
+
+func (h *Host) keyOf(ctx context.Context, id string) []byte {
+	return []byte(keyPrefix + cmp.Or(url.PathEscape(h.user(ctx)), "%") + "/" + id)
+}
+
+func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err error) {
+	subject := h.Machine.Subject(h.Caller(ctx))
+	for _, p := range prefixes {
+		err = cmp.Or(err, subject.CheckKeys(kv.ReadAccess, []byte(cmp.Or(p, "\x00")), kv.Prefix([]byte(p))))
+	}
+	for _, key := range keys {
+		err = cmp.Or(err, subject.CheckKeys(kv.ReadAccess, []byte(key), nil))
+	}
+	return err
+}
+
+func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
+	r.Caller = h.user(ctx)
+	key := h.keyOf(ctx, r.ID)
+	value, _ := json.Marshal(r) // cannot fail for this type
+	switch {
+	case !validID.MatchString(r.ID) || r.Name == "" || len(r.Prefixes)+len(r.Keys) == 0:
+		return kv.Errorf(kv.InvalidArgument, "a report needs an ID of 1 to 64 letters and digits, a name, and a prefix or key")
+	case len(value) > maxBytes:
+		return kv.Errorf(kv.InvalidArgument, "a report can have at most %d KiB; read a prefix instead of many keys", maxBytes>>10)
+	case r.Reads(string(key)):
+		return kv.Errorf(kv.InvalidArgument, "a program that reads %s cannot report, because each report would be a change", keyPrefix)
+	}
+	own, cancel := asMember(ctx)
+	defer cancel()
+	old, err := h.Store.Range(own, kv.Range{Key: key})
+	if err = cmp.Or(err, h.authorize(ctx, r.Prefixes, r.Keys)); err != nil {
+		return err
+	}
+	sum := sha256.Sum256(key)
+	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
+	if _, err = h.Store.KeepAlive(own, lease); errors.Is(err, kv.ErrLeaseNotFound) || err == nil && len(old.KVs) == 0 {
+		err = h.admit(own, h.keyOf(ctx, ""), lease)
+	} else if err == nil && bytes.Equal(old.KVs[0].Value, value) {
+		return nil
+	}
+	if err == nil {
+		_, err = kv.Put(own, h.Store, key, value, kv.WithLease(lease))
+	}
+	return err
+}
+
+// admit grants the lease of a new report. Concurrent calls can exceed the limit by their number.
+func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
+	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
+	if err != nil {
+		return err
+	} else if others.Count >= maxPerCaller {
+		return kv.Errorf(kv.FailedPrecondition, "the caller has the maximum of %d reports", maxPerCaller)
+	}
+	if _, err = h.Store.Grant(ctx, kv.Grant{ID: lease, TTL: ttl}); errors.Is(err, kv.ErrLeaseExists) {
+		return nil
+	}
+	return err
+}
+
+func (h *Host) RemoveReader(ctx context.Context, id string) error {
+	own, cancel := asMember(ctx)
+	defer cancel()
+	_, err := h.Store.Txn(own, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: h.keyOf(ctx, id)}}}) // its lease expires
+	return err
+}
+
+func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
+	own, cancel := asMember(ctx)
+	defer cancel()
+	stored, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix), End: kv.Prefix([]byte(keyPrefix))})
+	if err = cmp.Or(err, h.authorize(ctx, []string{prefix}, nil)); err != nil {
+		return nil, err
+	}
+	all := []kv.ConfigReader{}
+	for _, k := range stored.KVs {
+		var r kv.ConfigReader
+		_ = json.Unmarshal(k.Value, &r) // an invalid report reads nothing
+		r.Keys = slices.DeleteFunc(r.Keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
+		r.Prefixes = slices.DeleteFunc(r.Prefixes, func(p string) bool { return !strings.HasPrefix(p, prefix) && !strings.HasPrefix(prefix, p) })
+		if len(r.Keys)+len(r.Prefixes) > 0 {
+			all = append(all, r)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b kv.ConfigReader) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Instance, b.Instance))
+	})
+	return all, nil
+}

@@ -1,0 +1,175 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/layout/schemakey"
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/kv"
+)
+
+// maxSchemaChanges limits one transaction, because each change copies the table of schemas.
+const maxSchemaChanges = 100
+
+// Effect describes what a transaction does to schemas, and to prefixes with a strict schema. The proposing member computes it
+// from a view and validates it. The state machine computes it again, and follows the [Verdict] only if the Basis is the same.
+type Effect struct {
+	// Schemas are the schemas afterwards, and Changes the differences.
+	Schemas *Schemas
+	Changes []kv.Schema
+	// Strict contains the strict schemas that are new, or whose keys the transaction writes.
+	Strict []*Schema
+	// Basis identifies the schemas, the selected branches, and the keys of Strict. It is 0 if Changes and Strict are empty.
+	Basis  uint64
+	writes []*kv.Op
+}
+
+// strictFor appends the strict schemas in whose prefixes op writes.
+func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
+	if one := s.table.of(op.Key); one != nil && one.Strict {
+		all = append(all, one)
+	}
+	if len(op.End) > 0 {
+		i, _ := slices.BinarySearch(s.table.prefixes, string(op.Key))
+		for ; i < len(s.All()) && deletes(op, s.table.prefixes[i]); i++ {
+			if s.All()[i].Strict {
+				all = append(all, s.All()[i])
+			}
+		}
+	}
+	return all
+}
+
+// deletes reports whether the range of op contains key.
+func deletes(op *kv.Op, key string) bool {
+	return key >= string(op.Key) && (key < string(op.End) || string(op.End) == "\x00")
+}
+
+// Concern reports whether a member must check op.
+func (s *Schemas) Concern(op *kv.Op) bool {
+	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
+}
+
+// CheckSchemaOwner returns nil if the caller may change the schema of a prefix. A permission for all keys is not enough,
+// because it did not include this right before level 4.
+func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
+	err := caller.CheckRight(kv.ManageCluster)
+	writes := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
+	if err == nil || writes(schemakey.Prefix+prefix) && !writes(schemakey.Prefix[:len(schemakey.Prefix)-1]) {
+		return nil
+	}
+	return fmt.Errorf("%w: a change of the schema needs the role %s, or a write permission for the prefix %q",
+		err, kv.ClusterRole, schemakey.Prefix+prefix)
+}
+
+// managesSchema reports whether t only changes a schema for an administrator, who needs no permission for its key.
+func (m *Machine) managesSchema(caller *auth.Subject, t *kv.Txn) bool {
+	return len(t.Success) == 1 && schemakey.Changes(&t.Success[0]) && len(t.Compare)+len(t.Failure) == 0 &&
+		m.Settings().Level >= Level4 && caller.CheckRight(kv.ManageCluster) == nil
+}
+
+// Effect returns the effect that t would have now.
+func (v View) Effect(t *kv.Txn) (Effect, error) {
+	p := plan{txnReader: &viewReader{View: v.keys}, revision: v.keys.Revision(), compacted: v.keys.CompactRevision()}
+	p.checkPut = func(txnReader, *kv.Op) error { return nil }
+	if err := p.check(t); err != nil {
+		return Effect{}, err
+	}
+	return v.m.effectOf(&p, &v.caller)
+}
+
+func (m *Machine) effectOf(p *plan, caller *auth.Subject) (Effect, error) {
+	e := Effect{Schemas: m.Schemas(), writes: p.writes}
+	for _, op := range p.writes {
+		if schemakey.Changes(op) && m.Settings().Level >= Level4 {
+			if err := e.change(op, caller); err != nil {
+				return e, err
+			}
+		}
+	}
+	for _, op := range p.writes {
+		e.Strict = e.Schemas.strictFor(e.Strict, op)
+		slices.SortFunc(e.Strict, func(a, b *Schema) int { return cmp.Compare(a.Prefix, b.Prefix) })
+		e.Strict = slices.Compact(e.Strict)
+	}
+	if len(e.Strict)+len(e.Changes) == 0 {
+		return e, nil
+	}
+	basis := fmt.Append(nil, e.Schemas.Revision, len(e.Changes), p.outcomes)
+	for _, s := range e.Strict {
+		basis = fmt.Append(basis, versionOf(p.txnReader, s.Prefix))
+	}
+	e.Basis = hashBytes(basis) | 1
+	return e, nil
+}
+
+// versionOf returns the number of keys with a prefix, and their newest revision. Each write changes one of them.
+func versionOf(keys txnReader, prefix string) (version [2]int64) {
+	keys.Ascend([]byte(prefix), kv.Prefix([]byte(prefix)), func(r mvcc.Record) bool {
+		version = [2]int64{version[0] + 1, max(version[1], int64(r.ModRevision))}
+		return true
+	})
+	return version
+}
+
+func (e *Effect) change(op *kv.Op, caller *auth.Subject) error {
+	s, err := schemakey.Parse(op)
+	old := e.Schemas.Get(s.Prefix)
+	switch {
+	case err != nil, old == nil && s.Document == "", old != nil && old.Schema == s:
+		return err
+	case len(e.Changes) == maxSchemaChanges:
+		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
+	}
+	next, err := e.Schemas.with(&s)
+	if err = cmp.Or(CheckSchemaOwner(caller, s.Prefix), err); err != nil {
+		return err
+	}
+	if e.Schemas, e.Changes = next, append(e.Changes, s); s.Strict {
+		e.Strict = append(e.Strict, next.Get(s.Prefix))
+	}
+	return nil
+}
+
+// After returns a sorted put for each key that a prefix has after e. For a prefix above the limits of a strict schema, it
+// returns only enough keys to exceed them.
+func (v View) After(e *Effect, prefix string) []kv.Op {
+	keys, gone, size := map[string]kv.Op{}, map[string]bool{}, 0
+	var ranges []*kv.Op
+	removed := func(key string) bool {
+		return gone[key] || slices.ContainsFunc(ranges, func(op *kv.Op) bool { return deletes(op, key) })
+	}
+	for _, op := range slices.Backward(e.writes) { // a nested transaction can delete what an earlier one has put
+		key := string(op.Key)
+		if len(op.End) > 0 {
+			ranges = append(ranges, op)
+			continue
+		}
+		if op.Kind == kv.OpPut && bytes.HasPrefix(op.Key, []byte(prefix)) && !removed(key) {
+			next := *op
+			if op.IgnoreValue {
+				old, _ := v.keys.Get(op.Key, 0)
+				next.Value = old.Value
+			}
+			keys[key] = next
+		}
+		gone[key] = true
+	}
+	(&viewReader{View: v.keys}).Ascend([]byte(prefix), kv.Prefix([]byte(prefix)), func(r mvcc.Record) bool {
+		if key := string(r.Key); !removed(key) || keys[key].IgnoreLease {
+			op, written := keys[key]
+			if !written {
+				op = kv.Op{Kind: kv.OpPut, Key: r.Key, Value: r.Value}
+			}
+			op.Lease, op.TTL = r.Lease, r.Expires.Sub(0)
+			keys[key], size = op, size+len(op.Value)
+		}
+		return len(keys) <= kv.MaxStrictKeys && size <= kv.MaxStrictBytes
+	})
+	return slices.SortedFunc(maps.Values(keys), func(a, b kv.Op) int { return bytes.Compare(a.Key, b.Key) })
+}
