@@ -59,6 +59,16 @@ func Salvage(dir string) (Salvaged, error) {
 	return done, copyDirOwner(dir, err, done.RenamedTo)
 }
 
+// LoadDirectory returns the state that [Salvage] would recover, without changing dir. The caller must close it.
+func LoadDirectory(dir string) (*State, Salvaged, error) {
+	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir), m: machine.New(machine.Options{})}
+	if err := s.read(); err != nil {
+		s.m.Close()
+		return nil, s.done, fmt.Errorf("recover %s: %w", s.dir, err)
+	}
+	return &State{machine: s.m}, s.done, nil
+}
+
 // salvage is the recovery of one directory.
 type salvage struct {
 	fs   vfs.FS

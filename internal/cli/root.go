@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/keys"
 	"github.com/concord-kv/concord/internal/cli/locks"
 	"github.com/concord-kv/concord/internal/cli/machine"
+	"github.com/concord-kv/concord/internal/cli/pod"
 	"github.com/concord-kv/concord/internal/cli/profiles"
 	"github.com/concord-kv/concord/internal/cli/serve"
 	"github.com/concord-kv/concord/internal/cli/services"
@@ -94,7 +95,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		{"Start members:", constructors{
 			machine.NewInitCommand, machine.NewJoinCommand,
 			serve.NewServeCommand, tls.NewSecretCommand, tls.NewTLSCommand, serve.NewDevCommand,
-			etcd.NewEtcdCommand,
+			etcd.NewEtcdCommand, pod.NewPodCommand,
 		}},
 		{"Operate a cluster:", constructors{
 			newClusterCommand, cluster.NewTopCommand, keys.NewQuotaCommand, cluster.NewLogLevelCommand,

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -87,6 +88,12 @@ type Keys struct {
 	Secrets      string `json:"secrets"`
 	Authorities  string `json:"authorities"`
 	AuthorityKey string `json:"authority_key"`
+}
+
+// NewKeys creates the keys of a cluster. version counts them from 1, because OpenSSL finds an authority by its name.
+func NewKeys(cluster string, version int) (Keys, error) {
+	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
+	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
 }
 
 // Check returns an error if a member cannot use the keys.

@@ -187,7 +187,7 @@ func TestInvalidValues(t *testing.T) {
 		"replicaCount=5":                       "replicaCount",
 		"replicas=-1":                          "replicas",
 		"replicas=three":                       "replicas",
-		"maintenance=true":                     "maintenance requires replicas=1",
+		"image.tag=0.3.0":                      "needs Concord 0.4.0",
 		"image.digest=latest":                  "digest",
 		`podLabels.app\.kubernetes\.io/name=a`: "podLabels must not contain app.kubernetes.io/name",
 		"zones.podLabel=z,zones.list={a}":      "cannot be combined",

@@ -10,8 +10,10 @@ import (
 
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/util/yaml"
@@ -29,7 +31,8 @@ type objects struct {
 // decode returns an error for unknown kinds, unknown or repeated fields, and values of a wrong type.
 func decode(manifests string) (o objects, err error) {
 	scheme := runtime.NewScheme()
-	if err := errors.Join(appsv1.AddToScheme(scheme), corev1.AddToScheme(scheme), policyv1.AddToScheme(scheme), monitoringv1.AddToScheme(scheme)); err != nil {
+	if err := errors.Join(appsv1.AddToScheme(scheme), corev1.AddToScheme(scheme), policyv1.AddToScheme(scheme), monitoringv1.AddToScheme(scheme),
+		batchv1.AddToScheme(scheme), rbacv1.AddToScheme(scheme)); err != nil {
 		return o, err
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
@@ -59,6 +62,7 @@ func decode(manifests string) (o objects, err error) {
 			o.budget = object
 		case *monitoringv1.ServiceMonitor:
 			o.monitor = object
+		case *batchv1.Job, *rbacv1.Role, *rbacv1.RoleBinding, *corev1.ServiceAccount:
 		default:
 			return o, fmt.Errorf("unexpected object %T", object)
 		}

@@ -72,7 +72,7 @@ var mayImport = map[string]string{
 	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +
 		"internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +
-		"internal/registry/target internal/server/pages internal/telemetry/tracing",
+		"internal/registry/target internal/server/pages internal/storage/vfs internal/telemetry/tracing",
 	"cmd/concord": "internal/cli",
 }
 

@@ -88,5 +88,6 @@ telemetry-faults: ## test whether alerts, /readyz, cluster status and top report
 	go -C test/programs run ./alerts
 	go -C test/programs run ./alerts -native -faults slow
 
-kubernetes: ## check the Helm chart, and run it in a simulation of Kubernetes with random failures and seed SEED (1); needs root and iproute2
-	go -C test/kubernetes test -tags netns -count=1 -v -parallel 8 -timeout 60m -long -seed $(SEED)
+kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
+	go -C test/kubernetes test -count=1
+	SEED=$(SEED) test/kubernetes/run

@@ -4,7 +4,7 @@
 //
 // Usage, in the root of the repository:
 //
-//	packages [-out dist] [-platforms linux/amd64,linux/arm64,...] [-only-libraries]
+//	packages [-out dist] [-platforms linux/amd64,linux/arm64,...] [-only-libraries | -no-libraries]
 package main
 
 import (
@@ -25,20 +25,23 @@ func main() {
 	out := flag.String("out", "dist", "directory for the files; it is created")
 	platforms := flag.String("platforms", allPlatforms, "systems and processors, separated by commas")
 	onlyLibraries := flag.Bool("only-libraries", false, "create only the wheel and the npm archive")
+	noLibraries := flag.Bool("no-libraries", false, "omit the wheel and the npm archive")
 	flag.Parse()
-	if err := run(*out, strings.Split(*platforms, ","), *onlyLibraries); err != nil {
+	if err := run(*out, strings.Split(*platforms, ","), *onlyLibraries, *noLibraries); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out string, platforms []string, onlyLibraries bool) error {
+func run(out string, platforms []string, onlyLibraries, noLibraries bool) (err error) {
 	if err := prepare(out); err != nil {
 		return err
 	}
-	files, err := libraries(out)
-	if err != nil {
-		return err
+	var files []string
+	if !noLibraries {
+		if files, err = libraries(out); err != nil {
+			return err
+		}
 	}
 	if onlyLibraries {
 		return writeSums(out, files)

@@ -6,11 +6,11 @@
 # Do not change the mode of an existing cluster.
 mode: serve
 
-# Number of members. Before you decrease this number, remove the members with 'concord cluster remove'.
+# Number of members. Before you decrease this number, run 'concord pod shrink'.
 # 0 stops the whole cluster, and retains the volumes.
 replicas: 3
 
-# The pod mounts its volume but runs no member, so that 'kubectl exec' can restore a backup. Requires replicas=1.
+# The pods mount their volumes but run no members, so that 'kubectl exec' can work on the data directory.
 maintenance: false
 
 # The objects have the name of the release. If this name does not contain nameOverride, "-" and nameOverride
@@ -30,14 +30,29 @@ imagePullSecrets: []
 
 keys:
   # Existing secret with the files "secret" and "root.token" of 'concord init'. Default: the name of the
-  # objects. The mode etcd does not use this secret.
+  # objects; a job creates this secret if it is missing. The mode etcd does not use it.
   secretName: ""
+  # Raise this number by 1 to replace the cluster secret, the root token and the certificate authority.
+  version: 1
+
+clusterDomain: cluster.local
+
+# The service for clients. Further fields, such as loadBalancerSourceRanges, are copied to its spec.
+service:
+  type: ClusterIP
+  port: 2379
+  nodePort: 0 # 0: Kubernetes chooses one
+  annotations: {}
+  labels: {}
 
 tls:
   # Clients must use TLS. Without TLS, others in the network can read all data and all tokens.
   enabled: true
-  # Existing secret with the files tls.crt, tls.key and ca.crt. Default: the name of the objects with "-tls".
+  # Existing secret with the files tls.crt, tls.key and ca.crt. Default: the name of the objects with "-tls"; in the mode
+  # serve, a job creates this secret with an authority if it is missing, and the members renew their own certificates.
   secretName: ""
+  # Further names and addresses for these certificates, such as that of a load balancer.
+  hosts: []
   # Only in the mode etcd: existing secret with tls.crt, tls.key and ca.crt for connections between members.
   # Members accept every certificate of this authority. In the mode serve, members always use TLS.
   peerSecretName: ""

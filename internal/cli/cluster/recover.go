@@ -52,7 +52,9 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 		"keep the revision and the old revisions of an undamaged directory; revisions and fencing tokens can then repeat")
 	return cmdutil.DataDirCommand(printer, cmd, func(dir string) error {
 		r, err := recoverCluster(cmd.Context(), dir, opts)
-		if err != nil {
+		if err != nil && os.Getenv("POD_NAME") != "" {
+			return clierr.WithHint(err, "In a pod of the Helm chart, run 'concord pod recover'.")
+		} else if err != nil {
 			return err
 		}
 		return printer.PrintValue(r.json(dir), strings.TrimSuffix(r.text(dir), "\n"))

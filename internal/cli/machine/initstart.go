@@ -19,7 +19,6 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/setup"
-	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/setup/rotation"
 	"github.com/concord-kv/concord/kv"
@@ -95,8 +94,7 @@ func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if saved {
 		return m.ReadKeys()
 	}
-	authority, err := certs.NewKeys(cluster+" authority", certs.AuthorityLifetime)
-	return setup.Keys{Secrets: concord.NewSecret(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
+	return setup.NewKeys(cluster, 1)
 }
 
 // createData creates the data of a cluster with one voter and with authentication, and saves the cluster ID.

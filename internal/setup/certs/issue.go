@@ -324,7 +324,11 @@ func CheckSecretFile(path string) error {
 	if !mode.IsRegular() || mode.Perm()&0o077 == 0 || runtime.GOOS == "windows" { // Windows has no such modes
 		return nil
 	}
-	if user, _, ok := vfs.Owner(info); ok && user == 0 && mode.Perm()&0o037 == 0 {
+	forbidden := fs.FileMode(0o037)
+	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" { // a secret has the mode 0644 by default, and only its pod sees it
+		forbidden = 0o033
+	}
+	if user, _, ok := vfs.Owner(info); ok && user == 0 && mode.Perm()&forbidden == 0 {
 		return nil
 	}
 	return &ExposedError{Path: path, Mode: mode}

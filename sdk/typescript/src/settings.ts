@@ -214,7 +214,8 @@ function readText(path: string, { secret = false } = {}): string {
   if (/-----BEGIN |^sk_concord_/.test(path)) throw new SettingsError('a setting contains the content of a file instead of its path');
   try {
     const info = statSync(path);
-    const forbidden = info.uid === 0 ? 0o037 : 0o077; // root can share a secret with a group
+    const shared = process.env.KUBERNETES_SERVICE_HOST ? 0o033 : 0o037; // root can share a secret with a group, or with a pod
+    const forbidden = info.uid === 0 ? shared : 0o077;
     if (secret && process.platform !== 'win32' && info.isFile() && info.mode & forbidden) {
       throw new Error("other users can access the file; run 'chmod 600' for it");
     }

@@ -38,6 +38,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "concord.image" -}}
+{{- if regexMatch `^v?0\.[0-3]\.` .Values.image.tag }}{{ fail "this chart needs Concord 0.4.0 or newer: change image.tag, or use the chart of that version" }}{{ end -}}
 {{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ with get .Values.image "digest" }}@{{ . }}{{ end }}
 {{- end }}
 
@@ -72,10 +73,7 @@ $(POD_NAME).{{ include "concord.domain" . }}
 - --metrics-addr=:2381
 - --secret-file=/etc/concord/keys/secret
 - --root-token-file=/etc/concord/keys/root.token
-{{- if .Values.tls.enabled }}
-- --tls-cert=/etc/concord/tls/tls.crt
-- --tls-key=/etc/concord/tls/tls.key
-{{- else }}
+{{- if not .Values.tls.enabled }}
 - --insecure
 {{- end }}
 {{- end }}
@@ -104,13 +102,21 @@ $(POD_NAME).{{ include "concord.domain" . }}
 {{- end }}
 {{- end }}
 
-{{/* The image has no program that only sleeps. This command waits for a member at a port that no member uses. */}}
-{{- define "concord.maintenanceArgs" -}}
-{{- if gt (int .Values.replicas) 1 }}{{ fail "maintenance requires replicas=1" }}{{ end -}}
-- watch
-- maintenance
-- --endpoints=127.0.0.1:1
-- --timeout=0
+{{/* The names of the service, for the certificates that the members sign. */}}
+{{- define "concord.tlsHosts" -}}
+{{- $hosts := get .Values.tls "hosts" | default list }}
+{{- $domain := get .Values "clusterDomain" | default "cluster.local" }}
+{{- range $service := list "%s" "%s-headless" "$(POD_NAME).%s-headless" }}
+{{- range list "" ".$(POD_NAMESPACE)" ".$(POD_NAMESPACE).svc" (printf ".$(POD_NAMESPACE).svc.%s" $domain) }}
+{{- $hosts = append $hosts (print (printf $service (include "concord.name" $)) .) }}
+{{- end }}
+{{- end }}
+{{- join "," $hosts }}
+{{- end }}
+
+{{/* The end of the names of the secrets with a version of the keys. */}}
+{{- define "concord.keysSuffix" -}}
+{{ if gt (int .) 1 }}-v{{ int . }}{{ end }}
 {{- end }}
 
 {{/*
@@ -157,12 +163,14 @@ the destination too, also in maintenance.
 
 {{/* The secrets that a pod mounts below /etc/concord, as a map from the directory to the name of the secret. */}}
 {{- define "concord.secrets" -}}
+{{- $suffix := include "concord.keysSuffix" (get .Values.keys "version") }}
+{{- if and $suffix (or .Values.keys.secretName (ne .Values.mode "serve")) }}{{ fail "keys.version requires the mode serve, and no keys.secretName" }}{{ end }}
 {{- if eq .Values.mode "serve" }}
 {{- if .Values.tls.peerSecretName }}{{ fail "tls.peerSecretName requires the mode etcd: in the mode serve, members use TLS with the cluster secret" }}{{ end }}
-keys: {{ default (include "concord.name" .) .Values.keys.secretName | quote }}
+keys: {{ default (print (include "concord.name" .) $suffix) .Values.keys.secretName | quote }}
 {{- end }}
 {{- if .Values.tls.enabled }}
-tls: {{ default (printf "%s-tls" (include "concord.name" .)) .Values.tls.secretName | quote }}
+tls: {{ default (print (include "concord.name" .) "-tls" $suffix) .Values.tls.secretName | quote }}
 {{- end }}
 {{- with .Values.tls.peerSecretName }}
 peer-tls: {{ quote . }}

@@ -1,3 +1,4 @@
+{{- $service := get .Values "service" | default dict -}}
 # Clients use this service. It contains only members that are ready.
 apiVersion: v1
 kind: Service
@@ -5,12 +6,21 @@ metadata:
   name: {{ include "concord.name" . }}
   namespace: {{ quote .Release.Namespace }}
   labels:
-    {{- include "concord.selector" . | nindent 4 }}
+    {{- merge (include "concord.selector" . | fromYaml) (get $service "labels" | default dict) | toYaml | nindent 4 }}
+  {{- with get $service "annotations" }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- range $key, $value := omit $service "labels" "annotations" "port" "nodePort" }}
+  {{- with $value }}
+  {{- dict $key . | toYaml | nindent 2 }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "concord.selector" . | nindent 4 }}
   ports:
-    - {name: client, port: 2379, targetPort: client}
+    - {name: client, port: {{ get $service "port" | default 2379 }}, targetPort: client{{ with get $service "nodePort" }}, nodePort: {{ . }}{{ end }}}
 ---
 # Members find each other through this service, also before they are ready.
 apiVersion: v1

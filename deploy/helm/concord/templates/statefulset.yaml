@@ -51,16 +51,14 @@ spec:
         - name: concord
           image: {{ include "concord.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [concord]
+          command: [concord, pod, run, --]
+          {{- if not $maintenance }}
           args:
-            {{- if $maintenance }}
-            {{- include "concord.maintenanceArgs" . | nindent 12 }}
-            {{- else }}
             {{- include (ternary "concord.serveArgs" "concord.etcdArgs" $serve) . | nindent 12 }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-            {{- end }}
+          {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
             {{- with dig "s3" "secretName" "" (get .Values "backup" | default dict) }}
@@ -73,7 +71,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # Commands that you run with 'kubectl exec' use the following variables.
             - name: CONCORD_ENDPOINTS
-              value: {{ include "concord.host" . }}:2379
+              value: localhost:2379
             {{- if $serve }}
             - name: CONCORD_TOKEN_FILE
               value: /etc/concord/keys/root.token
@@ -81,6 +79,10 @@ spec:
             {{- if .Values.tls.enabled }}
             - name: CONCORD_CLIENT_TLS_CA
               value: /etc/concord/tls/ca.crt
+            - name: CONCORD_CLIENT_TLS_SERVER_NAME
+              value: {{ include "concord.host" . }}
+            - name: POD_TLS_HOSTS
+              value: {{ include "concord.tlsHosts" . | quote }}
             {{- end }}
             {{- range $setting, $value := include "concord.backupSettings" . | fromYaml }}
             - name: CONCORD_BACKUP_{{ $setting }}
@@ -102,6 +104,7 @@ spec:
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
             {{- if $serve }}
+            - {name: generation, containerPort: 2382}
             - {name: gossip, containerPort: 7946}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             {{- end }}

@@ -229,7 +229,8 @@ def _read_text(path: StrPath, *, secret: bool = False) -> str:
             info, data = os.fstat(file.fileno()), file.read(_MAX_FILE_BYTES + 1)
     except OSError as error:
         raise SettingsError(f"cannot read {path}: {error.strerror}") from error
-    forbidden = 0o037 if info.st_uid == 0 else 0o077  # root can share a secret with a group
+    shared = 0o033 if os.environ.get("KUBERNETES_SERVICE_HOST") else 0o037  # root can share a secret with a group, or with a pod
+    forbidden = shared if info.st_uid == 0 else 0o077
     if secret and os.name == "posix" and stat.S_ISREG(info.st_mode) and info.st_mode & forbidden:
         raise SettingsError(f"other users can access {path}; run 'chmod 600' for it")
     if len(data) > _MAX_FILE_BYTES:

@@ -1,0 +1,104 @@
+// Package pod contains the commands for the pods of the Helm chart. Only 'concord pod keys' uses the API of Kubernetes.
+//
+// A restore or recovery starts a generation: a cluster with its own name and data directories. Members of different
+// generations therefore never connect, and no data is replaced. Each pod asks the others for their generation, and
+// follows the newest one.
+package pod
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+)
+
+// The paths and ports of the chart.
+const (
+	volume         = "/var/lib/concord"
+	keysDir        = "/etc/concord/keys"
+	tlsDir         = "/etc/concord/tls"
+	peerPort       = "2380"
+	probePort      = "2381"
+	generationPort = "2382"
+)
+
+// The files in the volume. A command holds pauseLock to stop the member, which runs under runLock.
+const (
+	generationFile = volume + "/generation"
+	keysFile       = volume + "/keys-version"
+	pauseLock      = volume + "/pause.lock"
+	runLock        = volume + "/run.lock"
+)
+
+// NewPodCommand returns the command 'concord pod'.
+func NewPodCommand(std cmdutil.Streams) *cobra.Command {
+	return cmdutil.NewGroup("pod", "Operate a cluster of the Helm chart", "Run these commands in a member's pod, with 'kubectl exec'.",
+		newRestoreCommand(std), newRecoverCommand(std), newShrinkCommand(std), newPruneCommand(std), newRunCommand(std), newKeysCommand(std))
+}
+
+// pod describes the pod of this process.
+type pod struct {
+	name, set string
+	number    int
+	domain    string // of the headless service
+}
+
+func findPod() (p pod, err error) {
+	p.name = os.Getenv("POD_NAME")
+	if p.set, p.number = splitName(p.name); p.number < 0 {
+		return p, clierr.Usage(errors.New("this is no pod of the Helm chart"), "Run the command with 'kubectl exec'.")
+	}
+	p.domain = p.set + "-headless." + os.Getenv("POD_NAMESPACE") + ".svc"
+	return p, nil
+}
+
+// splitName returns the StatefulSet and the number of a pod, or the number -1.
+func splitName(name string) (set string, number int) {
+	i := strings.LastIndexByte(name, '-')
+	number, err := strconv.Atoi(name[i+1:])
+	if err != nil || i < 0 {
+		return "", -1
+	}
+	return name[:i], number
+}
+
+// readNumber returns 0 for a missing file.
+func readNumber(path string) (int64, error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	n, invalid := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
+	if err = cmp.Or(err, invalid); err != nil {
+		return 0, fmt.Errorf("read %s: %w", path, err)
+	}
+	return n, nil
+}
+
+func writeNumber(path string, n int64) error {
+	return atomicfile.ReplaceSecret(path, fmt.Appendln(nil, n))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// suffix ends the name of the cluster and of the data directory of a generation.
+func suffix(generation int64) string {
+	if generation == 0 {
+		return ""
+	}
+	return fmt.Sprint("-", generation)
+}
+
+func dataDir(generation int64) string { return volume + "/data" + suffix(generation) }

@@ -1,0 +1,153 @@
+package pod
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/backupsource"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/kv"
+)
+
+const generationHelp = "The other pods then join the new cluster by themselves. All volumes keep their previous data."
+
+func newRestoreCommand(std cmdutil.Streams) *cobra.Command {
+	var source backupsource.Options
+	cmd := &cobra.Command{
+		Use: "restore SOURCE", Short: "Replace the cluster with a backup", Args: cobra.ExactArgs(1),
+		Long:    "Restore a backup file, standard input (-), or a destination of scheduled backups in this pod.\n" + generationHelp,
+		Example: "  concord pod restore - < monday.backup\n  concord pod restore s3://backups/prod --at 14:05",
+	}
+	source.AddRestoreFlags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		p, err := findPod()
+		if err != nil {
+			return err
+		}
+		source.Machine = &backupsource.Machine{First: true} // the member adds the root token of the secret
+		return p.startGeneration(cmd.Context(), std, func(_, dir string) error {
+			_, err := source.Restore(std, args[0], dir, kv.Member{Name: p.name})
+			return err
+		})
+	}
+	return cmd
+}
+
+func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "recover", Short: "Replace a cluster that has lost its majority with the data of this pod", Args: cobra.NoArgs,
+		Long:    "Form a cluster from the volume of this pod. Writes that only other members have are lost.\n" + generationHelp,
+		Example: "  concord pod recover",
+	}
+	force := cmd.Flags().Bool("force", false, "recover although the cluster works, or its state is unknown")
+	previous := cmd.Flags().Bool("previous", false, "use the data from before the last restore or recovery")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		p, err := findPod()
+		if err != nil {
+			return err
+		}
+		if ready, err := p.ask(cmd.Context(), probePort, "/readyz"); (len(ready) > 0 || err != nil) && !*force {
+			return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
+				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
+		}
+		return p.startGeneration(cmd.Context(), std, func(from, dir string) error {
+			if older := olderDirs(from); *previous {
+				slices.Reverse(older)
+				from = cmp.Or(slices.DeleteFunc(older, func(dir string) bool { return !hasData(dir) })...)
+			}
+			return p.recover(std, from, dir)
+		})
+	}
+	return cmd
+}
+
+func hasData(dir string) bool {
+	snapshots, _ := filepath.Glob(dir + "/snap/*.snap") // the pattern is valid
+	return dir != "" && len(snapshots) > 0
+}
+
+func (p pod) recover(std cmdutil.Streams, from, dir string) error {
+	if !hasData(from) {
+		return clierr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
+			"Run the command in a pod whose volume has survived, or restore a backup with 'concord pod restore'.")
+	}
+	var found backup.Salvaged
+	_, err := backup.RestoreState(dir, func() (state *backup.State, err error) {
+		state, found, err = backup.LoadDirectory(from)
+		return state, err
+	}, backup.Plan{Members: []kv.Member{{Name: p.name}}, Now: time.Now()})
+	if err != nil {
+		return err
+	}
+	for _, damage := range found.Damage {
+		fmt.Fprintln(std.Err, "warning: later writes are lost:", damage)
+	}
+	fmt.Fprintf(std.Err, "recovered %d keys of revision %d\nRepeat any recent revocation of the tokens %q and the users %q.\n",
+		found.Status.Keys, found.Status.Revision, found.Tokens, found.Users)
+	return nil
+}
+
+// startGeneration stops the member, so that create has its memory. After a failure, the member continues with its data.
+func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
+	if !exists(keysDir + "/secret") {
+		return clierr.Usage(errors.New("this command needs the mode serve"), "The reference of the Helm chart has the steps for the mode etcd.")
+	}
+	if err := p.createPaused(ctx, create); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	env := cmdutil.NewEnv(std)
+	env.AddConnectionFlags(new(cobra.Command))
+	for ; limited.Err() == nil; retry.Sleep(limited, time.Second) {
+		status, _ := cmdutil.Call(limited, env, (*client.Client).ClusterStatus) // the member is starting
+		pods, err := p.ask(limited, generationPort, "/")
+		ready, _ := p.ask(limited, probePort, "/readyz?exclude=non_learner")
+		if err == nil && status.Health.Serving && min(len(status.Members), len(ready)) >= len(pods) {
+			fmt.Fprintln(std.Out, "OK, the pods have joined. To resume scheduled backups, run 'concord backup schedule --confirm'.")
+			return nil
+		}
+	}
+	fmt.Fprintln(std.Out, "The data is in place, but not all pods have joined yet. See 'concord cluster status'.")
+	return nil
+}
+
+func (p pod) createPaused(ctx context.Context, create func(current, next string) error) error {
+	for _, path := range []string{pauseLock, runLock} {
+		lock, err := awaitLock(ctx, path)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+	}
+	current, err := readNumber(generationFile)
+	if err != nil {
+		return err
+	}
+	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64) // an absent pod can have a newer generation than this one
+	next := max(now, current+1, p.newestGeneration(ctx)+1)
+	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {
+		return errors.Join(err, os.RemoveAll(dataDir(next)))
+	}
+	return writeNumber(generationFile, next)
+}
+
+// olderDirs returns the data directories of earlier generations, the oldest first.
+func olderDirs(current string) []string {
+	all, _ := filepath.Glob(dataDir(0) + "*") // the pattern is valid
+	return slices.DeleteFunc(all, func(dir string) bool { return dir >= current || strings.Contains(dir, ".") })
+}

@@ -1,0 +1,237 @@
+package pod
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// drainTime is how long a stopping pod accepts connections, because its service removes it only after the signal.
+	drainTime = 3 * time.Second
+	// restartPause follows a failure of the member.
+	restartPause = 10 * time.Second
+	poll         = 250 * time.Millisecond
+)
+
+func newRunCommand(std cmdutil.Streams) *cobra.Command {
+	return &cobra.Command{
+		Use: "run -- [ARG]...", Short: "Run the member of a pod; the chart uses this command",
+		Long:    "Run 'concord ARG...', and stop it for a restore or recovery. Without arguments, only keep the pod running.",
+		Example: "  concord pod run -- serve --cluster concord", Args: cobra.ArbitraryArgs, Annotations: cmdutil.Properties(cmdutil.LongRunning),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := findPod()
+			if err != nil {
+				return err
+			}
+			return (&supervisor{pod: p, std: std, args: args}).run(cmd.Context())
+		},
+	}
+}
+
+// supervisor is the first process of a container. It outlives its member, so that 'kubectl exec' can repair the volume.
+type supervisor struct {
+	pod
+	std  cmdutil.Streams
+	args []string
+}
+
+func (s *supervisor) run(ctx context.Context) error {
+	stop, err := serve(generationPort, s.serveGeneration)
+	defer stop()
+	if err = cmp.Or(err, checkKeysVersion()); err != nil {
+		return err
+	}
+	for s.waitWhile(ctx, s.obstacle); ctx.Err() == nil; s.waitWhile(ctx, s.obstacle) {
+		err := s.runMember(ctx)
+		exit, exited := errors.AsType[*exec.ExitError](err)
+		switch {
+		case err == nil || ctx.Err() != nil:
+		case !exited:
+			return err
+		case exit.ExitCode() < 0: // a signal, usually at the memory limit
+			return fmt.Errorf("the member has ended: %w", err)
+		case exit.ExitCode() == clierr.ExitUsage:
+			return clierr.Exit(exit.ExitCode())
+		default:
+			limited, cancel := context.WithTimeout(ctx, restartPause)
+			s.waitWhile(limited, func(context.Context) string { return "the member has failed, and restarts soon" })
+			cancel()
+		}
+	}
+	return nil
+}
+
+// waitWhile answers the probes as long as there is a reason not to run the member.
+func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Context) string) {
+	stop, _ := serve(probePort, func(w http.ResponseWriter, r *http.Request) { // without the port, Kubernetes restarts the container
+		if r.URL.Path != "/livez" {
+			http.Error(w, "no member runs; see the log of the pod", http.StatusServiceUnavailable)
+		}
+	})
+	defer stop()
+	for last, reason := "", obstacle(ctx); reason != "" && ctx.Err() == nil; last, reason = reason, obstacle(ctx) {
+		if reason != last {
+			fmt.Fprintln(s.std.Err, "concord pod:", reason)
+		}
+		retry.Sleep(ctx, 2*poll)
+	}
+}
+
+// obstacle returns why the member must not start now, or "". Every first cluster includes pod 0, and a failed lookup does
+// not prove that there is no cluster.
+func (s *supervisor) obstacle(ctx context.Context) string {
+	generation, _ := readNumber(generationFile) // runMember reports the error
+	switch {
+	case len(s.args) == 0:
+		return "no member runs, because maintenance is true"
+	case paused():
+		return "the member is stopped for a restore or recovery"
+	case backup.ClusterOf(dataDir(generation)) != 0:
+	case s.args[0] == "etcd" && s.number > 0:
+		conn, err := net.DialTimeout("tcp", s.set+"-0."+s.domain+":"+peerPort, time.Second)
+		if err != nil {
+			return "this pod has no data, and waits for the pod " + s.set + "-0"
+		}
+		_ = conn.Close() // nothing was sent
+	default:
+		if _, err := net.DefaultResolver.LookupHost(ctx, s.domain); err != nil {
+			return "this pod has no data, and waits until DNS resolves " + s.domain
+		}
+	}
+	return ""
+}
+
+func paused() bool {
+	lock, err := vfs.OS().Lock(pauseLock)
+	if err == nil {
+		_ = lock.Close() // nothing was written
+	}
+	return err != nil && exists(pauseLock)
+}
+
+// runMember returns nil if it has stopped the member itself.
+func (s *supervisor) runMember(ctx context.Context) error {
+	newest := s.newestGeneration(ctx)
+	lock, err := awaitLock(ctx, runLock)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	generation, err := readNumber(generationFile)
+	if err == nil && newest > generation {
+		fmt.Fprintf(s.std.Err, "concord pod: joining the restored or recovered cluster; older data remains in %s\n", dataDir(generation))
+		generation, err = newest, writeNumber(generationFile, newest)
+	}
+	self, unknown := os.Executable()
+	if err = cmp.Or(err, unknown); err != nil {
+		return err
+	}
+	running, stop := retry.WithGrace(ctx, drainTime)
+	defer stop()
+	go func() {
+		for retry.Sleep(running, poll) && !paused() {
+		}
+		stop()
+	}()
+	cmd := exec.CommandContext(running, self, s.args...)
+	if s.args[0] == "serve" {
+		cmd.Args = append(cmd.Args, s.moreFlags(generation)...)
+		go s.revokeFormerTokens(running)
+		go func() {
+			for retry.Sleep(running, 2*time.Second) && s.newestGeneration(running) <= generation {
+			}
+			stop()
+		}()
+	}
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = os.Stdout, os.Stderr, 25*time.Second
+	cmd.Env = os.Environ()
+	if slices.Contains(cmd.Args, "--join-only") {
+		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, expectVariable+"=") })
+	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	if err = cmd.Run(); running.Err() != nil {
+		return nil
+	}
+	return cmp.Or(err, clierr.Exit(0))
+}
+
+// expectVariable contains the number of replicas in the chart. 'kubectl scale' does not change it.
+const expectVariable = "CONCORD_BOOTSTRAP_EXPECT"
+
+// moreFlags returns the flags that depend on the volume and on the content of the secrets.
+func (s *supervisor) moreFlags(generation int64) (flags []string) {
+	if generation != 0 {
+		flags = append(flags, "--cluster="+s.set+suffix(generation), "--data-dir="+dataDir(generation))
+	}
+	if expect, _ := strconv.Atoi(os.Getenv(expectVariable)); generation != 0 || s.number >= expect {
+		flags = append(flags, "--join-only")
+	}
+	if !exists(tlsDir+"/tls.crt") && exists(tlsDir+"/ca.key") {
+		return append(flags, "--tls-authority="+tlsDir, "--tls-hosts="+os.Getenv("POD_TLS_HOSTS"))
+	} else if exists(tlsDir) {
+		return append(flags, "--tls-cert="+tlsDir+"/tls.crt", "--tls-key="+tlsDir+"/tls.key")
+	}
+	return flags
+}
+
+func awaitLock(ctx context.Context, path string) (io.Closer, error) {
+	for {
+		if lock, err := vfs.OS().Lock(path); err == nil || !exists(path) || !retry.Sleep(ctx, poll/3) {
+			return lock, err
+		}
+	}
+}
+
+// checkKeysVersion refuses keys that were replaced, as after a rollback of the release.
+func checkKeysVersion() error {
+	used, err := readNumber(keysFile)
+	given, unreadable := readNumber(keysDir + "/" + versionName)
+	switch err = cmp.Or(err, unreadable); {
+	case err != nil || given == used:
+		return err
+	case given < used:
+		return clierr.WithHint(errors.New("the keys of this pod were replaced, and must not be used again"),
+			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d.", used))
+	}
+	return writeNumber(keysFile, given)
+}
+
+// revokeFormerTokens ends the root tokens of replaced keys. It runs after each start, because a restore can bring them back.
+func (s *supervisor) revokeFormerTokens(ctx context.Context) {
+	data, _ := os.ReadFile(keysDir + "/" + formerName) // the first keys have no such file
+	env := cmdutil.NewEnv(s.std)
+	env.AddConnectionFlags(new(cobra.Command))
+	for _, text := range strings.Fields(string(data)) {
+		var id kv.TokenID
+		hash, _ := hex.DecodeString(text) // an invalid ID is not found
+		for copy(id[:], hash); ctx.Err() == nil; retry.Sleep(ctx, poll) {
+			_, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Header, error) { return c.RevokeAccessToken(ctx, id) })
+			if err == nil || errors.Is(err, kv.ErrTokenNotFound) {
+				break
+			}
+		}
+	}
+}

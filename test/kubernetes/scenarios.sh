@@ -1,0 +1,260 @@
+# The scenarios of the script run. Each has its own namespace with the Pod Security level restricted.
+set -euo pipefail
+root=$PWD image=image.repository=registry.example.com/concord
+
+# manual PAGE HEADING runs the shell blocks below a heading, word for word.
+manual() {
+	local commands
+	commands=$(awk -v title="$2" '/^##+ / && !code { here = substr($0, index($0, " ") + 1) == title }
+		/^```/ { code = $0 == "```sh"; next } here && code' "$root/docs/$1/kubernetes.md")
+	echo "== $2 (after $SECONDS s)"
+	timeout 10m bash -euxo pipefail -c "${commands:?the page has no commands below $2}"
+}
+
+await() {
+	local end=$((SECONDS + 300))
+	until "$@" >await.out 2>&1; do
+		((SECONDS < end)) || { echo "timeout: $*" && cat await.out && return 1; }
+		sleep 2
+	done
+}
+
+c() { kubectl exec "$set-0" -- concord "$@"; }
+prints() { "${@:2}" 2>&1 | tee /dev/stderr | grep -E "$1" >/dev/null || ((PIPESTATUS[2] == 0)); }
+voters() { await prints "^$1 of $1 voters, survives $((($1 - 1) / 2))" c cluster status && rollout; }
+rollout() { kubectl rollout status "statefulset/$set" --timeout=5m; }
+change() { helm upgrade --install "${set%-etcd}" deploy/helm/concord --reuse-values --set "$image" "$@" >notes; }
+lose() { kubectl delete pvc "${@/#/data-}" --wait=false && kubectl delete pod "$@"; }
+volume() { echo "/var/lib/volumes/$(kubectl get pvc "data-$1" -o 'jsonpath={.spec.volumeName}')"; }
+
+# load writes through the service, with a new connection for each key and without retries. It logs the exit codes of curl.
+load() {
+	local url i header=Accept:*/*
+	url=${1:-https}://$(kubectl get service "$set" -o 'jsonpath={.spec.clusterIP}'):2379/v1/keys/load
+	[ "$set" != concord ] || header="Authorization: Bearer $(c token create --prefix load/ --allow write)"
+	await curl -sfk -m 5 -H "$header" -X PUT "$url/0"
+	for i in {1..10000}; do
+		[ -e hold ] || curl -sfk -m 5 -H "$header" -X PUT "$url/$i" -o /dev/null -w "%{exitcode} load/$i\n" >>writes || true
+		sleep 0.2
+	done &
+	writer=$!
+}
+
+no_write_is_lost() {
+	local count
+	count=$(grep -c '^0 ' writes || true)
+	await awk "/^0 / { n++ } END { exit n <= ${count:-0} }" writes
+	sed -n 's/^0 //p' writes | sort >acknowledged
+	await c get --prefix load/ --keys-only
+	sort await.out | comm -23 acknowledged - | diff /dev/null -
+	echo "result: all $(wc -l <acknowledged) acknowledged writes exist"
+}
+
+install() {
+	manual guides "Start a cluster"
+	voters 3
+	load
+}
+
+# The short version for CI.
+quick() {
+	install
+	manual guides "Connect an application"
+	await prints hello kubectl logs web
+	kubectl port-forward service/concord 2379 &
+	local name forwarder=$!
+	kubectl get configmap concord-ca -o 'jsonpath={.data.ca\.crt}' >ca.crt
+	for name in localhost concord "concord.$namespace"{,.svc,.svc.cluster.local}; do
+		await prints '<title>' curl -sS --cacert ca.crt --connect-to ::127.0.0.1: "https://$name:2379/ui/"
+	done
+	kill $forwarder
+	touch hold # a recovery has only the writes that its member has received
+	await c put marker 1
+	await kubectl exec concord-2 -- concord get marker
+	lose concord-0 concord-1
+	rm hold
+	manual guides "Recover from lost volumes"
+	voters 3
+	no_write_is_lost
+}
+
+operations() {
+	install
+	manual guides "Add members"
+	voters 5
+	manual guides "Remove members"
+	voters 3
+	no_write_is_lost
+	local before
+	before=$(wc -l <writes)
+	manual guides Upgrade
+	change --set podLabels.round=second
+	voters 3
+	tail -n +$((before + 1)) writes | awk '$1 == 7 { refused++ } END { print "result:", refused + 0, "of", NR, "refused"; exit refused > 0 }'
+	manual reference "Enlarge the volumes"
+	helm uninstall concord --wait
+	manual guides "Start a cluster"
+	no_write_is_lost
+}
+
+restores() {
+	local old minute
+	kubectl create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
+		"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}'
+	change --set 'backup.to=/backups,extraVolumes[0].name=b,extraVolumes[0].persistentVolumeClaim.claimName=backups' \
+		--set 'extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/backups'
+	voters 3
+	load
+	c put state good
+	manual guides "Back up"
+	await prints good c backup dump /backups
+	minute=$(date -u +%FT%T.%NZ)
+	c put state bad
+	await prints bad c backup dump /backups
+	old=$(kubectl get secret concord -o 'jsonpath={.data.root\.token}' | base64 -d)
+	manual guides "Replace the keys"
+	voters 3
+	await prints 'invalid auth token' c get state --token "$old"
+	no_write_is_lost
+	c pod restore /backups --at "$minute"
+	prints good kubectl exec concord-2 -- concord get state
+	c pod recover --previous --force
+	prints bad c get state
+	manual guides Restore
+	voters 3
+	prints good c get state
+	await prints 'invalid auth token' c get state --token "$old"
+	c pod prune --yes
+	change --set keys.version=1
+	await prints 'must not be used again' kubectl logs concord-2
+}
+
+# Uses the plain manifests.
+failures() {
+	sed 's,"concord:,"registry.example.com/concord:,' deploy/kubernetes/concord.yaml >manifests
+	kubectl apply -f manifests
+	voters 3
+	load
+	local round
+	RANDOM=$SEED
+	for round in {0..8}; do
+		case $((round % 3)) in
+		0) lose "concord-$((RANDOM % 3))" ;;
+		1) kubectl delete pod "concord-$((RANDOM % 3))" --now ;;
+		2) kubectl apply -f manifests && kubectl delete pod concord-{0,1,2} ;;
+		esac
+		voters 3
+	done
+	no_write_is_lost
+}
+
+# scale_without_pod0 PATTERN COMMAND...: the new pods must log the pattern, and form no cluster.
+scale_without_pod0() {
+	local dir
+	dir=$(volume "$set-0")
+	mv "$dir" "$dir.away"
+	kubectl delete pod "$set-0"
+	"${@:2}"
+	await prints "$1" kubectl logs "$set-2"
+	! kubectl wait --for=condition=Ready "pod/$set-2" --timeout=15s || return 1
+	mv "$dir.away" "$dir"
+}
+
+single() {
+	change --set replicas=1,tls.enabled=false
+	voters 1
+	load http
+	scale_without_pod0 . kubectl scale statefulset/concord --replicas=3
+	voters 3
+	kubectl scale statefulset/concord --replicas=0
+	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
+	kubectl scale statefulset/concord --replicas=3
+	voters 3
+	c pod shrink 1
+	kubectl scale statefulset/concord --replicas=1
+	no_write_is_lost
+}
+
+wrong_image() {
+	change --set image.repository=registry.example.com/typo
+	change
+	eval "$(grep 'delete pod' notes)"
+	voters 3
+}
+
+own_secrets() {
+	concord init kube --host "*.$set-headless.$namespace.svc" >/dev/null
+	kubectl create secret generic "$set" --from-file=kube/{secret,root.token}
+	kubectl create secret generic "$set-tls" --from-file={tls.crt=kube/server.pem,tls.key=kube/server.key,ca.crt=kube/ca.pem}
+}
+
+released() {
+	own_secrets
+	helm install concord "$WORK/released/deploy/helm/concord" --set "$image"
+	voters 3
+	load
+	manual guides Upgrade
+	voters 3
+	kubectl get secret concord -o 'jsonpath={.data.secret}' | base64 -d | cmp - kube/secret
+	manual guides "Replace the keys"
+	no_write_is_lost
+}
+
+etcd() {
+	set=store-etcd
+	manual reference "Replace a chart for etcd"
+	load http
+	manual reference "Add and remove a member of etcd"
+	voters 3
+	no_write_is_lost
+	c backup create - >monday.backup
+	manual reference "Restore in the mode etcd"
+	await c get load/0
+	scale_without_pod0 'waits for the pod' change --set replicas=3
+}
+
+etcd_tls() {
+	set=store-etcd
+	concord tls ca
+	concord tls server member --peer --host "*.store-etcd-headless.$namespace.svc"
+	kubectl create secret generic store-etcd-tls --from-file={tls.crt=tls/member.pem,tls.key=tls/member.key,ca.crt=tls/ca.pem}
+	change -f deploy/helm/concord/values-etcd.yaml --set tls.enabled=true,tls.peerSecretName=store-etcd-tls
+	voters 3
+	load
+	kubectl delete pod store-etcd-1
+	voters 3
+	no_write_is_lost
+}
+
+# run_one runs in its own process. The reference names the namespace default for etcd.
+run_one() {
+	namespace=${1//_/-} set=concord
+	[ "$1" != etcd ] || namespace=default
+	cd "$(mktemp -d "$WORK/scenario-XXX")"
+	ln -s "$root/deploy" .
+	cp "$KUBECONFIG" kubeconfig
+	export KUBECONFIG=$PWD/kubeconfig
+	exec 3>&1 >log 2>&1
+	trap "report $1 \$?" EXIT
+	[ "$namespace" = default ] || kubectl create namespace "$namespace"
+	kubectl label namespace "$namespace" pod-security.kubernetes.io/enforce=restricted
+	kubectl config set-context test --namespace "$namespace"
+	"$1"
+}
+
+report() {
+	set +e
+	kill "${writer:-}"
+	if [ "$2" = 0 ]; then
+		echo "ok $1, in $SECONDS s" && grep '^result:' log
+	else
+		echo "FAILED $1" && tail -n 30 log && kubectl get pods && kubectl logs -l app.kubernetes.io/instance --prefix --tail=8
+	fi >&3
+	kubectl delete statefulset --all --wait=false
+}
+
+if [ "${1:-}" = --one ]; then
+	run_one "$2"
+else
+	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick etcd_tls wrong_image}"
+fi
