@@ -230,3 +230,27 @@ func TestMissingPeersAreNamed(t *testing.T) {
 	c.start(0, func(c *Config) { c.Peers = nil })
 	poll.Until(t, "the advice names the flag", func() bool { return strings.Contains(c.nodes[0].Conditions()[0].Next, "--peers") })
 }
+
+func TestRunningMemberNoticesAnOverwrittenLog(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1)
+	c.openAll()
+	files, _ := filepath.Glob(filepath.Join(c.dirs[0], "wal", "*"))
+	old, err := os.ReadFile(files[0])
+	c.put(0, "k")
+	if err := errors.Join(err, os.WriteFile(files[0], old, 0o600), os.RemoveAll(filepath.Join(c.dirs[0], "snap"))); err != nil {
+		t.Fatal(err)
+	}
+	c.nodes[0].wal.Overwritten(filepath.Dir(files[0]))
+	if _, err := os.Stat(files[0]); err == nil && !c.nodes[0].wal.Damaged() {
+		t.Error("the log has not noticed the copy")
+	}
+	poll.Until(t, "the log is complete", func() bool { return !c.nodes[0].wal.Damaged() })
+	if err := os.RemoveAll(filepath.Join(c.dirs[0], "snap")); err != nil {
+		t.Fatal(err)
+	}
+	c.put(0, "later")
+	c.close(0)
+	c.open(0)
+	checkValue(t, c.nodes[0], "k", "1")
+}

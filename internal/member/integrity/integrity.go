@@ -4,6 +4,7 @@ package integrity
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -107,6 +108,9 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 			}
 			detached = !abandoned && h.WAL.Detached(dir)
 		}
+		if !detached {
+			c.sampleFiles()
+		}
 		switch was := c.detached.Swap(detached); {
 		case detached && !was:
 			since = time.Now()
@@ -116,7 +120,32 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 				"the other members have the data: start this member again", h.Dir)
 		}
 	}
+	if c.lacks("snap") && !h.WAL.Detached(dir) {
+		return h.Files.MkdirAll(filepath.Join(h.Dir, "snap")) // for the snapshot of a clean stop
+	}
 	return nil
+}
+
+func (c *checker) lacks(name string) bool {
+	_, err := os.Stat(filepath.Join(c.host.Dir, name))
+	return c.logDir != nil && errors.Is(err, os.ErrNotExist)
+}
+
+// sampleFiles finds the files that another program has deleted or overwritten, long before checkFiles would.
+func (c *checker) sampleFiles() {
+	h := &c.host
+	log := filepath.Join(h.Dir, "wal")
+	missing := h.Snapshots.Missing(filepath.Join(h.Dir, "snap"))
+	if !h.WAL.Overwritten(log) && len(missing) == 0 && !c.lacks("snap") && !c.lacks(memberfile.Name) || h.WAL.Detached(log) {
+		return
+	}
+	for _, index := range missing {
+		_, _ = h.Snapshots.Check(filepath.Join(h.Dir, "snap"), index, io.Discard) // records the damage
+	}
+	c.checkIdentity()
+	if !c.damaged.Swap(true) {
+		h.Log.Error("a file was deleted or overwritten; replacing it from the memory", "dir", h.Dir)
+	}
 }
 
 // probeDisk finds a hung or full disk while no client writes, so that the status does not count on it.
@@ -199,11 +228,11 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
-		if c.damaged.Load() && !h.WAL.Damaged() && len(h.Snapshots.Damaged()) == 0 {
+		if c.damaged.Load() && !h.WAL.Damaged() && len(h.Snapshots.Damaged()) == 0 && !c.lacks("snap") {
 			c.damaged.Store(false)
 			h.Log.Warn("the damaged data was replaced; check the disk", "dir", h.Dir)
 		}
-		if !c.damaged.Load() || c.detached.Load() {
+		if !c.damaged.Load() || c.detached.Load() || c.lacks("wal") {
 			pause = poll
 			continue
 		}

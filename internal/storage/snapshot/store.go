@@ -127,6 +127,21 @@ func (s *Store) List() []Meta {
 	return metas
 }
 
+// Missing returns the indexes of the listed snapshots that have no file in dir, which is a path of the store's directory.
+func (s *Store) Missing(dir string) (indexes []uint64) {
+	before := s.List()
+	names, err := s.fs.ReadDir(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	for _, m := range before {
+		if f, err := s.find(m.Index); err == nil && !slices.Contains(names, filepath.Base(f.path)) {
+			indexes = append(indexes, m.Index)
+		}
+	}
+	return indexes
+}
+
 // Damaged returns an error for each snapshot that is known to be damaged, newest first.
 func (s *Store) Damaged() []*CorruptError {
 	s.mu.Lock()

@@ -71,7 +71,7 @@ func (l *Log) markDamaged(number uint64) {
 func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
-		err := l.checkSegment(seg, path, w)
+		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if err == nil || !slices.Contains(l.inUse(), seg) {
 			continue
 		}
@@ -86,6 +86,25 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
+// Overwritten reports whether the current file lacks a recent write, as it does after an older copy was written into it.
+// It reads two sectors, and then acts like [Log.Check].
+func (l *Log) Overwritten(dir string) bool {
+	segments := l.inUse()
+	if len(segments) == 0 {
+		return false
+	}
+	seg := segments[len(segments)-1]
+	newest := seg.newest.Load()
+	for _, first := range slices.Compact([]int64{seg.sampled.Swap(newest), newest}) {
+		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), first+1, io.Discard)
+		if _, damaged := errors.AsType[*CorruptError](err); damaged && slices.Contains(l.inUse(), seg) {
+			l.markDamaged(seg.header.number)
+			return true
+		}
+	}
+	return false
+}
+
 // Damaged reports whether the log still needs a segment in which Check has found damage.
 func (l *Log) Damaged() bool {
 	segments := l.inUse()
@@ -94,16 +113,18 @@ func (l *Log) Damaged() bool {
 
 func (l *Log) isDamaged(seg *segment) bool { return seg.header.number <= l.lastDamaged.Load() }
 
-func (l *Log) checkSegment(seg *segment, path string, w io.Writer) (err error) {
-	used := seg.used.Load()
+// checkSectors verifies the sectors before end. A write must begin at first.
+func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Writer) (err error) {
 	named, err := openSegment(l.fs, path, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, named.file.Close()) }()
-	vfs.DropCache(named.file)
-	sectors := sectorReader{file: named.file, path: path, buf: make([]byte, min(readBufferSize, used*sectorSize))}
-	for number, seq := int64(1), uint64(0); number < used; number++ {
+	if end > first+1 { // a sample looks for other programs, not for a failing disk
+		vfs.DropCache(named.file)
+	}
+	sectors := sectorReader{file: named.file, path: path, buf: make([]byte, min(readBufferSize, (end-first)*sectorSize))}
+	for number, seq := first, uint64(0); number < end; number++ {
 		sector, err := sectors.sector(number)
 		if err != nil {
 			return err

@@ -267,7 +267,7 @@ func (l *Log) commitWrite() error {
 	}
 	l.lastSync = time.Since(began)
 	e.segment.lastLocation = e.lastLocation
-	e.segment.used.Store(used)
+	e.segment.newest.Store(e.segment.used.Swap(used))
 	l.mu.Lock()
 	if e.segment != l.current {
 		l.current = e.segment

@@ -23,6 +23,8 @@ type segment struct {
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64
+	// newest is the first sector of the last write since Open, or 0. sampled is its value at the last call of Overwritten.
+	newest, sampled atomic.Int64
 	// refs is the reference count of the file: one for the log and one for each active reader.
 	refs atomic.Int32
 }
