@@ -165,7 +165,7 @@ func TestRecoveryFromDataThatIsOlderThanTheKeys(t *testing.T) {
 	poll.Until(t, "the stolen token ends", func() bool { return !strings.Contains(n1.root(0, "", "token", "ls"), "machine-n2") })
 }
 
-func TestRestoreKeepsTheTokensOfTheLastRotation(t *testing.T) {
+func TestMachineGetsANewTokenAfterARestore(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)
 	n1, n2 := s.machine("n1"), s.machine("n2")
@@ -177,5 +177,22 @@ func TestRestoreKeepsTheTokensOfTheLastRotation(t *testing.T) {
 	n1.process.Kill()
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	n1.start(n1.initArgs("--restore", "b.backup")).await("Started n1")
-	n1.root(0, "machine-n2", "token", "ls")
+	n1.root(3, "", "token", "revoke", "machine-n2")
+	s.check(os.RemoveAll(filepath.Join(n2.home, "data")))
+	n2.start(n2.joinArgs(n1.root(0, "", "cluster", "invite", "-o", "value"))).await("n2 joined")
+	n2.root(0, "machine-n2", "token", "ls")
+}
+
+func TestSecondRestoreWithNewKeysRevivesNoMachine(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	old, n1 := s.machine("old"), s.machine("n1")
+	old.start(old.initArgs()).await("Started old")
+	for _, file := range []string{"1.backup", "2.backup"} {
+		old.root(0, "", "backup", "create", file)
+		n1.start(n1.initArgs("--restore", file)).await("Started n1")
+		n1.root(3, "", "token", "revoke", "root")
+		n1.process.Kill()
+		s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
+	}
 }

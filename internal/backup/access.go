@@ -37,6 +37,12 @@ func (s *State) Access() (Access, error) {
 // OnlyKeys returns a without its credentials, so that it ends none.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
+// HasToken reports whether the state contains the access token with a secret.
+func (s *State) HasToken(secret string) bool {
+	id, err := kv.ParseSecretToken(secret)
+	return err == nil && slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool { return t.ID == id })
+}
+
 // Ending selects the access that a restore does not bring back, in addition to the tokens that have expired at Now.
 type Ending struct {
 	Now time.Time

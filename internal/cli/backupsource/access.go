@@ -21,8 +21,11 @@ type Machine struct {
 	// Keys contains the fingerprints of the keys that the machine has found in KeysDir. It is nil for new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// First is true if the keys are the first ones of their cluster. Other keys can be newer than the tokens of the machines.
-	First bool
+	// Token is the root token that the machine has received with these keys, or "". Only a state that contains it shows that the
+	// tokens of the other machines belong to these keys too.
+	Token string
+	// Pod is true if the member has no token of a machine, and adds the root token of its secret.
+	Pod bool
 }
 
 // rootTokenFile is the file in the data directory that receives a new root token.
@@ -54,7 +57,7 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *
 	if err != nil {
 		return nil, err
 	}
-	ending.Now, ending.Machines = time.Now(), o.Machine != nil && !o.Machine.First
+	ending.Now, ending.Machines = time.Now(), o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
 	known, complete := s.time, len(newest) == len(s.later) && !o.keepAccess
 	for _, l := range newest {
 		if l.index < state.Status().Applied && l.time.Before(s.time) {

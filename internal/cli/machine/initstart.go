@@ -147,7 +147,9 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	m.source.Machine = &backupsource.Machine{KeysDir: m.KeysDir()}
 	if keys := &state.Pending.Keys; !state.Pending.NewKeys {
 		m.source.Machine.Keys = rotation.Fingerprints(strings.Split(keys.Secrets, "\n"), keys.Authorities)
-		m.source.Machine.First = !rotation.Created(keys.Authorities)
+		if old, err := profile.Load(m.ProfileFile(state.Cluster)); err == nil && !rotation.Created(keys.Authorities) {
+			m.source.Machine.Token = old.Token
+		}
 	}
 	_, err := m.source.Restore(m.std, state.Backup, dir, kv.Member{Name: state.Pending.Member})
 	return err

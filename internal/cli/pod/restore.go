@@ -38,7 +38,7 @@ func newRestoreCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		source.Machine = &backupsource.Machine{First: true} // the member adds the root token of the secret
+		source.Machine = &backupsource.Machine{Pod: true}
 		return p.startGeneration(cmd.Context(), std, func(_, dir string) error {
 			_, err := source.Restore(std, args[0], dir, kv.Member{Name: p.name})
 			return err
