@@ -57,7 +57,8 @@ func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 			return
 		}
 		e.dialError.Store(&err)
-		if c.refresh(); ctx.Err() != nil || slices.ContainsFunc(c.endpoints(), func(other *endpoint) bool { return !other.unresolved() }) {
+		c.refresh()
+		if ctx.Err() != nil || slices.ContainsFunc(c.endpoints(), func(other *endpoint) bool { return !other.unresolved() }) {
 			return
 		}
 	}

@@ -39,7 +39,7 @@ func LoadProfile(name string) (cfg Config, err error) {
 	return cfg, err
 }
 
-// followProfile implements [Config.Profile].
+// followProfile makes the client adopt the changes of [Config.Profile].
 func (c *Client) followProfile() {
 	first := profile.Reload(c.cfg.Profile)
 	if first == nil {

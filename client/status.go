@@ -47,9 +47,19 @@ type (
 )
 
 // ClusterStatus returns the health, the lag and the load of all members. The member that receives the request
-// waits at most one second for the others, and needs no majority.
+// waits at most one second for the others, and needs no majority. If it has none, an endpoint with a majority is preferred.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
+	if err == nil && !status.Health.Serving && len(c.endpoints()) > 1 {
+		limited, cancel := context.WithTimeout(ctx, 2*c.patience(ctx))
+		defer cancel()
+		if other := c.betterThan(limited, c.current.Load()); other != nil {
+			c.current.Store(other)
+			if better, err := send(ctx, c, &wire.GetStatus, wire.None{}); err == nil {
+				status = better
+			}
+		}
+	}
 	cluster, _ := strconv.ParseUint(status.Cluster, 16, 64) // 0 after an error
 	c.members.observe(cluster)
 	return status, err

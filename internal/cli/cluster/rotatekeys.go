@@ -56,7 +56,7 @@ func newClusterRotateKeysCommand(std cmdutil.Streams) *cobra.Command {
 			"cluster of 'concord init --start'. The command requires the role root. After an interruption,\n" +
 			"repeat it.\n\n" +
 			"Without a flag, the command replaces the secret and starts a transition period. The old authority\n" +
-			"and the old root tokens still work, and profiles adopt the new authority when they are used. Give\n" +
+			"and the old root tokens still work, and profiles adopt the new authority when a command uses them. Give\n" +
 			"the new ca.pem to all other clients, and then run the command with --finish.\n\n" +
 			"After a theft, remove the machine with 'concord cluster remove', and use --now. Clients then\n" +
 			"cannot connect until they trust the new authority.\n\n" +
@@ -198,7 +198,8 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 	summary.Revoked = r.revoked
 	certificate := path.Join(result.Dir, "ca.pem")
 	lines := []string{
-		"The transition period has started. Profiles adopt the new authority when they are used.",
+		"The transition period has started. A profile adopts the new authority when a concord command uses it.",
+		"Run such a command also with the profiles of Python and TypeScript programs.",
 		"Give all other clients " + certificate + ", which contains both authorities.",
 		"Then run 'concord cluster rotate-keys --finish'.",
 	}

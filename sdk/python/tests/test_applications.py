@@ -39,6 +39,7 @@ class Applications(Case):
         command("apply", "-f", self.file(file), "--prefix", "nested/")
         config = self.client.config("nested/", Settings.model_validate, nested=True)
         self.assertEqual(config.value.model_dump(), file)
+        self.assertEqual(self.client.config("nested/db/", nested=True).value["limit"], None)
         self.client.put("nested/db", "x")
         until(lambda: "also keys below" in str(config.error))
 

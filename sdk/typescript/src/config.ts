@@ -64,12 +64,13 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
   ]);
 }
 
-/** Returns the values that a text can mean. The text itself is first if the conversion would change it, as in 1.10. */
+/** Returns the values that a text can mean. The text itself is first if a number may lack some of its digits. */
 function readingsOf(text: string): unknown[] {
   try {
     const value: unknown = JSON.parse(/^[a-z]+$/i.test(text) ? text.toLowerCase() : text || 'null');
     if (typeof value === 'string' || (/^-?\d+$/.test(text) && !Number.isSafeInteger(value))) return [text];
-    return value !== null && (typeof value === 'object' || JSON.stringify(value) === text) ? [value, text] : [text, value];
+    const exact = typeof value !== 'number' || (Number.isFinite(value) && (text.length <= 15 || String(value) === text));
+    return exact && text.toLowerCase() !== 'null' ? [value, text] : [text, value];
   } catch {
     return [text];
   }

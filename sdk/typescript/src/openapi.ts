@@ -1924,7 +1924,7 @@ export interface components {
             document?: string;
             /** @description Whether violations are accepted, and only counted and logged. */
             warn?: boolean;
-            /** @description Whether each write is judged by the whole prefix afterwards. */
+            /** @description Whether each write is judged by the whole prefix afterwards. Only warn ends this mode. */
             strict?: boolean;
         };
         PlannedWrites: {
@@ -3148,8 +3148,9 @@ export interface components {
             /** Format: int64 */
             revision: number;
             /** Format: int64 */
-            rejected?: number;
-            reason?: string;
+            rejected: number;
+            reason: string;
+            ended?: boolean;
         };
         ReaderID: {
             id: string;

@@ -19,6 +19,9 @@ test('a model receives the types of the file', async () => {
   const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db]) });
   const config = await client.config('nested/', (values) => model.parse(values), { nested: true });
   assert.deepEqual(config.value, file);
+  await client.put('tolerant/on', 'False');
+  await client.put('tolerant/ratio', '0.50');
+  assert.deepEqual((await client.config('tolerant/', (values) => values, { nested: true })).value, { on: false, ratio: 0.5 });
   await client.put('nested/db', 'x');
   await until(() => config.error?.message.includes('also keys below'));
 });

@@ -2,6 +2,7 @@
 
 import json
 import math
+import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -60,12 +61,12 @@ def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple
 
 
 def _readings(text: str) -> list[Any]:
-    """Return the values that a text can mean. The text itself is first if the conversion would change it, as in 1.10."""
+    """Return the values that a text can mean. The text itself is first if a float may lack some of its digits."""
     with suppress(ValueError, RecursionError):
         value = json.loads(text.lower() if text.isalpha() else text or "null")
         if not isinstance(value, str) and not (isinstance(value, float) and not math.isfinite(value)):
-            exact = isinstance(value, list | dict) or (value is not None and json.dumps(value) == text)
-            return [value, text] if exact else [text, value]
+            exact = len(text) <= sys.float_info.dig or repr(value) == text or not isinstance(value, float)
+            return [value, text] if exact and text.lower() != "null" else [text, value]
     return [text]
 
 
