@@ -2209,7 +2209,7 @@ components:
         prefix: {type: string, description: It ends with a slash.}
         document: {type: string, description: The text of a JSON Schema. A request needs it.}
         warn: {type: boolean, description: 'Whether violations are accepted, and only counted and logged.'}
-        strict: {type: boolean, description: Whether each write is judged by the whole prefix afterwards.}
+        strict: {type: boolean, description: Whether each write is judged by the whole prefix afterwards. Only warn ends this mode.}
     PlannedWrites:
       type: object
       required: [writes]
@@ -3113,7 +3113,7 @@ components:
         readers: {type: array, items: {$ref: '#/components/schemas/ConfigReader'}}
     ConfigReader:
       type: object
-      required: [name, revision]
+      required: [name, revision, rejected, reason]
       properties:
         id: {type: string}
         caller: {type: string}
@@ -3124,6 +3124,7 @@ components:
         revision: {type: integer, format: int64}
         rejected: {type: integer, format: int64}
         reason: {type: string}
+        ended: {type: boolean}
     ReaderID:
       type: object
       required: [id]

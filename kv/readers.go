@@ -21,8 +21,10 @@ type ConfigReader struct {
 	// Revision is that of the values in use, or 0 if the program has accepted none from the cluster.
 	Revision int64 `json:"revision"`
 	// Rejected is the revision of the newest values if the program refuses them, and otherwise 0.
-	Rejected int64  `json:"rejected,omitempty"`
-	Reason   string `json:"reason,omitempty"`
+	Rejected int64  `json:"rejected"`
+	Reason   string `json:"reason"`
+	// Ended is true if the program has exited because of this rejection.
+	Ended bool `json:"ended,omitempty"`
 }
 
 // Reads reports whether the program reads a key.

@@ -71,7 +71,7 @@ type SchemaAdmin interface {
 	// Schema returns [ErrSchemaNotFound] unless exactly this prefix has a schema.
 	Schema(ctx context.Context, prefix string) (Schema, error)
 	// SetSchema creates or replaces a schema. Only a strict one checks existing keys. It fails if the prefix contains that of
-	// another schema, or is contained in it.
+	// another schema, or is contained in it. A strict schema stays strict, unless s only warns.
 	SetSchema(ctx context.Context, s Schema) error
 	RemoveSchema(ctx context.Context, prefix string) error
 	// CheckWrites returns the violations of puts and of deletions of single keys, without executing them.

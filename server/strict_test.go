@@ -54,6 +54,7 @@ func TestStrictPrefixStaysValid(t *testing.T) {
 	}
 	c, ctx := concordtest.Start(t, 3, concord.Schemas(schema.Compile)), t.Context()
 	check(c.Node(0).Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "app/", Document: strictSchema, Strict: true}))
+	check(c.Node(0).Capabilities().Schemas.SetSchema(ctx, kv.Schema{Prefix: "app/", Document: strictSchema})) // as a client of 0.3.0
 	var writers sync.WaitGroup
 	for i := range 3 {
 		addrs, _ := start(t, c.Node(i), c.Node(i), server.Config{})
@@ -80,7 +81,8 @@ func TestStrictPrefixStaysValid(t *testing.T) {
 	validator, err := independent.Resolve(nil)
 	check(err)
 	last, err := c.Node(0).Put(ctx, "end", "")
-	if check(err); last.Revision < 100 {
+	check(err)
+	if last.Revision < 100 {
 		t.Errorf("only %d writes have succeeded", last.Revision)
 	}
 	for revision := range last.Revision {

@@ -50,6 +50,9 @@ func TestUnixSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == "PRI" { // a health check with gRPC
+			return
+		}
 		body, _ := io.ReadAll(r.Body)
 		got := []string{r.URL.Path, string(body), r.Header.Get("Content-Type"), r.Header.Get("Authorization")}
 		want := []string{"/v1/cluster/promote", `{"member":"n2"}`, "application/json", "Bearer me"}
@@ -77,7 +80,7 @@ func TestLostResponse(t *testing.T) {
 	}))
 	defer broken.Close()
 	good := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet {
+		if r.Method != http.MethodGet && r.Method != "PRI" {
 			t.Errorf("the second member received %s %s, want only GET", r.Method, r.URL)
 		}
 		_, _ = io.WriteString(w, `{"members":[{"id":"a1"}]}`)

@@ -75,7 +75,7 @@ func commandCases(etcd, consul string) []commandCase {
 		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm"}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
-			"history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
+			"readers in/", "history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
 			"get in/key", "get in/ --prefix --consistency eventual", "ls in/", "dump --prefix in/", "run --prefix in/ -- true", "template testdata/rights.tmpl --dry-run", "du in/", "watch in/ --prefix --rev 2 --limit 1", "find in/ --prefix version>0", "wait in/key", "lease ls", "lease ttl 1b59 --keys",
 			"queue ls in/q", "lock ls in/", "lock break in/nothing", "queue retry in/q --all", "elect --watch in/held --limit 1",
 		}},

@@ -41,7 +41,7 @@ var programCommands = map[string]programCommand{
 	"lock":        {source: "locks/holder.go", args: "lock NAME --ttl 1h -- sh job", locks: true, reloads: true},
 	"elect":       {source: "locks/holder.go", args: "elect NAME --ttl 1h -- sh job", locks: true, reloads: true},
 	"queue work":  {source: "locks/holder.go", args: "queue work NAME --ttl 1h -- sh job", locks: true},
-	"run":         {source: "config/run.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
+	"run":         {source: "config/runloop.go", args: "run --prefix NAME/ --random-delay 0 -- sh job", reloads: true},
 	"service run": {source: "services/run.go", args: "service run NAME --address 127.0.0.1 --port PORT --drain 0 -- sh job", reloads: true},
 	"watch":       {source: "keys/watchexec.go", args: "watch NAME/key --rev 1 --exec $VISUAL", endCode: new(0)},
 	"template":    {source: "config/templatefile.go", args: "template job rendered --reload $VISUAL", endCode: new(0)},
@@ -92,7 +92,8 @@ func TestSignalTablesAreComplete(t *testing.T) {
 	t.Parallel()
 	// These files only pass the input on.
 	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go", "daemon/logwriter.go"}
-	tested = append(tested, "config/shell.go") // the row "template" and the script lastgood.txtar
+	tested = append(tested, "config/shell.go")            // the row "template" and the script lastgood.txtar
+	tested = append(tested, "serve/dev.go", "pod/run.go") // the tests of the libraries, and test/kubernetes
 	for _, c := range programCommands {
 		tested = append(tested, c.source)
 	}

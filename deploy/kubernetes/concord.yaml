@@ -11,6 +11,62 @@ metadata:
 data:
   CONCORD_BOOTSTRAP_EXPECT: "3"
 ---
+# A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: concord-keys
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: concord-keys
+rules:
+  - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["concord","concord-tls"]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [concord-ca]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: concord-keys
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: concord-keys}
+subjects:
+  - {kind: ServiceAccount, name: concord-keys}
+---
+# The pod of a job is immutable, so other settings give another name.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: concord-keys-6f854
+spec:
+  template:
+    spec:
+      serviceAccountName: concord-keys
+      restartPolicy: Never
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: keys
+          image: "concord:0.4.0"
+          imagePullPolicy: IfNotPresent
+          command: [concord]
+          args: ["pod","keys","concord","--ca-name=concord-ca","--keys-version=1","--secret-name=concord","--tls-name=concord-tls"]
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {cpu: 500m, memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+---
 # Kubernetes evicts only one member at a time, for example when it drains nodes.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -32,9 +88,10 @@ kind: Service
 metadata:
   name: concord
   labels:
-    app.kubernetes.io/name: "concord"
-    app.kubernetes.io/instance: "concord"
+    app.kubernetes.io/instance: concord
+    app.kubernetes.io/name: concord
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: "concord"
     app.kubernetes.io/instance: "concord"
@@ -115,7 +172,7 @@ spec:
         - name: concord
           image: "concord:0.4.0"
           imagePullPolicy: IfNotPresent
-          command: [concord]
+          command: [concord, pod, run, --]
           args:
             - serve
             - --env=prod
@@ -133,8 +190,6 @@ spec:
             - --metrics-addr=:2381
             - --secret-file=/etc/concord/keys/secret
             - --root-token-file=/etc/concord/keys/root.token
-            - --tls-cert=/etc/concord/tls/tls.crt
-            - --tls-key=/etc/concord/tls/tls.key
           envFrom:
             - configMapRef: {name: concord}
           env:
@@ -144,15 +199,20 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # Commands that you run with 'kubectl exec' use the following variables.
             - name: CONCORD_ENDPOINTS
-              value: $(POD_NAME).concord-headless.$(POD_NAMESPACE).svc:2379
+              value: localhost:2379
             - name: CONCORD_TOKEN_FILE
               value: /etc/concord/keys/root.token
             - name: CONCORD_CLIENT_TLS_CA
               value: /etc/concord/tls/ca.crt
+            - name: CONCORD_CLIENT_TLS_SERVER_NAME
+              value: $(POD_NAME).concord-headless.$(POD_NAMESPACE).svc
+            - name: POD_TLS_HOSTS
+              value: "concord,concord.$(POD_NAMESPACE),concord.$(POD_NAMESPACE).svc,concord.$(POD_NAMESPACE).svc.cluster.local,concord-headless,concord-headless.$(POD_NAMESPACE),concord-headless.$(POD_NAMESPACE).svc,concord-headless.$(POD_NAMESPACE).svc.cluster.local,$(POD_NAME).concord-headless,$(POD_NAME).concord-headless.$(POD_NAMESPACE),$(POD_NAME).concord-headless.$(POD_NAMESPACE).svc,$(POD_NAME).concord-headless.$(POD_NAMESPACE).svc.cluster.local"
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
+            - {name: generation, containerPort: 2382}
             - {name: gossip, containerPort: 7946}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
           # /livez also succeeds while the member reads its data or waits for other members.

@@ -16,14 +16,14 @@ import (
 var (
 	acceptOneValue = strings.Split("add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
-		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,concord run --check,template --check,template --reload", ",")
+		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}
 	useLastValue  = strings.Fields(`address allow at auth-token check client-addr cluster consistency dns-addr from endpoints env
 		zone leader-zone
 		compare-user etcd-user exec format gossip-addr id log-format log-level memory-limit metrics-addr metrics-endpoint metrics-protocol name
 		mode message on-lost order output owner peer-addr rate-limit s3-endpoint s3-region secret signal sort tls-min-version tls-server-name token trace-endpoint
 		trace-protocol trace-sample user value
-		interval keep-all
+		interval keep-all report secret-name tls-name ca-name previous-name
 		check-method check-server-name datacenter dns-datacenter left-delimiter right-delimiter reason`)
 )
 

@@ -24,5 +24,6 @@ func (n *Node) Capabilities() kv.Capabilities {
 
 // Wiring returns all functions that a server can use.
 func (n *Node) Wiring() wiring.Member {
-	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}}
+	reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
+	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: reports}
 }

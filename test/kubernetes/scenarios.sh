@@ -46,7 +46,7 @@ no_write_is_lost() {
 	await awk "/^0 / { n++ } END { exit n <= ${count:-0} }" writes
 	sed -n 's/^0 //p' writes | sort >acknowledged
 	await c get --prefix load/ --keys-only
-	sort await.out | comm -23 acknowledged - | diff /dev/null -
+	grep -o 'load/[0-9]*' await.out | sort | comm -23 acknowledged - | diff /dev/null -
 	echo "result: all $(wc -l <acknowledged) acknowledged writes exist"
 }
 

@@ -86,7 +86,7 @@ type KeySchema struct {
 	Prefix   string `json:"prefix" doc:"It ends with a slash."`
 	Document string `json:"document,omitempty" doc:"The text of a JSON Schema. A request needs it."`
 	Warn     bool   `json:"warn,omitempty" doc:"Whether violations are accepted, and only counted and logged."`
-	Strict   bool   `json:"strict,omitempty" doc:"Whether each write is judged by the whole prefix afterwards."`
+	Strict   bool   `json:"strict,omitempty" doc:"Whether each write is judged by the whole prefix afterwards. Only warn ends this mode."`
 }
 
 // KeySchemas is a list of schemas.

@@ -160,7 +160,7 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		} else if o.check && len(p.Changes) > 0 {
 			return clierr.Exit(clierr.ExitConflict)
 		}
-		readers, err := startRollout(ctx, env, s, o) // a repeated pipeline must fail again
+		readers, err := startRollout(ctx, env, s, o, p) // a repeated pipeline must fail again
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
 }

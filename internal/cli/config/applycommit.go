@@ -29,7 +29,7 @@ func commitPlan(ctx context.Context, env *cmdutil.Env, s *client.Client, o *appl
 			return err
 		}
 	}
-	readers, err := startRollout(ctx, env, s, o)
+	readers, err := startRollout(ctx, env, s, o, p)
 	if err != nil {
 		return err
 	}

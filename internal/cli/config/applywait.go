@@ -25,7 +25,11 @@ type rollout struct {
 	*applyOptions
 	// readers contains each reader that was seen since before the write, because the change can end a program.
 	readers []seenReader
+	// unproven is true if a selected reader has not accepted the values before the change.
+	unproven bool
 }
+
+const pollReaders = 250 * time.Millisecond
 
 type seenReader struct {
 	kv.ConfigReader
@@ -33,7 +37,7 @@ type seenReader struct {
 }
 
 // startRollout must be called before the write.
-func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
+func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
 	}
@@ -44,6 +48,19 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
 		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"), "'concord readers PREFIX' lists them.")
 	}
+	limited, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	behind := func(reader seenReader) bool {
+		return !reader.gone && r.selects(reader) && p.AwaitsJudgement(&reader.ConfigReader)
+	}
+	if slices.ContainsFunc(r.readers, behind) {
+		fmt.Fprintln(env.Err, "waiting until the readers have judged the previous change, which an undo would restore")
+	}
+	for slices.ContainsFunc(r.readers, behind) && retry.Sleep(limited, pollReaders) {
+		_ = r.refresh(limited) // await reports a lasting error
+	}
+	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
+	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
 	return r, nil
 }
 
@@ -69,9 +86,9 @@ func (r *rollout) refresh(ctx context.Context) error {
 	}
 	for _, reader := range current {
 		if i, seen := index[[2]string{reader.Caller, reader.ID}]; seen {
-			r.readers[i] = seenReader{ConfigReader: reader}
+			r.readers[i] = seenReader{reader, reader.Ended}
 		} else {
-			r.readers = append(r.readers, seenReader{ConfigReader: reader})
+			r.readers = append(r.readers, seenReader{reader, reader.Ended})
 		}
 	}
 	return nil
@@ -102,6 +119,10 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		case reader.Revision >= needed:
 			v.accepted++
 			continue
+		case reader.Ended: // after an earlier change
+			continue
+		case reader.gone && r.hasSuccessor(reader, needed):
+			continue
 		case reader.gone:
 			problem = "has ended without accepting the change"
 		default:
@@ -113,6 +134,14 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 	return v
 }
 
+// hasSuccessor reports whether the same program on the same host has accepted a revision, for example after a restart.
+func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
+	host, _, _ := strings.Cut(gone.Instance, ",")
+	return slices.ContainsFunc(r.readers, func(s seenReader) bool {
+		return !s.gone && s.Revision >= revision && s.Name == gone.Name && s.Caller == gone.Caller && strings.HasPrefix(s.Instance, host+",")
+	})
+}
+
 // await waits for the readers of a plan. written is its revision, or 0 if it was empty.
 func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
 	if r == nil {
@@ -122,7 +151,7 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	defer cancel()
 	versions := p.Versions(written)
 	v := r.judge(versions, written)
-	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, 250*time.Millisecond) {
+	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, pollReaders) {
 		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
 			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
 		}
@@ -139,6 +168,9 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		revision, err := p.Revert(ctx, r.client, written)
 		if err != nil {
 			return fmt.Errorf("a reader has rejected the change, but its undo has failed: %w", err)
+		}
+		if r.unproven {
+			fmt.Fprintln(r.env.Err, "warning: the readers had not accepted the restored values either; apply a good version")
 		}
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.problems) > 0:

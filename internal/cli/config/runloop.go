@@ -93,11 +93,14 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 		return true, nil
 	case failure != nil:
 		return true, r.returnToOld(ctx, failure)
-	case status.Code == 0:
-		r.loop.Prove()
+	case status.Code == 0 && r.loop.Settling():
+		if failure = r.loop.CheckReady(ctx); failure != nil {
+			return true, r.returnToOld(ctx, failure)
+		}
 	case r.loop.Settling():
 		failure = fmt.Errorf("the program has failed with exit code %d", status.Code)
-		if r.loop.Reject(failure.Error()); r.settle > 0 && r.returnToOld(ctx, failure) == nil {
+		r.loop.Reject(failure.Error())
+		if r.settle > 0 && r.returnToOld(ctx, failure) == nil {
 			return true, nil
 		}
 	}
@@ -107,7 +110,8 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	if status.KeyPressed { // Raise ends this process
 		r.loop.Reporter.Close(false)
 	}
-	if status.Raise(); status.Code == 0 {
+	status.Raise()
+	if status.Code == 0 {
 		return false, nil
 	}
 	return false, clierr.Exit(status.Code)
@@ -130,6 +134,7 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, r.restarts = r.std.In, r.std.Out, r.std.Err, false
 	status, err := childprocess.Run(running, cmd, childprocess.Options{
 		Grace: r.grace, Interrupted: ctx, Reloads: true, Signals: r.signals, OnStart: func() { follower.Go(follow) },
+		CleanAfterFailure: r.settle > 0,
 	})
 	endWatch()
 	follower.Wait()

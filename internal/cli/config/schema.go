@@ -59,8 +59,8 @@ func newSchemaSetCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-			if old, _ := c.Schema(ctx, s.Prefix); old.Strict && !*warn && !cmd.Flags().Changed("strict") { // SetSchema reports other errors
-				return clierr.Usagef("the current schema is strict; add --strict, or --strict=false to give that up")
+			if old, _ := c.Schema(ctx, s.Prefix); old.Strict && !*warn && !*strict { // SetSchema reports other errors
+				return clierr.Usagef("the current schema is strict; add --strict, or --warn to give that up")
 			}
 			return setSchema(ctx, env, c, s, *dryRun)
 		})
@@ -117,7 +117,7 @@ func readSchema(std cmdutil.Streams, path string) (string, error) {
 		text, err = configfile.ToJSON(format, text)
 	}
 	if err != nil {
-		return "", clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must contain a JSON Schema in JSON, YAML or TOML.")
+		return "", clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. The file must have a JSON Schema in JSON, YAML or TOML.")
 	}
 	return text, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -38,7 +39,7 @@ func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]
 		}
 		for _, k := range page.KVs {
 			name := string(k.Key[len(s.Prefix):])
-			values[name] = keyschema.Key{Name: name, Value: k.Value}
+			values[name] = keyschema.Key{Name: name, Value: k.Value, Expires: k.Lease != 0 || k.Expires != 0}
 		}
 	}
 	return values, nil
@@ -49,6 +50,18 @@ func (s *compiledSchema) public(v *keyschema.Violation) kv.Violation {
 }
 
 func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
+	if s.Strict {
+		puts := make([]kv.Op, len(d.Keys))
+		for i, name := range slices.Sorted(maps.Keys(d.Keys)) {
+			if puts[i] = (kv.Op{Key: []byte(s.Prefix + name), Value: d.Keys[name].Value}); d.Keys[name].Expires {
+				puts[i].TTL = 1
+			}
+		}
+		if v := schemakey.CheckLimits(s.Prefix, puts); v != nil {
+			v.Warn = s.Warn
+			all = append(all, *v)
+		}
+	}
 	for _, v := range s.rules.CheckAll(d) {
 		all = append(all, s.public(&v))
 	}

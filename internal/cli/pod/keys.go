@@ -34,8 +34,9 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 	var o keysOptions
 	cmd := &cobra.Command{
 		Use: "keys CLUSTER", Short: "Create missing credentials; the chart and the Compose file use this command", Args: cobra.ExactArgs(1),
-		Long:    "Create the credentials of a cluster as secrets of Kubernetes, or in a directory. Existing ones never change.",
-		Example: "  concord pod keys concord --secret-name concord --tls-name concord-tls\n  concord pod keys demo --dir keys",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("dir")),
+		Long:        "Create the credentials of a cluster as secrets of Kubernetes, or in a directory. Existing ones never change.",
+		Example:     "  concord pod keys concord --secret-name concord --tls-name concord-tls\n  concord pod keys demo --dir keys",
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.dir, "dir", "", "directory for all files, instead of secrets")

@@ -73,6 +73,9 @@ func (c *compiler) assertion(n *node, v *value) {
 		expected = strings.Replace(expected, "%s", shorten(strings.TrimSpace(text.String())), 1)
 		n.assertions = append(n.assertions, assertion{v.name, expected, accepts, onlyFor, listedTypes(v)})
 	}
+	if v.name == "const" || v.name == "enum" {
+		c.schema.selectors[v.parent.name] = true
+	}
 	switch currentKeyword(v) {
 	case "const":
 		add("", "%s", c.enum(v, []*value{v}))

@@ -48,6 +48,7 @@ type checker struct {
 	nesting, emptyLevels int
 	// assumeEmptyMaps lets a missing name pass if the schema describes it as a map that may be empty.
 	assumeEmptyMaps bool
+	selectors       map[string]*value // see selectorsOf
 }
 
 func (s *Schema) newChecker(steps int) *checker { return &checker{budget: budget{steps}, schema: s} }
@@ -135,6 +136,10 @@ func (t *visit) checkCombinations() {
 
 func (t *visit) checkCondition() {
 	r := t.test(t.n.condition)
+	if known := t.selector(); known != nil && !r.certain && !r.failed() {
+		selected := t.check(t.n.condition, known, true)
+		r.failures, r.certain = selected.failures, selected.certain
+	}
 	if r.failed() {
 		t.include(t.check(t.n.otherwise, t.v, t.certain))
 		return
@@ -153,7 +158,7 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 	}
 	var failures []failure
 	possible, certain, onlyOne := 0, 0, keyword == "oneOf"
-	for _, n := range alternatives {
+	for _, n := range t.selected(alternatives) {
 		r := t.check(n, t.v, t.certain || onlyOne)
 		if r.failed() {
 			failures = append(failures, r.failures[0])

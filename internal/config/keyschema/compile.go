@@ -33,7 +33,7 @@ func CompileMode(document []byte, strict bool) (*Schema, error) {
 		return nil, errors.New("the schema is larger than 1 MiB")
 	}
 	c := &compiler{
-		budget: budget{maxSteps}, schema: &Schema{strict: strict}, idKeyword: "$id",
+		budget: budget{maxSteps}, schema: &Schema{strict: strict, selectors: map[string]bool{}}, idKeyword: "$id",
 		nodes: map[*value]*node{}, patterns: map[string]pattern{}, dynamicAnchors: map[string]bool{},
 	}
 	root, err := c.parse(string(document))

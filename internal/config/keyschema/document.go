@@ -28,6 +28,8 @@ type Key struct {
 	Name  string
 	Value []byte
 	Type  Type
+	// Expires is true for a stored key with a lease or TTL.
+	Expires bool
 	// Path contains the names in the file, or is nil. It ends like Name, but can start above or below the prefix of the schema.
 	Path []string
 }
@@ -70,8 +72,10 @@ func (s *Schema) CheckAll(d Document) []Violation {
 // assemble returns the tree of d, and the violations of single keys. Their values are unknown in the tree.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}
+	selectors := c.selectorsOf(d)
 	for _, name := range slices.Sorted(maps.Keys(d.Keys)) {
 		one := c.schema.newChecker(maxKeySteps)
+		one.selectors = selectors
 		path, v, violation := one.resolve(d.Keys[name])
 		if c.schema.strict && violation == nil && root.hasValueAbove(path) {
 			violation = &Violation{name, "strict", "no key below a key that has a value"}

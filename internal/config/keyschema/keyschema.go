@@ -32,6 +32,8 @@ const RuleLimit = "limit"
 type Schema struct {
 	root   *node
 	strict bool
+	// selectors contains the names of the subschemas with "const" or "enum".
+	selectors map[string]bool
 	// slashNames is true if the schema declares a name with a slash.
 	slashNames bool
 	// unevaluated is true if the schema contains unevaluatedProperties or unevaluatedItems.

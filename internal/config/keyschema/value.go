@@ -30,6 +30,8 @@ type value struct {
 	kind     kind
 	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
 	notInteger bool
+	// selects is set for a map of selectorsOf.
+	selects bool
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
 	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.

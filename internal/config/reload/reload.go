@@ -65,7 +65,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-l.Changed:
 			l.noteChange()
 		case <-at(l.settledAt):
-			if err := l.checkReady(ctx); err != nil {
+			if err := l.CheckReady(ctx); err != nil {
 				return err
 			}
 		case <-attempt:
@@ -73,7 +73,8 @@ func (l *Loop) Run(ctx context.Context) error {
 			if ctx.Err() != nil && !r.New { // the attempt remains due
 				return nil
 			}
-			if l.Record(r); r.Restart {
+			l.Record(r)
+			if r.Restart {
 				return nil
 			}
 		}
@@ -99,7 +100,8 @@ func (l *Loop) schedule(after time.Duration) {
 	l.attemptAt = time.Now().Add(after + rand.N(l.Spread+1))
 }
 
-func (l *Loop) checkReady(ctx context.Context) (err error) {
+// CheckReady declares the values as good, unless Ready fails.
+func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	if l.Ready != nil {
 		err = l.Ready(ctx)
 	}

@@ -27,7 +27,6 @@ type Reporter struct {
 
 	mu    sync.Mutex
 	state kv.ConfigReader
-	keep  bool // see Close
 }
 
 // Start returns nil if name is empty. warn receives the first of each series of failures.
@@ -78,12 +77,12 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	r.mu.Lock()
-	state, keep := r.state, r.keep
+	state := r.state
 	r.mu.Unlock()
 	switch {
 	case len(state.Prefixes)+len(state.Keys) == 0:
 		return nil
-	case last && !keep:
+	case last && !state.Ended:
 		return r.registry.RemoveReader(ctx, state.ID)
 	}
 	return r.registry.ReportReader(ctx, state)
@@ -92,7 +91,7 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 // Close removes the report. If the program has failed, a rejection instead remains until it expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
-		r.Update(func(state *kv.ConfigReader) { r.keep = failed && state.Rejected != 0 })
+		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })
 		r.stop()
 		r.running.Wait()
 	}

@@ -5,6 +5,7 @@
 package schemakey
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/concord-kv/concord/kv"
@@ -51,4 +52,20 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 		return s, kv.Errorf(kv.InvalidArgument, "a key below %s must be permanent, and contain a mode and a schema", Prefix)
 	}
 	return s, nil
+}
+
+// CheckLimits applies the rules that every strict schema has to the keys of its prefix.
+func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
+	size := 0
+	for i := range keys {
+		op := &keys[i]
+		if size += len(op.Key) + len(op.Value); op.Lease != 0 || op.TTL != 0 {
+			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}
+		}
+	}
+	if len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes {
+		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
+		return &kv.Violation{Key: prefix, Rule: "strict", Expected: expected}
+	}
+	return nil
 }

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -115,19 +115,8 @@ func (h *Host) compiles(s kv.Schema) error {
 
 // validateAll checks all keys of a strict schema together.
 func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
-	size := 0
-	for i := range keys {
-		op := &keys[i]
-		if size += len(op.Key) + len(op.Value); op.Lease != 0 || op.TTL != 0 {
-			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}, nil
-		}
-	}
-	switch {
-	case len(keys) == 0:
-		return nil, nil
-	case len(keys) > kv.MaxStrictKeys || size > kv.MaxStrictBytes:
-		expected := fmt.Sprintf("at most %d keys and %d MiB in the prefix", kv.MaxStrictKeys, kv.MaxStrictBytes>>20)
-		return &kv.Violation{Key: s.Prefix, Rule: "strict", Expected: expected}, nil
+	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil || len(keys) == 0 {
+		return v, nil
 	}
 	return h.validate(ctx, s, &kv.Op{Kind: kv.OpTxn, Txn: &kv.Txn{Success: keys}})
 }

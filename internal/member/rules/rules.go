@@ -115,6 +115,9 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
+	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn { // older clients do not know the mode
+		s.Strict = true
+	}
 	if s.Strict && s.Warn {
 		return kv.Errorf(kv.InvalidArgument, "a schema cannot be strict and only warn")
 	}

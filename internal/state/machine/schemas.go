@@ -15,12 +15,14 @@ import (
 // A command with an empty document removes the schema. From level 4, transactions replace the command; see [Effect].
 //
 //	command = prefix document warn (1 byte)
-//	section = revision n (prefix document mode (1 byte: enforce, warn, strict) revision)…
+//	section = revision n (prefix document mode (1 byte: enforce, warn, strict; plus 4 for since) revision [since])…
 
 // Schema is a stored schema.
 type Schema struct {
 	kv.Schema
 	revision uint64 // of the [Schemas] in which it was set
+	// since is the revision of the keys from which the prefix has had a schema, or 0 if that was before level 4.
+	since uint64
 
 	// The result of Compiled, which is no part of the replicated state.
 	once  sync.Once
@@ -94,7 +96,7 @@ func (m *Machine) runSchema(d *decoder) any {
 	if next.Document == "" && m.Schemas().Get(next.Prefix) == nil {
 		return kv.ErrSchemaNotFound
 	}
-	schemas, err := m.Schemas().with(&next)
+	schemas, err := m.Schemas().with(&next, 0)
 	if err = cmp.Or(m.RequireLevel(Level3, "a schema"), err); err != nil {
 		return err
 	}
@@ -103,13 +105,16 @@ func (m *Machine) runSchema(d *decoder) any {
 }
 
 // with returns the schemas after a change. An empty document removes a schema.
-func (s *Schemas) with(change *kv.Schema) (*Schemas, error) {
+func (s *Schemas) with(change *kv.Schema, now kv.Revision) (*Schemas, error) {
 	var rule *Schema
 	if change.Document != "" {
 		if err := s.Admit(change); err != nil {
 			return nil, err
 		}
-		rule = &Schema{Schema: *change, revision: s.Revision + 1}
+		rule = &Schema{Schema: *change, revision: s.Revision + 1, since: uint64(now)}
+		if old := s.Get(change.Prefix); old != nil {
+			rule.since = old.since
+		}
 	}
 	return &Schemas{s.Revision + 1, s.table.with(change.Prefix, rule)}, nil
 }
@@ -133,8 +138,11 @@ func (s *Schemas) write(w *sectionWriter) {
 	w.uint(s.Revision)
 	s.table.write(w, func(one *Schema) {
 		w.string(one.Document)
-		w.byte(boolByte(one.Warn) + 2*boolByte(one.Strict))
+		w.byte(boolByte(one.Warn) + 2*boolByte(one.Strict) + 4*boolByte(one.since != 0))
 		w.uint(one.revision)
+		if one.since != 0 {
+			w.uint(one.since)
+		}
 	})
 }
 
@@ -143,7 +151,11 @@ func (s *Schemas) read(r *sectionReader) {
 	s.table = readPrefixTable(r, kv.MaxSchemas, func(prefix string) *Schema {
 		stored := kv.Schema{Prefix: prefix, Document: string(r.bytes(kv.MaxSchemaBytes))}
 		mode := r.byte()
-		stored.Warn, stored.Strict = mode == 1, mode == 2
-		return &Schema{Schema: stored, revision: r.atMost(s.Revision)}
+		stored.Warn, stored.Strict = mode&1 != 0, mode&2 != 0
+		one := &Schema{Schema: stored, revision: r.atMost(s.Revision)}
+		if mode&4 != 0 {
+			one.since = r.uint()
+		}
+		return one
 	})
 }

@@ -80,14 +80,14 @@ func (v View) Effect(t *kv.Txn) (Effect, error) {
 	if err := p.check(t); err != nil {
 		return Effect{}, err
 	}
-	return v.m.effectOf(&p, &v.caller)
+	return v.m.effectOf(t, &p, &v.caller)
 }
 
-func (m *Machine) effectOf(p *plan, caller *auth.Subject) (Effect, error) {
+func (m *Machine) effectOf(t *kv.Txn, p *plan, caller *auth.Subject) (Effect, error) {
 	e := Effect{Schemas: m.Schemas(), writes: p.writes}
 	for _, op := range p.writes {
 		if schemakey.Changes(op) && m.Settings().Level >= Level4 {
-			if err := e.change(op, caller); err != nil {
+			if err := e.change(t, p, op, caller); err != nil {
 				return e, err
 			}
 		}
@@ -117,7 +117,7 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-func (e *Effect) change(op *kv.Op, caller *auth.Subject) error {
+func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	old := e.Schemas.Get(s.Prefix)
 	switch {
@@ -126,7 +126,18 @@ func (e *Effect) change(op *kv.Op, caller *auth.Subject) error {
 	case len(e.Changes) == maxSchemaChanges:
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	next, err := e.Schemas.with(&s)
+	// An undo deletes a key that was absent. This says nothing about a schema that is older than its key.
+	if s.Document == "" && len(t.Compare) > 0 {
+		switch key, _ := p.Get(op.Key); {
+		case uint64(key.CreateRevision) == old.since && key.Version > 0:
+		case key.Version <= 1:
+			return nil
+		default:
+			return kv.Errorf(kv.FailedPrecondition, "the history of the schema of %q begins at revision %d; "+
+				"return to that revision, or use 'concord schema rm'", s.Prefix, key.CreateRevision)
+		}
+	}
+	next, err := e.Schemas.with(&s, p.revision+1)
 	if err = cmp.Or(CheckSchemaOwner(caller, s.Prefix), err); err != nil {
 		return err
 	}

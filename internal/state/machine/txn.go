@@ -84,7 +84,7 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 	var overriding []*kv.Op
 	var effect Effect
 	if err == nil {
-		effect, err = m.effectOf(&p, &m.access.caller)
+		effect, err = m.effectOf(t, &p, &m.access.caller)
 	}
 	if err == nil {
 		overriding, err = m.checkSchemas(tx, t, &effect)

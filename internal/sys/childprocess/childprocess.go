@@ -24,6 +24,8 @@ type Options struct {
 	// WholeGroup means that Run returns only after all processes in the process group have ended.
 	// Otherwise, Run returns when the program has ended, and its background processes continue.
 	WholeGroup bool
+	// CleanAfterFailure ends the descendants of a program that has failed, so that another one can use their ports.
+	CleanAfterFailure bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
 	OnStart func()
 	// OnRemaining, if not nil, is called if the process group still runs one second after the end of the program.

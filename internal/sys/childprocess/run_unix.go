@@ -234,7 +234,7 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	reported := syscall.Signal(p.status.Code - 128) // a shell reports the signal that ended its child in its own exit code
 	p.status.KeyPressed = p.terminal.isLent() && (reported == syscall.SIGINT || reported == syscall.SIGQUIT)
 	p.stopping = p.stopping || p.sent[reported] || p.status.keyboard != 0
-	p.stopping = p.stopping || p.status.Code != 0 && p.terminal.isClosed()
+	p.stopping = p.stopping || p.status.Code != 0 && (p.CleanAfterFailure || p.terminal.isClosed())
 	p.terminal.reclaim()
 	switch {
 	case !p.stopping:

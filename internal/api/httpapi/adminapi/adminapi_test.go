@@ -253,7 +253,7 @@ func TestRights(t *testing.T) {
 		want := kv.ManageCluster
 		if r.Path == "/v1/cluster/callers" {
 			want = kv.ReadTelemetry
-		} else if r.Method == http.MethodGet || r.Path == "/v1/cluster/schemas/check" {
+		} else if r.Method == http.MethodGet || strings.HasPrefix(r.Path, "/v1/cluster/schemas") { // the member knows the owner of a schema
 			want = kv.AnyUser
 		} else if r.Path == "/v1/cluster/backups" { // a schedule sends all data to its destination
 			want = kv.ScheduleBackups

@@ -60,7 +60,11 @@ func (a *api) setSchema(ctx context.Context, s *wire.KeySchema) (out wire.KeySch
 	if err != nil {
 		return out, err
 	}
-	return wire.KeySchema{Prefix: s.Prefix, Warn: s.Warn, Strict: s.Strict}, admin.SetSchema(ctx, kv.Schema(*s))
+	if err := admin.SetSchema(ctx, kv.Schema(*s)); err != nil {
+		return out, err
+	}
+	stored, _ := admin.Schema(ctx, s.Prefix) // the change has succeeded
+	return wire.KeySchema{Prefix: s.Prefix, Warn: s.Warn, Strict: s.Strict || stored.Strict}, nil
 }
 
 func (a *api) checkWrites(ctx context.Context, p *wire.PlannedWrites) (out wire.Violations, err error) {

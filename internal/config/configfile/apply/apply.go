@@ -95,7 +95,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	if kv.CodeOf(err) == kv.PermissionDenied && err != nil && !r.Prune && !r.Adopt {
 		p.NoRecord = true
 	} else if err != nil {
-		return nil, fmt.Errorf("read the list of keys that the configuration has created: %w", err)
+		return nil, fmt.Errorf("read the list of keys that the configuration has created, in the key %q: %w", record.key, err)
 	}
 	current, err := kv.GetKeys(ctx, s, 0, keys...)
 	if err != nil {
@@ -334,4 +334,15 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 		return 0, ErrOutdated
 	}
 	return 0, ErrConflict
+}
+
+// AwaitsJudgement reports whether a reader has yet to judge the values that the plan replaces.
+func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
+	return slices.ContainsFunc(p.Changes, func(c Change) bool {
+		changed := applyrecord.VersionOf(p.before[c.Key]).Changed
+		if changed == 0 && r.Rejected != 0 { // an undo may have deleted the key
+			changed = p.record.revision
+		}
+		return r.Reads(c.Key) && int64(changed) > max(r.Revision, r.Rejected)
+	})
 }

@@ -1,0 +1,51 @@
+package keyschema
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+)
+
+// The type of a key can depend on another key, as in a union with a discriminator. These functions only choose the types in a strict
+// schema. The check of the whole document follows.
+
+// selectorsOf returns the texts in each map whose names have "const" or "enum" in the schema, by the prefix of the map.
+func (c *checker) selectorsOf(d Document) map[string]*value {
+	selectors := map[string]*value{}
+	if !c.schema.strict {
+		return nil
+	}
+	for _, key := range slices.Sorted(maps.Keys(d.Keys)) {
+		dir, name := path.Split(key)
+		if !c.schema.selectors[name] {
+			continue
+		}
+		if readings := slices.Collect(c.readings(string(d.Keys[key].Value))); len(readings) == 1 {
+			selectors[dir] = cmp.Or(selectors[dir], &value{kind: someKeys, selects: true})
+			selectors[dir].add(name, readings[0])
+		}
+	}
+	return selectors
+}
+
+// selector returns the selectors in the visited map, or nil.
+func (t *visit) selector() *value {
+	if len(t.selectors) == 0 || t.v.kind != someKeys || t.v.selects {
+		return nil
+	}
+	return t.selectors[strings.Join(append(t.v.path(), ""), "/")]
+}
+
+// selected returns the alternatives that the selectors allow, or all if they allow none.
+func (t *visit) selected(all []*node) []*node {
+	known := t.selector()
+	if known == nil {
+		return all
+	}
+	if some := slices.DeleteFunc(slices.Clone(all), func(n *node) bool { return len(t.check(n, known, false).failures) > 0 }); len(some) > 0 {
+		return some
+	}
+	return all
+}
