@@ -89,6 +89,7 @@ type Node struct {
 	closing struct {
 		once        sync.Once
 		err, failed error
+		repair      func()
 		left        atomic.Bool // the member leaves its cluster, or has left it
 		killed      atomic.Bool // a test ends the member without handing over leadership
 	}
@@ -228,6 +229,7 @@ func (n *Node) handOver() {
 	if n.closing.killed.Load() {
 		return
 	}
+	defer n.closing.repair()
 	n.Depart(asCluster(context.Background()), replica.Stopping)
 	if s := n.replica.Status(); n.transport == nil || s.Role != replica.Leader || len(s.Voters) < 2 {
 		return

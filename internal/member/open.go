@@ -154,7 +154,9 @@ func (n *Node) commonLoops() []func(context.Context) error {
 	if n.transport == nil {
 		loops = append(loops, n.warnWithoutPeers)
 	}
-	return append(loops, n.integrityLoops()...)
+	checks, repair := n.integrityLoops()
+	n.closing.repair = repair
+	return append(loops, checks...)
 }
 
 // logStart logs what the member does next, such as searching for its cluster, and which other members it

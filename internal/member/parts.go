@@ -65,7 +65,7 @@ func (n *Node) newMembership() *membership.Membership {
 	})
 }
 
-func (n *Node) integrityLoops() []func(context.Context) error {
+func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop func()) {
 	dir := n.cfg.Dir
 	if absolute, err := filepath.Abs(dir); err == nil && n.cfg.Hooks.Files == vfs.OS() {
 		dir = absolute

@@ -60,10 +60,11 @@ const (
 )
 
 // Loops returns the background loops. They are separate, because a hung disk blocks all but the first.
-func Loops(h Host) []func(context.Context) error {
+// beforeStop must be called while the replica runs.
+func Loops(h Host) (loops []func(context.Context) error, beforeStop func()) {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
 	c.logDir, _ = os.Stat(filepath.Join(h.Dir, "wal"))
-	return []func(context.Context) error{c.publish, c.watchDirectory, c.probeDisk, c.checkFiles, c.repair}
+	return []func(context.Context) error{c.publish, c.watchDirectory, c.probeDisk, c.checkFiles, c.repair}, c.lastRepair
 }
 
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -98,16 +99,8 @@ func (c *checker) publish(ctx context.Context) error {
 // watchDirectory ends a member that has lost its directory, unless its memory may contain the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
-	dir := filepath.Join(h.Dir, "wal")
 	for since := time.Now(); sleep(ctx, min(c.unit, time.Second)); {
-		detached := h.WAL.Detached(dir)
-		if now, _ := os.Stat(dir); detached && os.SameFile(c.logDir, now) {
-			abandoned := h.WAL.AbandonDeleted(dir)
-			if abandoned && !c.damaged.Swap(true) {
-				h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
-			}
-			detached = !abandoned && h.WAL.Detached(dir)
-		}
+		detached := c.isDetached()
 		if !detached {
 			c.sampleFiles()
 		}
@@ -120,10 +113,22 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 				"the other members have the data: start this member again", h.Dir)
 		}
 	}
-	if c.lacks("snap") && !h.WAL.Detached(dir) {
-		return h.Files.MkdirAll(filepath.Join(h.Dir, "snap")) // for the snapshot of a clean stop
-	}
 	return nil
+}
+
+// isDetached reports whether the directory is lost. A deleted log file in the same directory is only damage.
+func (c *checker) isDetached() bool {
+	h := &c.host
+	dir := filepath.Join(h.Dir, "wal")
+	detached := h.WAL.Detached(dir)
+	if now, _ := os.Stat(dir); detached && os.SameFile(c.logDir, now) {
+		abandoned := h.WAL.AbandonDeleted(dir)
+		if abandoned && !c.damaged.Swap(true) {
+			h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
+		}
+		detached = !abandoned && h.WAL.Detached(dir)
+	}
+	return detached
 }
 
 func (c *checker) lacks(name string) bool {
@@ -236,16 +241,37 @@ func (c *checker) repair(ctx context.Context) error {
 			pause = poll
 			continue
 		}
-		err := h.Files.MkdirAll(filepath.Join(h.Dir, "snap"))
-		if err == nil {
-			_, err = h.Replica.Snapshot(ctx)
-		}
-		if err == nil {
-			err = h.Replica.FreeDiskSpace(ctx)
-		}
-		if err != nil && ctx.Err() == nil {
+		if err := c.replaceFiles(ctx); err != nil && ctx.Err() == nil {
 			h.Log.Error("cannot replace the damaged data; retrying", "error", err)
 		}
 	}
 	return nil
+}
+
+func (c *checker) replaceFiles(ctx context.Context) error {
+	h := &c.host
+	if err := h.Files.MkdirAll(filepath.Join(h.Dir, "snap")); err != nil {
+		return err
+	}
+	if _, err := h.Replica.Snapshot(ctx); err != nil {
+		return err
+	}
+	return h.Replica.FreeDiskSpace(ctx)
+}
+
+// lastRepair runs before a clean stop, after which the memory is gone.
+func (c *checker) lastRepair() {
+	h := &c.host
+	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)
+	defer cancel()
+	if c.logDir == nil || c.isDetached() {
+		return
+	}
+	c.sampleFiles()
+	for i := 0; i < 3 && (h.WAL.Damaged() || len(h.Snapshots.Damaged()) > 0); i++ {
+		if err := c.replaceFiles(ctx); err != nil {
+			h.Log.Error("cannot replace the damaged data before the stop", "error", err)
+			return
+		}
+	}
 }

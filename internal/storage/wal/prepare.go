@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -182,7 +183,7 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
-	if errors.Is(err, os.ErrNotExist) && !errors.Is(err, errStopped) { // someone has deleted the temporary file
+	if first, _ := errors.AsType[syscall.Errno](err); first.Is(os.ErrNotExist) && !errors.Is(err, errStopped) { // someone has deleted the temporary file
 		seg, err = p.makeSegment("", size)
 	}
 	if err != nil {
