@@ -261,7 +261,7 @@ func clientCommands(cmd *cobra.Command) (names []string) {
 	for _, sub := range cmd.Commands() {
 		names = append(names, clientCommands(sub)...)
 	}
-	if cmd.Runnable() && cmd.Flags().Lookup("endpoints") != nil {
+	if cmd.Runnable() && cmd.Flags().Lookup("endpoints") != nil && cmd.Parent().Name() != "pod" { // it needs Kubernetes
 		names = append(names, strings.TrimPrefix(cmd.CommandPath(), "concord "))
 	}
 	return names

@@ -19,6 +19,7 @@ isolate() {
 	local dir type options setting
 	findmnt -rn -t cgroup,cgroup2 -o TARGET,FSTYPE,FS-OPTIONS >cgroups
 	for dir in /run /var/lib /var/log; do mkdir -p ".$dir" && mount --bind ".$dir" $dir; done
+	mount --mkdir -t tmpfs none /var/lib/containerd # the end of a container syncs the whole file system below its overlay
 	mount -t sysfs none /sys
 	mount -o remount,bind,ro /sys
 	mount -t tmpfs none /sys/fs/cgroup

@@ -230,7 +230,7 @@ etcd_tls() {
 run_one() {
 	namespace=${1//_/-} set=concord
 	[ "$1" != etcd ] || namespace=default
-	cd "$(mktemp -d "$WORK/scenario-XXX")"
+	cd "$(mktemp -d -p "$WORK")"
 	ln -s "$root/deploy" .
 	cp "$KUBECONFIG" kubeconfig
 	export KUBECONFIG=$PWD/kubeconfig

@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -45,6 +46,7 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&o.public, "ca-name", "", "config map that receives the certificate of the authority, for clients")
 	flags.StringVar(&o.previous, "previous-name", "", "secret whose root token the members revoke")
 	flags.IntVar(&o.version, "keys-version", 1, "number of these keys; a pod never returns to a lower one")
+	flagvalue.OnZero(flags, flagvalue.Reject, "keys-version")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		keys, err := setup.NewKeys(args[0], o.version)
 		if err != nil {

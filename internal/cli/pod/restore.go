@@ -29,8 +29,9 @@ func newRestoreCommand(std cmdutil.Streams) *cobra.Command {
 	var source backupsource.Options
 	cmd := &cobra.Command{
 		Use: "restore SOURCE", Short: "Replace the cluster with a backup", Args: cobra.ExactArgs(1),
-		Long:    "Restore a backup file, standard input (-), or a destination of scheduled backups in this pod.\n" + generationHelp,
-		Example: "  concord pod restore - < monday.backup\n  concord pod restore s3://backups/prod --at 14:05",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("cluster-id", "s3-ca", "s3-credentials")),
+		Long:        "Restore a backup file, standard input (-), or a destination of scheduled backups in this pod.\n" + generationHelp,
+		Example:     "  concord pod restore - < monday.backup\n  concord pod restore s3://backups/prod --at 14:05",
 	}
 	source.AddRestoreFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -25,6 +25,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -179,7 +180,7 @@ func (s *supervisor) runMember(ctx context.Context) error {
 }
 
 // expectVariable contains the number of replicas in the chart. 'kubectl scale' does not change it.
-const expectVariable = "CONCORD_BOOTSTRAP_EXPECT"
+var expectVariable = envvar.OfSetting("bootstrap-expect")
 
 // moreFlags returns the flags that depend on the volume and on the content of the secrets.
 func (s *supervisor) moreFlags(generation int64) (flags []string) {

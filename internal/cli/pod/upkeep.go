@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,6 +29,9 @@ func newShrinkCommand(std cmdutil.Streams) *cobra.Command {
 		replicas, _ := strconv.Atoi(args[0])
 		if err != nil || replicas <= p.number {
 			return cmp.Or(err, clierr.Usagef("REPLICAS must be a number above %d, so that this pod remains", p.number))
+		}
+		if !cmd.Flags().Changed("timeout") {
+			env.Timeout = time.Minute // a removal can include a change of the leader
 		}
 		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error { return p.shrink(ctx, std, c, replicas) })
 	}

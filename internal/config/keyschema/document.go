@@ -101,6 +101,7 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 // resolve returns the path of a key, which is nil if the schema allows none, and either its value or a violation.
 func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	member := c.schema.newChecker(maxSteps)
+	member.selectors = c.selectors
 	located, violation := member.put(k.Name, string(k.Value))
 	c.spend(maxSteps - member.steps)
 	path := k.realPath(located)

@@ -134,7 +134,7 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 			return nil
 		default:
 			return kv.Errorf(kv.FailedPrecondition, "the history of the schema of %q begins at revision %d; "+
-				"return to that revision, or use 'concord schema rm'", s.Prefix, key.CreateRevision)
+				"return to that revision, or remove the schema itself", s.Prefix, key.CreateRevision)
 		}
 	}
 	next, err := e.Schemas.with(&s, p.revision+1)
