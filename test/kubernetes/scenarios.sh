@@ -20,7 +20,7 @@ await() {
 }
 
 c() { kubectl exec "$set-0" -- concord "$@"; }
-prints() { "${@:2}" 2>&1 | tee /dev/stderr | grep -E "$1" >/dev/null || ((PIPESTATUS[2] == 0)); }
+prints() { "${@:2}" 2>&1 | tee -a log | grep -E "$1" >/dev/null || ((PIPESTATUS[2] == 0)); }
 voters() { await prints "^$1 of $1 voters, survives $((($1 - 1) / 2))" c cluster status && rollout; }
 rollout() { kubectl rollout status "statefulset/$set" --timeout=5m; }
 change() { helm upgrade --install "${set%-etcd}" deploy/helm/concord --reuse-values --set "$image" "$@" >notes; }
@@ -234,7 +234,7 @@ run_one() {
 	ln -s "$root/deploy" .
 	cp "$KUBECONFIG" kubeconfig
 	export KUBECONFIG=$PWD/kubeconfig
-	exec 3>&1 >log 2>&1
+	exec 3>&1 >>log 2>&1
 	trap "report $1 \$?" EXIT
 	[ "$namespace" = default ] || kubectl create namespace "$namespace"
 	kubectl label namespace "$namespace" pod-security.kubernetes.io/enforce=restricted

@@ -183,8 +183,8 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
-	if first, _ := errors.AsType[syscall.Errno](err); first.Is(os.ErrNotExist) && !errors.Is(err, errStopped) { // someone has deleted the temporary file
-		seg, err = p.makeSegment("", size)
+	if first, _ := errors.AsType[syscall.Errno](err); first.Is(os.ErrNotExist) && !errors.Is(err, errStopped) {
+		seg, err = p.makeSegment("", size) // someone has deleted the temporary file
 	}
 	if err != nil {
 		return err
