@@ -241,6 +241,7 @@ func TestRunningMemberNoticesAnOverwrittenLog(t *testing.T) {
 	if err := errors.Join(err, os.WriteFile(files[0], old, 0o600), os.RemoveAll(filepath.Join(c.dirs[0], "snap"))); err != nil {
 		t.Fatal(err)
 	}
+	c.put(0, "after the gap")
 	c.nodes[0].wal.Overwritten(filepath.Dir(files[0]))
 	if _, err := os.Stat(files[0]); err == nil && !c.nodes[0].wal.Damaged() {
 		t.Error("the log has not noticed the copy")
@@ -250,6 +251,25 @@ func TestRunningMemberNoticesAnOverwrittenLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.put(0, "later")
+	c.close(0)
+	c.open(0)
+	checkValue(t, c.nodes[0], "k", "1")
+}
+
+func TestCleanStopReplacesTruncatedSnapshots(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1)
+	c.openAll()
+	c.put(0, "k")
+	files, _ := filepath.Glob(filepath.Join(c.dirs[0], "snap", "*.snap"))
+	if len(files) == 0 {
+		t.Fatal("no snapshot")
+	}
+	for _, file := range files {
+		if err := os.Truncate(file, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
 	c.close(0)
 	c.open(0)
 	checkValue(t, c.nodes[0], "k", "1")

@@ -140,7 +140,7 @@ func (c *checker) lacks(name string) bool {
 func (c *checker) sampleFiles() {
 	h := &c.host
 	log := filepath.Join(h.Dir, "wal")
-	missing := h.Snapshots.Missing(filepath.Join(h.Dir, "snap"))
+	missing := h.Snapshots.Incomplete(filepath.Join(h.Dir, "snap"))
 	if !h.WAL.Overwritten(log) && len(missing) == 0 && !c.lacks("snap") && !c.lacks(memberfile.Name) || h.WAL.Detached(log) {
 		return
 	}

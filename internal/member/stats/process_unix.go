@@ -30,5 +30,8 @@ func DiskSpace(dir string) (size, free int64) {
 	if err := unix.Statfs(dir, &s); err != nil {
 		return -1, -1
 	}
+	if s.Files > 0 && s.Ffree == 0 { // without an inode, no file can use the space
+		s.Bavail = 0
+	}
 	return int64(s.Blocks) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize)
 }

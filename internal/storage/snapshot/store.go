@@ -127,15 +127,16 @@ func (s *Store) List() []Meta {
 	return metas
 }
 
-// Missing returns the indexes of the listed snapshots that have no file in dir, which is a path of the store's directory.
-func (s *Store) Missing(dir string) (indexes []uint64) {
-	before := s.List()
-	names, err := s.fs.ReadDir(dir)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	for _, m := range before {
-		if f, err := s.find(m.Index); err == nil && !slices.Contains(names, filepath.Base(f.path)) {
+// Incomplete returns the indexes of the listed snapshots whose file, header or end is missing in dir, which is a path of the
+// store's directory. It is much faster than Check.
+func (s *Store) Incomplete(dir string) (indexes []uint64) {
+	for _, m := range s.List() {
+		r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(s.path(m.Index))))
+		if err == nil {
+			err = r.Close()
+		}
+		_, damaged := errors.AsType[*CorruptError](err)
+		if _, removed := s.find(m.Index); removed == nil && (damaged || errors.Is(err, os.ErrNotExist)) {
 			indexes = append(indexes, m.Index)
 		}
 	}

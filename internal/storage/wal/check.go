@@ -87,16 +87,17 @@ func (l *Log) Check(dir string, w io.Writer) error {
 }
 
 // Overwritten reports whether the current file lacks a recent write, as it does after an older copy was written into it.
-// It reads two sectors, and then acts like [Log.Check].
+// It reads the first writes since the previous call and the newest one, and then acts like [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {
 		return false
 	}
 	seg := segments[len(segments)-1]
+	const sampleSectors = 128
 	newest := seg.newest.Load()
 	for _, first := range slices.Compact([]int64{seg.sampled.Swap(newest), newest}) {
-		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), first+1, io.Discard)
+		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), min(first+sampleSectors, newest)+1, io.Discard)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged && slices.Contains(l.inUse(), seg) {
 			l.markDamaged(seg.header.number)
 			return true
@@ -120,7 +121,7 @@ func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Wri
 		return err
 	}
 	defer func() { err = errors.Join(err, named.file.Close()) }()
-	if end > first+1 { // a sample looks for other programs, not for a failing disk
+	if w != io.Discard { // a sample looks for other programs, not for a failing disk
 		vfs.DropCache(named.file)
 	}
 	sectors := sectorReader{file: named.file, path: path, buf: make([]byte, min(readBufferSize, (end-first)*sectorSize))}
