@@ -100,7 +100,8 @@ type StoredBackupSchedule struct {
 	// do not use any destination.
 	Paused bool
 	// Marker is the name of a file that identifies a directory. Members do not use a directory that lacks this file.
-	// For a bucket, it is empty, or records from feature level 4 that the server is not AWS.
+	// For a bucket, it is empty, or records from feature level 4 that the server is not AWS. After a restore, its
+	// end can record that the source was encrypted.
 	Marker string
 }
 

@@ -134,7 +134,9 @@ func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) {
 	n1.start(append(n1.initArgs(), "--restore", dir, "--at", at, "--identity", "identity")).await("Started n1")
 	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", "--confirm")
 	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
-	n1.root(0, "forever|all backups", "backup", "schedule", "--confirm", "--no-encryption")
+	n1.root(0, "", "backup", "schedule", "--off")
+	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
+	n1.root(0, "forever|all backups", "backup", "schedule", dir, "--no-encryption")
 }
 
 func TestRecoveryFromDataThatIsOlderThanTheKeys(t *testing.T) {

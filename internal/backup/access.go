@@ -52,11 +52,16 @@ type Ending struct {
 	KeepCredentials bool
 	// Machines ends the tokens of the former machines.
 	Machines bool
+	// Encrypted means that the source has encrypted backups.
+	Encrypted bool
 }
 
 // EndAccess removes access from the state. Afterwards, no log entry can be applied.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
+	if e.Encrypted {
+		s.machine.NoteEncryptedSource()
+	}
 	var revoked []string
 	ownRetired := len(s.machine.RetiredKeys())
 	for _, later := range e.Later {

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -22,6 +23,8 @@ type peers struct {
 	started time.Time
 	// patience is the time in which a member that starts is expected to report its settings.
 	patience time.Duration
+	// wasEncrypted means that the cluster was restored from encrypted backups.
+	wasEncrypted bool
 
 	mu      sync.Mutex
 	members []peer // sorted by name
@@ -153,7 +156,10 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 		if doubtful && time.Since(t.peers.started) < t.peers.patience {
 			pause = t.tick()
 		} else {
-			if doubtful {
+			if err == nil && len(recipients) == 0 && t.peers.wasEncrypted {
+				err = errors.New("the cluster was restored from encrypted backups, but no member has a recipient; " +
+					"set --backup-recipient, or store a schedule with --no-encryption")
+			} else if doubtful {
 				err = t.checkPlain(ctx, unknown)
 			}
 			t.result(ctx, encrypting, err)

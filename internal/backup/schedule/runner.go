@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -82,6 +83,11 @@ func takeServerMarker(s *kv.StoredBackupSchedule) (found bool) {
 	return found
 }
 
+func takeEncryptedMarker(s *kv.StoredBackupSchedule) (found bool) {
+	s.Marker, found = strings.CutSuffix(s.Marker, machine.EncryptedMarker)
+	return found
+}
+
 func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 	return a.Version == b.Version && a.Paused == b.Paused
 }
@@ -103,7 +109,7 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 			"destination", s.Destination)
 		return
 	}
-	otherServer := takeServerMarker(&stored)
+	otherServer, wasEncrypted := takeServerMarker(&stored), takeEncryptedMarker(&stored)
 	m := &monitor{Runner: r, stored: stored}
 	cfg, err := r.config(&s, otherServer)
 	for ; err != nil; cfg, err = r.config(&s, otherServer) {
@@ -117,6 +123,7 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	cfg.Store = &guardedStore{cfg.Store, r.Host, stored}
 	if stored.Destination == "" {
 		cfg.peers = &peers{host: r.Host, started: time.Now(), patience: cfg.UploadInterval, removed: stored.BackupSchedule}
+		cfg.peers.wasEncrypted = wasEncrypted
 	}
 	var group sync.WaitGroup
 	group.Go(func() { m.run(ctx, cfg) })
@@ -206,10 +213,10 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	if err != nil {
 		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
 	}
-	if old.Paused && c.Recipients == nil {
-		if err := r.checkLastEncryption(ctx, old, cfg.Recipients); err != nil {
-			return old, err
-		}
+	if c.Recipients == nil && r.wouldEndEncryption(ctx, old, &cfg) {
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+			"earlier backups are encrypted for recipients that this schedule lacks; nothing was changed"),
+			"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
 	}
 	if next.Marker == "" && !destination.IsURL(next.Destination) {
 		next.Marker = markers[0]
@@ -220,23 +227,23 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// checkLastEncryption protects a cluster that was restored to a time before the last change of the encryption.
-// The old destination may be lost, and then shows nothing.
-func (r *Runner) checkLastEncryption(ctx context.Context, old kv.StoredBackupSchedule, recipients archive.Recipients) error {
-	var all []series.Branches
-	if cfg, err := r.config(&old.BackupSchedule, takeServerMarker(&old)); err == nil {
-		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/2)
+// wouldEndEncryption protects a restored cluster, whose state can lack the last change of the encryption.
+func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
+	hasOtherKeys := func(store destination.Store) bool {
+		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)
 		defer cancel()
-		all, _ = series.ListAll(ctx, cfg.Store)
+		all, _ := series.ListAll(ctx, store) // a lost destination shows nothing
+		if len(all) == 0 {
+			return false
+		}
+		fulls := all[len(all)-1].Latest().Fulls
+		return len(fulls) > 0 && !slices.Contains([]uint32{0, next.Recipients.Fingerprint()}, fulls[len(fulls)-1].Keys)
 	}
-	if len(all) == 0 {
-		return nil
+	if len(next.Recipients) == 0 && (old.Paused || old.Destination == "") && (takeEncryptedMarker(&old) || hasOtherKeys(next.Store)) {
+		return true
+	} else if !old.Paused {
+		return false
 	}
-	fulls := all[len(all)-1].Latest().Fulls
-	if last := len(fulls) - 1; last < 0 || fulls[last].Keys == 0 || fulls[last].Keys == recipients.Fingerprint() {
-		return nil
-	}
-	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
-		"the newest backup in %s is encrypted for recipients that this schedule lacks; nothing was changed", old.Destination),
-		"specify the recipients or no encryption, and check the retention")
+	former, err := r.config(&old.BackupSchedule, takeServerMarker(&old))
+	return err == nil && hasOtherKeys(former.Store)
 }

@@ -42,6 +42,17 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	}
 }
 
+// EncryptedMarker is the end of the marker of a restored schedule that lacks the recipients of its source.
+const EncryptedMarker = ".encrypted"
+
+// NoteEncryptedSource records that backups without recipients need a decision of the operator.
+func (m *Machine) NoteEncryptedSource() {
+	if c := *m.config.Load(); len(c.backups.Recipients) == 0 && c.settings.Level >= Level4 {
+		c.backups.Marker = strings.TrimSuffix(c.backups.Marker, EncryptedMarker) + EncryptedMarker
+		m.setBackupSchedule(&c)
+	}
+}
+
 func (m *Machine) setBackupSchedule(c *config) {
 	m.setConfig(c)
 	m.applied.hash.bytes(appendSchedule([]byte{boolByte(c.backups.Paused)}, &c.backups))
@@ -97,6 +108,9 @@ func (m *Machine) runBackupSchedule(d *decoder) any {
 		if c.settings.Level >= Level4 {
 			next.BackupSchedule = c.backups.BackupSchedule
 			next.Destination = ""
+			if strings.HasSuffix(c.backups.Marker, EncryptedMarker) {
+				next.Marker = EncryptedMarker
+			}
 		}
 	case err != nil:
 		return err
