@@ -166,8 +166,13 @@ single() {
 	load http
 	scale_without_pod0 . kubectl scale statefulset/concord --replicas=3
 	voters 3
-	kubectl scale statefulset/concord --replicas=0
+	change --set replicas=3
+	change --set replicas=0
 	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
+	kubectl delete pvc data-concord-0
+	change --set replicas=1
+	await prints . kubectl logs concord-0
+	! kubectl wait --for=condition=Ready pod/concord-0 --timeout=15s || return 1
 	kubectl scale statefulset/concord --replicas=3
 	voters 3
 	c pod shrink 1

@@ -1,4 +1,9 @@
-{{- $name := include "concord.name" . -}}
+{{- $name := include "concord.name" . }}
+{{- /* The volume of a pod that was scaled away can have the data, so no cluster may form without this pod. */}}
+{{- $expect := int .Values.replicas }}
+{{- range untilStep $expect (int (add $expect 8)) 1 }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name .) }}{{ $expect = int (add1 .) }}{{ end }}
+{{- end -}}
 # Settings that depend on the number of members. A member uses them only at its first start.
 # They are not in the pod template, so that scaling does not restart the running members.
 apiVersion: v1
@@ -10,10 +15,10 @@ metadata:
     {{- include "concord.selector" . | nindent 4 }}
 data:
   {{- if eq .Values.mode "serve" }}
-  CONCORD_BOOTSTRAP_EXPECT: {{ .Values.replicas | quote }}
+  CONCORD_BOOTSTRAP_EXPECT: {{ quote $expect }}
   {{- else }}
   {{- $members := list }}
-  {{- range until (int .Values.replicas) }}
+  {{- range until $expect }}
   {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s-headless.%s.svc:2380" $name . (include "concord.peerScheme" $) $name . $name $.Release.Namespace) }}
   {{- end }}
   ETCD_INITIAL_CLUSTER: {{ join "," $members | quote }}
