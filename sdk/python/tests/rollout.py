@@ -41,7 +41,7 @@ with ExitStack() as stack:
 
     assert "no program reports" in apply("80", 1, "--wait=1ms")
     profile = json.loads(Path(os.environ["CONCORD_PROFILE_DIR"], "test.json").read_text())
-    token = command("token", "create", "--name=fleet", "--prefix=fleet/", "--allow=read", "--allow=watch")
+    token = command("token", "create", "--name=fleet", "--prefix=fleet/", "--allow=read")
     (directory / "profile.json").touch(0o600)
     (directory / "profile.json").write_text(json.dumps({**profile, "token": token}))
     environment = {**os.environ, "CONCORD_PROFILE": str(directory)}

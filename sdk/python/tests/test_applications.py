@@ -43,6 +43,15 @@ class Applications(Case):
         self.client.put("nested/db", "x")
         until(lambda: "also keys below" in str(config.error))
 
+    def test_nested_text_keeps_its_characters(self) -> None:
+        class Lax(pydantic.BaseModel, coerce_numbers_to_str=True):
+            version: str
+            mode: int
+
+        self.client.put("lax/version", "1.10")
+        self.client.put("lax/mode", "0o644")
+        self.assertEqual(self.client.config("lax/", Lax.model_validate, nested=True).value, Lax(version="1.10", mode=0o644))
+
     def test_equal_values_are_delivered(self) -> None:
         self.client.put("ordered/rules", '{"a": 1, "b": 2}')
         config = self.client.config("ordered/", lambda values: json.loads(values["rules"]))

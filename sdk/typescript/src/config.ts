@@ -30,13 +30,20 @@ export function configState(prefix: string): (data: Schemas['Changes']) => Confi
   };
 }
 
-/** Keys have no types. If the model rejects the type of a value, it receives the other reading of the text. */
+/** Keys have no types. If the model rejects a type, or makes another text of a value, it receives the other reading. */
 export async function parseNested<T>(parse: (values: NestedValues) => T | Promise<T>, texts: ConfigValues): Promise<T> {
   const names = Object.keys(texts).filter((name) => name || texts[name]).sort();
   for (const second = new Set<string>(); ; ) {
     const readings = new Map(names.map((name) => [name, readingsOf(texts[name] ?? '')]));
+    const attempt = async () => parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
     try {
-      return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
+      const result = await attempt();
+      const typed = names.filter((name) => !second.has(name) && typeof readings.get(name)?.[0] !== 'string');
+      const altered = typed.filter((name) => typeof fieldOf(result, name) === 'string' && fieldOf(result, name) !== texts[name]);
+      if (altered.length === 0) return result;
+      for (const name of altered) second.add(name);
+      const other = await attempt().catch(() => result); // a model that formats a number can reject its text
+      return altered.some((name) => fieldOf(other, name) === texts[name]) ? other : result;
     } catch (error) {
       const mistyped = issuesOf(error).filter(({ code }) => /^invalid_(type|value|literal|enum|union)/.test(code));
       const changed = mistyped.filter(({ name }) => readings.get(name)?.length === 2 && !second.has(name));
@@ -44,6 +51,10 @@ export async function parseNested<T>(parse: (values: NestedValues) => T | Promis
       for (const { name } of changed) second.add(name);
     }
   }
+}
+
+function fieldOf(model: unknown, name: string): unknown {
+  return name.split('/').reduce((value, part) => (value as NestedValues | undefined)?.[part], model);
 }
 
 /** A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and in `errors` in version 4. */
@@ -66,14 +77,25 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
 
 /** Returns the values that a text can mean. The text itself is first if a number may lack some of its digits. */
 function readingsOf(text: string): unknown[] {
+  if (/^(0x[\da-fA-F_]+|0o[0-7_]+|[1-9]\d*(_\d+)+|\+[\d.]+|-?\.\d+)$/.test(text)) { // a number of YAML or TOML
+    const number = Number(text.replaceAll('_', ''));
+    return Math.abs(number) <= Number.MAX_SAFE_INTEGER ? [text, number] : [text];
+  }
   try {
     const value: unknown = JSON.parse(/^[a-z]+$/i.test(text) ? text.toLowerCase() : text || 'null');
-    if (typeof value === 'string' || (/^-?\d+$/.test(text) && !Number.isSafeInteger(value))) return [text];
+    if (typeof value === 'string' || isTooLarge(text)) return [text];
+    if (value && typeof value === 'object') {
+      return [JSON.parse(text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[-\d][-+.\w]*/g, (word) => (isTooLarge(word) ? `"${word}"` : word))), text];
+    }
     const exact = typeof value !== 'number' || (Number.isFinite(value) && (text.length <= 15 || String(value) === text));
     return exact && text.toLowerCase() !== 'null' ? [value, text] : [text, value];
   } catch {
     return [text];
   }
+}
+
+function isTooLarge(text: string): boolean {
+  return /^-?\d+$/.test(text) && !Number.isSafeInteger(Number(text));
 }
 
 /** The names are sorted, so a value precedes the keys below it. */

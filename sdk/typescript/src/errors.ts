@@ -8,6 +8,8 @@ interface Details {
   cause?: unknown;
 }
 
+const markOf = (name: string): symbol => Symbol.for(`concord-kv.${name}`);
+
 /** The base class of the errors that a cluster or its connection causes. */
 export class ConcordError extends Error {
   /** The class of the error in the HTTP API, such as `invalid_argument`. */
@@ -23,6 +25,12 @@ export class ConcordError extends Error {
     this.code = details.code ?? '';
     this.reason = details.reason ?? 'OTHER';
     this.outcomeUnknown = details.outcomeUnknown ?? false;
+  }
+
+  /** @internal `import` and `require` load separate copies of the classes. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    const mark = markOf(this.name);
+    return Object.hasOwn(this.prototype, mark) ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
   }
 }
 
@@ -53,7 +61,10 @@ export class ClosedError extends ConcordError {}
 for (const [value, Class] of Object.entries({
   ConcordError, SettingsError, UnavailableError, AccessError, ConditionFailedError, LockHeldError, LostError, PositionLostError,
   QuotaError, SchemaError, ClosedError,
-})) Object.defineProperty(Class, 'name', { value });
+})) {
+  Object.defineProperty(Class, 'name', { value });
+  Object.defineProperty(Class.prototype, markOf(value), {});
+}
 
 const classes: Partial<Record<string, typeof ConcordError>> = {
   CONDITION_FAILED: ConditionFailedError,

@@ -26,6 +26,21 @@ test('a model receives the types of the file', async () => {
   await until(() => config.error?.message.includes('also keys below'));
 });
 
+test('a nested value keeps its characters', async () => {
+  await using client = open();
+  const texts = { version: '1.10', empty: '', mode: '0o644', ids: '[1,"a\\"2",9007199254740993]' };
+  for (const [name, text] of Object.entries(texts)) await client.put(`lax/${name}`, text);
+  const model = z.object({ version: z.string().catch('none'), empty: z.coerce.string(), mode: z.int(), ids: z.unknown() });
+  const config = await client.config('lax/', (values) => model.parse(values), { nested: true });
+  assert.deepEqual(config.value, { ...texts, mode: 0o644, ids: [1, 'a"2', '9007199254740993'] });
+});
+
+test('two copies of the library share their errors', async () => {
+  const copy = (await import(new URL('../src/errors.js?copy', import.meta.url).href)) as { LostError: typeof LostError };
+  class Own extends LostError {}
+  assert.deepEqual([LostError, QuotaError, Own].map((Class) => new copy.LostError('') instanceof Class), [true, false, false]);
+});
+
 test('quotas and schemas have their own errors', async () => {
   await using client = open();
   withFile({ properties: { port: { type: 'integer' } } }, 'schema', 'set', 'ruled/');

@@ -105,7 +105,8 @@ class Live(_Handle[AsyncLive[T]]):
     def __init__(self, client: AsyncClient, opening: Awaitable[AsyncLive[T]]) -> None:
         super().__init__(run(opening))
         self._client = client
-        self._restarts: dict[int, asyncio.Task[None]] = {}
+        self._restarts: dict[object, asyncio.Task[None]] = {}
+        self._member = client._redirection()
 
     @property
     def value(self) -> T:
@@ -122,16 +123,21 @@ class Live(_Handle[AsyncLive[T]]):
 
     @property
     def _async(self) -> AsyncLive[T]:
-        if self._inherited and not self._resource._closed:
+        if (self._inherited or self._member is not self._client._redirection()) and not self._resource._closed:
             run(self._adopt())
         return self._resource
 
     async def _adopt(self) -> None:
-        """All threads of the child wait for the same restart."""
-        if (pid := os.getpid()) not in self._restarts:
-            self._restarts[pid] = asyncio.create_task(self._resource._restart(self._client._transport()))
-        await asyncio.shield(self._restarts[pid])
-        self._pid = pid
+        """Continue in a forked child, or with the member of another test. All threads wait for the same restart."""
+        if (key := (os.getpid(), self._client._redirection())) not in self._restarts:
+            restart = self._resource._restart if self._inherited else self._resource._move
+            self._restarts = {key: asyncio.create_task(restart(self._client._transport()))}
+        try:
+            await asyncio.shield(self._restarts[key])
+        except Exception:
+            self._restarts.clear()
+            raise
+        self._pid, self._member = key
 
 
 class _Owned(_Handle[OwnedT]):

@@ -7,7 +7,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Literal, TypeVar, Unpack, overload
+from typing import Any, ClassVar, Literal, TypeVar, Unpack, overload
 
 from . import _keys
 from ._config import config_state, parse_nested
@@ -19,7 +19,7 @@ from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader, decode_leade
 from ._queues import AsyncQueue
 from ._resource import Opening, Resource, opening
 from ._services import AsyncRegistration, Instance, decode_instances, tag_list
-from ._settings import Options, resolve
+from ._settings import Options, Settings, resolve
 from ._stream import Stream
 from ._threads import in_thread
 from ._transport import Transport
@@ -29,6 +29,13 @@ from ._wire import Request, Value, duration, route, seconds, to_bytes, without_n
 T = TypeVar("T")
 V = TypeVar("V", bound=Value)
 _PAGE_KEYS = 500
+
+
+class TestMember:
+    """The member of one test. A later one can have the same port."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
 
 
 class AsyncClient(Resource):
@@ -44,22 +51,26 @@ class AsyncClient(Resource):
             and ``tls_key``; ``tls_server_name``.
     """
 
+    _test_member: ClassVar[TestMember | None] = None
+
     def __init__(self, endpoints: str | Sequence[str] | None = None, *, timeout: float = 15, **options: Unpack[Options]) -> None:
         if not seconds(timeout) > 0:
             raise ValueError("the timeout must be positive")
         self._settings, self._timeout = resolve(endpoints, options), timeout
         self._unused = [Transport(self._settings, timeout)]  # reports invalid files early
-        self._transports: dict[asyncio.AbstractEventLoop, Transport] = {}
+        self._transports: dict[tuple[asyncio.AbstractEventLoop, TestMember | None], Transport] = {}
+        self._has_default_cluster = endpoints is None and not options.get("profile")
         self._closed = False
 
     async def close(self) -> None:
         """Release all locks, jobs and leases, deregister all instances, and end all watches."""
         self._closed = True
-        if transport := self._transports.get(asyncio.get_running_loop()):
-            await transport.close()
+        for (loop, member), transport in list(self._transports.items()):
+            if loop is asyncio.get_running_loop() and member in (None, self._redirection()):
+                await transport.close()
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        if error and (transport := self._transports.get(asyncio.get_running_loop())):
+        if error and (transport := self._transports.get((asyncio.get_running_loop(), self._redirection()))):
             transport.failed = not is_orderly_stop(error) and not isinstance(error, asyncio.CancelledError)
         await self.close()
 
@@ -279,13 +290,17 @@ class AsyncClient(Resource):
         """Return the transport of this event loop. A forked process has a new loop, and so its own sockets and request IDs."""
         if self._closed:
             raise ClosedError("the client is closed")
-        loop = asyncio.get_running_loop()
-        if loop not in self._transports:
+        key = (asyncio.get_running_loop(), member := self._redirection())
+        if key not in self._transports:
             for other in list(self._transports):
-                if other.is_closed():
+                if other[0].is_closed():
                     self._transports.pop(other, None)
-            self._transports[loop] = (self._unused.pop() if self._unused else Transport(self._settings, self._timeout)).bind()
-        return self._transports[loop]
+            settings = member.settings if member else self._settings
+            self._transports[key] = (self._unused.pop() if self._unused and not member else Transport(settings, self._timeout)).bind()
+        return self._transports[key]
+
+    def _redirection(self) -> TestMember | None:
+        return self._test_member if self._has_default_cluster else None
 
     async def _call(self, request: Request) -> Any:
         return await self._transport().call(request)

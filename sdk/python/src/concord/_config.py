@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
@@ -10,6 +11,7 @@ from typing import Any, TypeVar
 from ._keys import entry_fields
 
 T = TypeVar("T")
+_OTHER_NUMBER = re.compile(r"0x[0-9a-fA-F_]+|0o[0-7_]+|[1-9][0-9]*(_[0-9]+)+|\+[0-9.]+|-?\.[0-9]+")  # of YAML and TOML
 
 
 def config_state(prefix: str) -> Callable[[Any], Awaitable[dict[str, str]]]:
@@ -31,17 +33,31 @@ def config_state(prefix: str) -> Callable[[Any], Awaitable[dict[str, str]]]:
 
 
 def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) -> T:
-    """Keys have no types. If the model rejects the type of a value, it receives the other reading of the text."""
+    """Keys have no types. If the model rejects a type, or makes another text of a value, it receives the other reading."""
     second: set[str] = set()
     while True:
         readings = {name: _readings(text) for name, text in sorted(texts.items()) if name or text}
         try:
-            return parse(_nest({name: both[name in second] for name, both in readings.items()}))
+            result = parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
             mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
                 raise
-            second |= changed
+        else:
+            typed = (name for name, both in readings.items() if name not in second and not isinstance(both[0], str))
+            if not (changed := {name for name in typed if type(field := _field(result, name)) is str and field != texts[name]}):
+                return result
+            with suppress(Exception):  # a validator that formats a number can reject its text
+                other = parse(_nest({name: both[name in second or name in changed] for name, both in readings.items()}))
+                return other if any(_field(other, name) == texts[name] for name in changed) else result
+            return result
+        second |= changed
+
+
+def _field(model: object, name: str) -> object:
+    for part in name.split("/"):
+        model = (model if isinstance(model, dict) else getattr(model, "__dict__", {})).get(part)
+    return model
 
 
 def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
@@ -63,6 +79,8 @@ def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple
 def _readings(text: str) -> list[Any]:
     """Return the values that a text can mean. The text itself is first if a float may lack some of its digits."""
     with suppress(ValueError, RecursionError):
+        if _OTHER_NUMBER.fullmatch(text):
+            return [text, float(text) if "." in text else int(text, 0)]
         value = json.loads(text.lower() if text.isalpha() else text or "null")
         if not isinstance(value, str) and not (isinstance(value, float) and not math.isfinite(value)):
             exact = len(text) <= sys.float_info.dig or repr(value) == text or not isinstance(value, float)

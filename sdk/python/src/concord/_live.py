@@ -85,6 +85,16 @@ class AsyncLive(Resource, Generic[T]):
         with suppress(TimeoutError):
             await asyncio.wait_for(self._received.wait(), PATIENCE)
 
+    async def _move(self, transport: Transport) -> None:
+        """Start again with another cluster. The value of the previous one is no substitute for an invalid state."""
+        self._transport.resources.discard(self)
+        self._stream.close()
+        self._task.cancel()
+        self._reporter.abandon()
+        self._state, self._disconnected, changed = object(), None, self._changed
+        await self._start(transport)
+        changed.set()
+
     def _follow(self, transport: Transport, stream: Stream) -> None:
         self._transport, self._stream = transport, stream
         self._changed, self._received = asyncio.Event(), asyncio.Event()

@@ -38,8 +38,12 @@ class Reporter:
         self._changed.set()
         self._task = self._task or asyncio.create_task(self._run(self._request))
 
+    def abandon(self) -> bool:
+        """Let the report expire. Return whether there was one."""
+        return bool(self._task and self._task.cancel())
+
     async def close(self) -> None:
-        if self._request and self._task and self._task.cancel():
+        if self._request and self.abandon():
             with suppress(ConcordError):  # the report expires instead
                 await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
 
