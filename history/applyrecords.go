@@ -38,13 +38,11 @@ func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revis
 	if past == 0 {
 		past = p.Request.Revisions[0] - 1
 	}
-	current, err := readApplyRecords(ctx, p.store, 0)
+	current, err := p.permittedRecords(ctx, 0)
 	if err == nil && p.oldRecords == nil {
-		p.oldRecords, err = readApplyRecords(ctx, p.store, past)
+		p.oldRecords, err = p.permittedRecords(ctx, past)
 	}
-	if kv.CodeOf(err) == kv.PermissionDenied {
-		return nil
-	} else if err != nil {
+	if err != nil {
 		return fmt.Errorf("read the records of apply: %w", err)
 	}
 	all := maps.Clone(current)
@@ -68,8 +66,33 @@ func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revis
 	return nil
 }
 
-func readApplyRecords(ctx context.Context, s Store, rev kv.Revision) (map[string]*kv.KeyValue, error) {
-	r, records := pager.Prefix(applyrecord.Prefix), map[string]*kv.KeyValue{}
+// permittedRecords reads the records that the caller may read. A team often has only those that are named after its prefix.
+func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[string]*kv.KeyValue, error) {
+	records, denied := map[string]*kv.KeyValue{}, map[string]bool{}
+	for _, c := range p.Changes {
+		for name := ""; len(denied) < maxRecordReads; {
+			if _, tried := denied[name]; !tried {
+				found, err := readApplyRecords(ctx, p.store, name, rev)
+				if denied[name] = err != nil; err != nil && kv.CodeOf(err) != kv.PermissionDenied {
+					return nil, err
+				}
+				maps.Copy(records, found)
+			}
+			next := bytes.IndexByte(c.Key[len(name):], '/')
+			if !denied[name] || next < 0 {
+				break
+			}
+			name = string(c.Key[:len(name)+next+1])
+		}
+	}
+	return records, nil
+}
+
+// maxRecordReads limits the attempts of a caller who can read no record.
+const maxRecordReads = 32
+
+func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
+	r, records := pager.Prefix(applyrecord.Prefix+name), map[string]*kv.KeyValue{}
 	for c := newCursor(s, r.Key, r.End, rev); ; {
 		if err := c.fill(ctx); err != nil {
 			return nil, err

@@ -61,6 +61,9 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
+	if r.unproven { // the author of the previous change may be about to undo it, which this write would prevent
+		retry.Sleep(ctx, 8*pollReaders)
+	}
 	return r, nil
 }
 
@@ -123,8 +126,9 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 			continue
 		case reader.gone && r.hasSuccessor(reader, needed):
 			continue
-		case reader.gone:
-			problem = "has ended without accepting the change"
+		case reader.gone: // a report also expires during an outage
+			problem = "has ended or is disconnected, and has not accepted the change"
+			v.pending++
 		default:
 			v.pending++
 		}

@@ -50,6 +50,7 @@ type Loop struct {
 	pause                           time.Duration
 	problem                         string
 	unproven                        *keymirror.Snapshot
+	accepted                        []keymirror.Read
 	revision, unprovenRevision      kv.Revision // for the report
 }
 
@@ -131,8 +132,14 @@ func (l *Loop) Record(r Result) {
 	if l.problem = r.Problem; r.Keys == nil {
 		return
 	}
+	reads := r.Keys.Record().Reads
+	if r.Reason == "" {
+		l.accepted = reads
+	} else { // a template stops reading at its first error
+		reads = slices.Concat(reads, l.accepted)
+	}
 	l.Reporter.Update(func(state *kv.ConfigReader) {
-		state.Prefixes, state.Keys = spansOf(r.Keys)
+		state.Prefixes, state.Keys = spansOf(reads)
 		if state.Rejected, state.Reason = 0, r.Reason; r.Reason != "" {
 			state.Rejected = int64(l.revision)
 		}
@@ -147,15 +154,15 @@ func (l *Loop) Record(r Result) {
 	}
 }
 
-func spansOf(s *keymirror.Snapshot) (prefixes, keys []string) {
-	for _, read := range s.Record().Reads {
+func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
+	for _, read := range reads {
 		if read.Prefix && !read.Denied {
 			prefixes = append(prefixes, string(read.Key))
 		} else if !read.Denied {
 			keys = append(keys, string(read.Key))
 		}
 	}
-	return slices.Sorted(slices.Values(prefixes)), slices.Sorted(slices.Values(keys))
+	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
 // Started begins the time in which the values of the program settle.
