@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import subprocess
 import sys
 import tempfile
 import threading
@@ -44,13 +45,37 @@ class Applications(Case):
         until(lambda: "also keys below" in str(config.error))
 
     def test_nested_text_keeps_its_characters(self) -> None:
-        class Lax(pydantic.BaseModel, coerce_numbers_to_str=True):
+        class Lax(pydantic.BaseModel):
             version: str
             mode: int
 
         self.client.put("lax/version", "1.10")
         self.client.put("lax/mode", "0o644")
         self.assertEqual(self.client.config("lax/", Lax.model_validate, nested=True).value, Lax(version="1.10", mode=0o644))
+
+    def test_fixtures_stay_away_from_the_real_cluster(self) -> None:
+        source = """if True:
+            import concord, pytest
+            client = concord.Client()
+            config = client.config("real/")
+
+            @pytest.fixture(autouse=True, scope="module")
+            def clean():
+                client.delete_prefix("real/")
+                yield
+                client.delete_prefix("real/")
+
+            @pytest.mark.parametrize("text", ["a", "b"])
+            def test(concord_client, text):
+                concord_client.put("real/k", text)
+                assert config.value == {"k": text}
+        """
+        self.client.put("real/kept", "1")
+        path = Path(self.file(None)).with_name("test_own.py")
+        path.write_text(source)
+        flags = ["-q", "--disable-plugin-autoload", "-p", "concord._pytest_plugin"]
+        subprocess.run([sys.executable, "-m", "pytest", *flags, path], check=True, timeout=600)
+        self.assertIsNotNone(self.client.get("real/kept"))
 
     def test_equal_values_are_delivered(self) -> None:
         self.client.put("ordered/rules", '{"a": 1, "b": 2}')

@@ -30,20 +30,13 @@ export function configState(prefix: string): (data: Schemas['Changes']) => Confi
   };
 }
 
-/** Keys have no types. If the model rejects a type, or makes another text of a value, it receives the other reading. */
+/** Keys have no types. If the model rejects the type of a value, it receives the other reading of the text. */
 export async function parseNested<T>(parse: (values: NestedValues) => T | Promise<T>, texts: ConfigValues): Promise<T> {
   const names = Object.keys(texts).filter((name) => name || texts[name]).sort();
   for (const second = new Set<string>(); ; ) {
     const readings = new Map(names.map((name) => [name, readingsOf(texts[name] ?? '')]));
-    const attempt = async () => parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
     try {
-      const result = await attempt();
-      const typed = names.filter((name) => !second.has(name) && typeof readings.get(name)?.[0] !== 'string');
-      const altered = typed.filter((name) => typeof fieldOf(result, name) === 'string' && fieldOf(result, name) !== texts[name]);
-      if (altered.length === 0) return result;
-      for (const name of altered) second.add(name);
-      const other = await attempt().catch(() => result); // a model that formats a number can reject its text
-      return altered.some((name) => fieldOf(other, name) === texts[name]) ? other : result;
+      return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
     } catch (error) {
       const mistyped = issuesOf(error).filter(({ code }) => /^invalid_(type|value|literal|enum|union)/.test(code));
       const changed = mistyped.filter(({ name }) => readings.get(name)?.length === 2 && !second.has(name));
@@ -51,10 +44,6 @@ export async function parseNested<T>(parse: (values: NestedValues) => T | Promis
       for (const { name } of changed) second.add(name);
     }
   }
-}
-
-function fieldOf(model: unknown, name: string): unknown {
-  return name.split('/').reduce((value, part) => (value as NestedValues | undefined)?.[part], model);
 }
 
 /** A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and in `errors` in version 4. */

@@ -30,7 +30,7 @@ test('a nested value keeps its characters', async () => {
   await using client = open();
   const texts = { version: '1.10', empty: '', mode: '0o644', ids: '[1,"a\\"2",9007199254740993]' };
   for (const [name, text] of Object.entries(texts)) await client.put(`lax/${name}`, text);
-  const model = z.object({ version: z.string().catch('none'), empty: z.coerce.string(), mode: z.int(), ids: z.unknown() });
+  const model = z.object({ version: z.string(), empty: z.string(), mode: z.int(), ids: z.unknown() });
   const config = await client.config('lax/', (values) => model.parse(values), { nested: true });
   assert.deepEqual(config.value, { ...texts, mode: 0o644, ids: [1, 'a"2', '9007199254740993'] });
 });

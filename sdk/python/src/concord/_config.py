@@ -33,31 +33,17 @@ def config_state(prefix: str) -> Callable[[Any], Awaitable[dict[str, str]]]:
 
 
 def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) -> T:
-    """Keys have no types. If the model rejects a type, or makes another text of a value, it receives the other reading."""
+    """Keys have no types. If the model rejects the type of a value, it receives the other reading of the text."""
     second: set[str] = set()
     while True:
         readings = {name: _readings(text) for name, text in sorted(texts.items()) if name or text}
         try:
-            result = parse(_nest({name: both[name in second] for name, both in readings.items()}))
+            return parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
             mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
                 raise
-        else:
-            typed = (name for name, both in readings.items() if name not in second and not isinstance(both[0], str))
-            if not (changed := {name for name in typed if type(field := _field(result, name)) is str and field != texts[name]}):
-                return result
-            with suppress(Exception):  # a validator that formats a number can reject its text
-                other = parse(_nest({name: both[name in second or name in changed] for name, both in readings.items()}))
-                return other if any(_field(other, name) == texts[name] for name in changed) else result
-            return result
-        second |= changed
-
-
-def _field(model: object, name: str) -> object:
-    for part in name.split("/"):
-        model = (model if isinstance(model, dict) else getattr(model, "__dict__", {})).get(part)
-    return model
+            second |= changed
 
 
 def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple[str, str]]:
