@@ -109,26 +109,33 @@ func TestTokenCountsAsExpiringNearItsEnd(t *testing.T) {
 	})
 }
 
-func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) {
+func TestRestoreDoesNotWeakenTheSchedule(t *testing.T) { restoreOlderSchedule(t, false) }
+
+func TestRestoreDoesNotReviveARecipient(t *testing.T) { restoreOlderSchedule(t, true) }
+
+func restoreOlderSchedule(t *testing.T, encrypted bool) {
 	need.Long(t)
 	s := newSite(t)
 	n1, dir := s.machine("n1"), t.TempDir()
 	key, err := age.GenerateX25519Identity()
 	s.check(err)
-	s.saveSecret("identity", key.String())
+	old, err := age.GenerateX25519Identity()
+	s.check(err)
+	s.saveSecret("identity", key.String()+"\n"+old.String())
 	n1.start(n1.initArgs()).await("Started n1")
-	n1.root(0, "", "backup", "schedule", dir)
-	awaitFull := func(pattern string) {
-		poll.Until(t, "a backup "+pattern, func() bool {
-			found, _ := filepath.Glob(filepath.Join(dir, "*", "full", pattern))
-			return len(found) > 0
+	n1.root(0, "", "backup", "schedule", dir, map[bool]string{false: "--no-encryption", true: "--recipient=" + old.Recipient().String()}[encrypted])
+	awaitFull := func(count int) {
+		poll.Until(t, "a backup", func() bool {
+			plain, _ := filepath.Glob(filepath.Join(dir, "*", "full", "*.zst"))
+			others, _ := filepath.Glob(filepath.Join(dir, "*", "full", "*.age"))
+			return len(plain)+len(others) >= count
 		})
 	}
-	awaitFull("*.zst")
+	awaitFull(1)
 	at := time.Now().Format(time.RFC3339Nano)
 	n1.root(0, "", "put", "k", "v")
 	n1.root(0, "", "backup", "schedule", "--keep-forever", "--recipient", key.Recipient().String())
-	awaitFull("*.age")
+	awaitFull(2)
 	n1.process.Kill()
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	n1.start(append(n1.initArgs(), "--restore", dir, "--at", at, "--identity", "identity")).await("Started n1")

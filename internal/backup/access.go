@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/backup/archive"
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/layout/secretkey"
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -52,14 +53,16 @@ type Ending struct {
 	KeepCredentials bool
 	// Machines ends the tokens of the former machines.
 	Machines bool
-	// Encrypted means that the source has encrypted backups.
-	Encrypted bool
+	// Encrypted means that the source has encrypted backups. Recipients is the fingerprint of its newest one, or 0 if it is unknown.
+	Encrypted  bool
+	Recipients uint32
 }
 
 // EndAccess removes access from the state. Afterwards, no log entry can be applied.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
-	if e.Encrypted {
+	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
+	if e.Encrypted && (len(own) == 0 || e.Recipients != 0 && e.Recipients != own.Fingerprint()) {
 		s.machine.NoteEncryptedSource()
 	}
 	var revoked []string

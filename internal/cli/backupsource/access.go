@@ -39,7 +39,7 @@ type accessReport struct {
 
 // loadWithoutEndedAccess returns the selected state, after its hash was verified.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *backup.State, err error) {
-	ending := backup.Ending{KeepCredentials: o.keepAccess, Encrypted: s.encrypted}
+	ending := backup.Ending{KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients}
 	for _, r := range s.earlier { // its last state lacks the credentials that were created after the fork
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))

@@ -79,8 +79,9 @@ type Selected struct {
 	// Summary names the time and the revision after Load. It remains empty for a single backup.
 	Summary string
 
-	encrypted bool      // the newest object of the destination is encrypted, or a single backup is read with a key
-	time      time.Time // of the state after Load; zero for a single backup
+	hasKey     bool      // a single backup is read with a key
+	recipients uint32    // the fingerprint for the newest object of a destination
+	time       time.Time // of the state after Load; zero for a single backup
 	// earlier contains the branches before that of the state, and later those that continue after the state.
 	earlier, later []series.Reader
 }
@@ -92,7 +93,7 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 		if err != nil {
 			return nil, err
 		}
-		return &Selected{Load: f.load, Close: f.Close, encrypted: len(f.keys) > 0}, nil
+		return &Selected{Load: f.load, Close: f.Close, hasKey: len(f.keys) > 0}, nil
 	}
 	at, err := o.Moment()
 	if err != nil {
@@ -104,7 +105,7 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	}
 	s := &Selected{Close: func() error { return nil }}
 	for _, branch := range o.branches {
-		s.encrypted = branch.Newest().Keys != 0
+		s.recipients = branch.Newest().Keys
 		other := series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}
 		if branch.Branch < r.Series.Branch {
 			s.earlier = append(s.earlier, other)

@@ -45,9 +45,10 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 // EncryptedMarker is the end of the marker of a restored schedule that lacks the recipients of its source.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource records that backups without recipients need a decision of the operator.
+// NoteEncryptedSource removes the recipients, which may have been replaced, and records that the operator must choose new ones.
 func (m *Machine) NoteEncryptedSource() {
-	if c := *m.config.Load(); len(c.backups.Recipients) == 0 && c.settings.Level >= Level4 {
+	if c := *m.config.Load(); c.settings.Level >= Level4 {
+		c.backups.Recipients = nil
 		c.backups.Marker = strings.TrimSuffix(c.backups.Marker, EncryptedMarker) + EncryptedMarker
 		m.setBackupSchedule(&c)
 	}
