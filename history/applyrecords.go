@@ -66,23 +66,21 @@ func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revis
 	return nil
 }
 
-// permittedRecords reads the records that the caller may read. A team often has only those that are named after its prefix.
+// permittedRecords reads the records that the caller may read.
 func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[string]*kv.KeyValue, error) {
 	records, denied := map[string]*kv.KeyValue{}, map[string]bool{}
 	for _, c := range p.Changes {
-		for name := ""; len(denied) < maxRecordReads; {
-			if _, tried := denied[name]; !tried {
+		for _, name := range applyrecord.Scopes(string(c.Key)) {
+			if _, tried := denied[name]; !tried && len(denied) < maxRecordReads {
 				found, err := readApplyRecords(ctx, p.store, name, rev)
 				if denied[name] = err != nil; err != nil && kv.CodeOf(err) != kv.PermissionDenied {
 					return nil, err
 				}
 				maps.Copy(records, found)
 			}
-			next := bytes.IndexByte(c.Key[len(name):], '/')
-			if !denied[name] || next < 0 {
+			if !denied[name] {
 				break
 			}
-			name = string(c.Key[:len(name)+next+1])
 		}
 	}
 	return records, nil
@@ -92,7 +90,7 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
-	r, records := pager.Prefix(applyrecord.Prefix+name), map[string]*kv.KeyValue{}
+	r, records := pager.Prefix(name), map[string]*kv.KeyValue{}
 	for c := newCursor(s, r.Key, r.End, rev); ; {
 		if err := c.fill(ctx); err != nil {
 			return nil, err

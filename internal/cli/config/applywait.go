@@ -64,6 +64,9 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	if r.unproven { // the author of the previous change may be about to undo it, which this write would prevent
 		retry.Sleep(ctx, 8*pollReaders)
 	}
+	if err := p.StillCurrent(ctx, c, 0); err != nil {
+		return nil, fmt.Errorf("%w, for example with an undo; nothing was written", err)
+	}
 	return r, nil
 }
 
@@ -178,7 +181,7 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		}
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.problems) > 0:
-		return fmt.Errorf("the change remains, but only %d of %s accepted it", v.accepted, total)
+		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
 	case v.accepted == 0:
 		return clierr.WithHint(errors.New("the change remains, but no program reports on its keys"),
 			"Start the programs with 'concord run --report NAME', or with the option report of their library.")

@@ -108,6 +108,8 @@ func NewTemplateCommand(std cmdutil.Streams) *cobra.Command {
 
 // renderer keeps one file equal to the output of a template.
 type renderer struct {
+	usesCached func(*keymirror.Snapshot) // nil with --once
+
 	*templateOptions
 	env      *cmdutil.Env
 	template *render.Template
@@ -259,6 +261,9 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 		if err := r.install(ctx, output, saved.Revision()); err != nil {
 			return errors.New(withoutTemporaryName(err))
 		}
+		if r.usesCached != nil {
+			r.usesCached(saved)
+		}
 		return nil
 	})
 	r.started = r.started || err == nil
@@ -283,7 +288,7 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	var failure error // of the last attempt
 	loop := newLoop(ctx, r.env, s, keys, "template", r.report)
 	defer loop.Reporter.Close(false)
-	loop.Quiet, loop.MaxQuiet = r.wait, r.maxWait
+	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.UsesCached
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
 		if result.Keys != nil && stopReports == nil { // before that, each read reports its error

@@ -165,6 +165,12 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
+// UsesCached adds the keys of a cache to the reports, until newer values are accepted.
+func (l *Loop) UsesCached(s *keymirror.Snapshot) {
+	l.accepted = s.Record().Reads
+	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })
+}
+
 // Started begins the time in which the values of the program settle.
 func (l *Loop) Started() { l.settledAt = time.Now().Add(l.Settle) }
 

@@ -12,6 +12,18 @@ import (
 // Prefix is the start of the keys of the records. The name of the configuration follows.
 const Prefix = kv.ReservedPrefix + "apply/"
 
+// Scopes returns the prefixes of records that the owner of key may be able to read, the widest first. A team often has only
+// the records that are named after its prefix.
+func Scopes(key string) []string {
+	scopes := []string{Prefix}
+	for i := range len(key) {
+		if key[i] == '/' && len(scopes) < 8 {
+			scopes = append(scopes, Prefix+key[:i+1])
+		}
+	}
+	return scopes
+}
+
 // Version contains the create revision and the modification revision of a key. In a stored record, the value 0
 // stands for the revision at which that record was written.
 type Version struct {

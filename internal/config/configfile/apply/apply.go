@@ -336,13 +336,16 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	return 0, ErrConflict
 }
 
-// AwaitsJudgement reports whether a reader has yet to judge the values that the plan replaces.
+// AwaitsJudgement reports whether a reader has yet to judge the stored values of the configuration.
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
-	return slices.ContainsFunc(p.Changes, func(c Change) bool {
-		changed := applyrecord.VersionOf(p.before[c.Key]).Changed
+	for key, k := range p.before { // the order has no effect
+		changed := applyrecord.VersionOf(k).Changed
 		if changed == 0 && r.Rejected != 0 { // an undo may have deleted the key
 			changed = p.record.revision
 		}
-		return r.Reads(c.Key) && int64(changed) > max(r.Revision, r.Rejected)
-	})
+		if r.Reads(key) && int64(changed) > max(r.Revision, r.Rejected) {
+			return true
+		}
+	}
+	return false
 }

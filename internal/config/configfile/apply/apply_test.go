@@ -218,3 +218,16 @@ func TestPruneAtTheMemoryLimit(t *testing.T) {
 		t.Errorf("got changes %q, want only those of d and a", got)
 	}
 }
+
+func TestRolloutDependsOnUnchangedKeys(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	apply(t, store, "port=22", false)
+	p := apply(t, store, "port=22 user=new", false)
+	if err := p.StillCurrent(t.Context(), store, 3); err != nil || !p.AwaitsJudgement(&kv.ConfigReader{Prefixes: []string{"app/"}, Revision: 1}) {
+		t.Errorf("the plan ignores the previous change, or fails: %v", err)
+	}
+	put(t, store, "app/port", "8080")
+	if p.StillCurrent(t.Context(), store, 3) == nil {
+		t.Error("the plan has not noticed the undo of the previous change")
+	}
+}

@@ -105,10 +105,19 @@ func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.E
 		return o.keys[key], nil
 	}
 	o.keys = map[string][]applyrecord.Entry{}
-	for page, err := range pager.Pages(ctx, o.store, pager.Prefix(applyrecord.Prefix)) {
-		o.denied = err != nil && kv.CodeOf(err) == kv.PermissionDenied
-		if err != nil && !o.denied {
-			return nil, fmt.Errorf("read the lists of keys that other configurations have created: %w", err)
+	for _, scope := range applyrecord.Scopes(o.except[len(applyrecord.Prefix):]) {
+		if err := o.read(ctx, scope); err == nil || kv.CodeOf(err) != kv.PermissionDenied {
+			return o.keys[key], err
+		}
+		o.denied = true
+	}
+	return nil, nil
+}
+
+func (o *otherRecords) read(ctx context.Context, scope string) error {
+	for page, err := range pager.Pages(ctx, o.store, pager.Prefix(scope)) {
+		if err != nil {
+			return fmt.Errorf("read the lists of keys that other configurations have created: %w", err)
 		}
 		for i := range page.KVs {
 			if string(page.KVs[i].Key) == o.except {
@@ -120,5 +129,5 @@ func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.E
 			}
 		}
 	}
-	return o.keys[key], nil
+	return nil
 }

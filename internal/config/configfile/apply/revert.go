@@ -1,8 +1,11 @@
 package apply
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/applyrecord"
@@ -28,9 +31,23 @@ func (p *Plan) Versions(written kv.Revision) map[string]kv.Revision {
 	return versions
 }
 
-// StillCurrent returns an error if another client has written one of the changed keys since.
+// StillCurrent returns an error if another client has written a key of the configuration since. Before the commit, written is 0.
 func (p *Plan) StillCurrent(ctx context.Context, s kv.KV, written kv.Revision) error {
-	_, err := p.readChanged(ctx, s, written)
+	others := maps.Clone(p.before)
+	if written != 0 {
+		changed, err := p.readChanged(ctx, s, written)
+		if err != nil {
+			return err
+		}
+		maps.DeleteFunc(others, func(key string, _ *kv.KeyValue) bool { _, ok := changed[key]; return ok })
+	}
+	keys := slices.Sorted(maps.Keys(others))
+	res, err := kv.GetKeys(ctx, s, 0, keys...)
+	for i, k := range res.KVs {
+		if old := others[keys[i]]; (k == nil) != (old == nil) || k != nil && !bytes.Equal(k.Value, old.Value) {
+			return kv.Errorf(kv.FailedPrecondition, "another client has changed %q since", keys[i])
+		}
+	}
 	return err
 }
 
