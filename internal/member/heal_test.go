@@ -256,17 +256,21 @@ func TestRunningMemberNoticesAnOverwrittenLog(t *testing.T) {
 	checkValue(t, c.nodes[0], "k", "1")
 }
 
-func TestCleanStopReplacesTruncatedSnapshots(t *testing.T) {
+func TestCleanStopReplacesEmptiedSnapshots(t *testing.T) { emptyAndStop(t, "snap") }
+
+func TestCleanStopReplacesAnEmptiedLog(t *testing.T) { emptyAndStop(t, "wal") }
+
+func emptyAndStop(t *testing.T, kind string) {
 	t.Parallel()
 	c := newTestCluster(t, 1)
 	c.openAll()
 	c.put(0, "k")
-	files, _ := filepath.Glob(filepath.Join(c.dirs[0], "snap", "*.snap"))
+	files, _ := filepath.Glob(filepath.Join(c.dirs[0], kind, "*."+kind))
 	if len(files) == 0 {
-		t.Fatal("no snapshot")
+		t.Fatal("no file")
 	}
 	for _, file := range files {
-		if err := os.Truncate(file, 0); err != nil {
+		if err := os.WriteFile(file, make([]byte, 1<<16), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

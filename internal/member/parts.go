@@ -52,6 +52,12 @@ func (n *Node) addReport(r *kv.MemberReport) {
 			Reason: "it replaced its damaged data by a new copy at " + time.Unix(n.healedAt, 0).UTC().Format(time.RFC3339),
 		})
 	}
+	if n.wal.Damaged() || len(n.snapshots.Damaged()) > 0 {
+		r.Wrong = append(r.Wrong, kv.Condition{
+			Name: "damaged", Minor: true, Reason: "files in its data directory are damaged",
+			Next: "do not stop it until it has replaced them from its memory, which needs free disk space",
+		})
+	}
 }
 
 func (n *Node) newMembership() *membership.Membership {

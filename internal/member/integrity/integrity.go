@@ -2,6 +2,7 @@
 package integrity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -268,8 +269,8 @@ func (c *checker) lastRepair() {
 		return
 	}
 	c.sampleFiles()
-	for i := 0; i < 3 && (h.WAL.Damaged() || len(h.Snapshots.Damaged()) > 0); i++ {
-		if err := c.replaceFiles(ctx); err != nil {
+	for ; h.WAL.Damaged() || len(h.Snapshots.Damaged()) > 0; sleep(ctx, poll/5) { // the log removes its files in the background
+		if err := cmp.Or(ctx.Err(), c.replaceFiles(ctx)); err != nil {
 			h.Log.Error("cannot replace the damaged data before the stop", "error", err)
 			return
 		}
