@@ -58,6 +58,19 @@ type CallerUsage struct {
 	RequestRate, RejectedRate float64
 	Streams, Watches, Leases  int64
 	Limits                    TokenLimits
+	// Cost is nil if no member has reported it.
+	Cost *CallerCost
+}
+
+// CallerCost contains the details of a [CallerUsage].
+type CallerCost struct {
+	Seconds     float64          `json:"seconds_total" doc:"The time until the responses for keys and leases were ready."`
+	SecondsRate float64          `json:"seconds_per_s"`
+	Bytes       int64            `json:"bytes_total" doc:"The size of the responses; for unary gRPC calls, that of their keys and values."`
+	BytesRate   float64          `json:"bytes_per_s"`
+	WatchLag    int64            `json:"watch_lag" doc:"The revisions that its slowest watch has not received."`
+	Refusals    map[string]int64 `json:"refusals,omitempty" doc:"The refused requests, by the reason of their error."`
+	Addresses   []string         `json:"addresses,omitempty" doc:"Up to 4 recent addresses per member."`
 }
 
 // CallerReport contains the sums of all members that have responded.

@@ -36,7 +36,13 @@ const (
 
 // Health returns the summary of o.
 func (o *Overview) Health() Health {
-	h := Health{Survives: -1, Unknown: o.Unconfirmed, Notes: o.notes()}
+	h := Health{Survives: -1, Unknown: o.Unconfirmed}
+	details := o.details()
+	for _, f := range details {
+		if f.Kind != "leader" { // the summary describes it
+			h.Notes = append(h.Notes, f.String())
+		}
+	}
 	var silent []*MemberOverview
 	for i := range o.Members {
 		m := &o.Members[i]
@@ -79,6 +85,10 @@ func (o *Overview) Health() Health {
 	default:
 		o.describeTolerance(&h, silent)
 	}
+	if i := slices.IndexFunc(details, func(f Finding) bool { return f.Kind == "peer_port" || f.Kind == "unresponsive" }); i >= 0 &&
+		len(silent) > 0 && silent[0].Label() == details[i].Subject {
+		h.Next = details[i].Next // the member runs
+	}
 	return h
 }
 
@@ -93,7 +103,7 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	case len(failed) > 0:
 		causes, h.Next = append([]string{absence(failed)}, causes...), repairAdvice(failed)
 	case len(causes) > 0:
-		h.Next = "check the firewall and the MTU between the peer addresses of these members"
+		h.Next = linkAdvice
 	case h.Voters < 3:
 		h.Next = fmt.Sprintf("with %d more %s the cluster survives a failure", 3-h.Voters, verb(3-h.Voters, "voter", "voters"))
 	}
@@ -124,6 +134,8 @@ func repairAdvice(failed []*MemberOverview) string {
 	switch {
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
+	case strings.Contains(m.Fault, "link"):
+		return "check the firewall and the MTU between the leader and " + m.Label()
 	case m.Up():
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}
@@ -135,97 +147,8 @@ func (m *MemberOverview) hasCondition(name string) bool {
 	return m.Report != nil && slices.ContainsFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == name })
 }
 
-// dataNotes describes the alarms and differences of the data.
-func (o *Overview) dataNotes() (notes []string) {
-	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// The member that differs then has the better data, and its condition says so.
-	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
-	for _, a := range o.Alarms {
-		subject := "the cluster"
-		if a.Member != 0 {
-			subject = o.label(a.Member)
-		}
-		if a.Type != AlarmDataMismatch {
-			add("alarm %v was raised for %s; remove the cause, then clear the alarm with 'concord alarm clear'", a.Type, subject)
-		} else if !lostWrites {
-			add("%s is quarantined because its data differs from that of a majority; if another voter has returned to an old copy of its "+
-				"disk, only this member has the writes since then, so copy its data directory; then stop it and %s", subject, rejoin)
-		}
-	}
-	if a, b := o.differing(); a != nil && !lostWrites {
-		add("the data of %s and %s differs after entry %d; stop the member with the wrong data and %s",
-			a.Label(), b.Label(), a.Report.Applied, rejoin)
-	}
-	return notes
-}
-
 func stoppedByConflict(m MemberOverview) bool {
 	return m.Report != nil && slices.ContainsFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == "cluster_conflict" && !c.Minor })
-}
-
-// summarized lists the conditions that [Overview.Health] describes with its own text. It does not
-// show their [Condition.Reason].
-var summarized = []string{"leader", "caught_up", "disk_writes", "disk_space", "memory"}
-
-func (c *Condition) nextStep() string {
-	if c.Next == "" {
-		return ""
-	}
-	return "; " + c.Next
-}
-
-func (o *Overview) notes() (notes []string) {
-	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	notes = append(o.dataNotes(), o.brokenLinks(true)...)
-	var versions []string
-	for i := range o.Members {
-		m := &o.Members[i]
-		if m.Report == nil {
-			switch {
-			case m.Connected && m.Failure == "":
-				add("%s is connected but does not respond: %s", m.Label(), m.Err)
-			case m.Learner:
-				add("learner %s %s", m.Label(), silence(m))
-			}
-			continue
-		}
-		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {
-			add("two running members have the name %s; restart one of them with another name", m.Name)
-		}
-		if m.Report.DiskFull {
-			add("the disk of %s is full, so it rejects puts; free disk space", m.Label())
-		}
-		if m.Report.DiskStalled {
-			add("the disk of %s does not finish its writes; find the cause or replace the disk", m.Label())
-		}
-		switch {
-		case m.Report.Copy != nil:
-			add("%s is %v", m.Label(), m.Report.Copy)
-		case m.Learner && m.Unacknowledged:
-			add("learner %s %s", m.Label(), silence(m))
-		}
-		if m.Report.MemoryFull && m.Learner {
-			add("the memory limit of learner %s is reached, so it is not ready and gets no vote; delete keys or raise the limit", m.Label())
-		} else if m.Report.MemoryFull {
-			add("the memory limit of %s is reached, so writes that add data are rejected; delete keys or raise the limit", m.Label())
-		}
-		for _, c := range m.Report.Wrong {
-			if !slices.Contains(summarized, c.Name) {
-				add("%s: %s%s", m.Label(), c.Reason, c.nextStep())
-			}
-		}
-		if m.Behind > slowAge || m.Lag > slowEntries {
-			add("%s is %d entries (%v) behind the leader", m.Label(), m.Lag, m.Behind.Round(100*time.Millisecond))
-		}
-		if v := m.Report.Version; !slices.Contains(versions, v) {
-			versions = append(versions, v)
-		}
-	}
-	if len(versions) > 1 {
-		add("the members run versions %s; upgrade the older ones", join(versions, "and"))
-	}
-	return append(notes, o.keyNotes()...)
 }
 
 // differing returns two members whose state differs at the same log index, or nil.

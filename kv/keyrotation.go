@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -75,23 +74,24 @@ func (r *KeyReport) describe() string {
 	return text
 }
 
-// keyNotes reports members that differ in their keys or cannot restart, and an incomplete replacement.
-func (o *Overview) keyNotes() (notes []string) {
+// keyFindings reports members that differ in their keys or cannot restart, and an incomplete replacement.
+func (o *Overview) keyFindings() (all findings) {
 	var kinds []string
 	holders := map[string][]string{}
 	var pending, transition, twoAuthorities bool
 	for i := range o.Members {
 		m := &o.Members[i]
 		if m.OtherSecret {
-			notes = append(notes, fmt.Sprintf("%s and %s have different cluster secrets; if one has missed a replacement of the keys, "+
-				"stop it, and run 'concord join' on its machine with a new token", o.label(o.Asked), m.Label()))
+			all.add("other_secret", m.Label(),
+				"if one has missed a replacement of the keys, stop it, and run 'concord join' on its machine with a new token",
+				"%s and %s have different cluster secrets", o.label(o.Asked), m.Label())
 		}
 		if m.Report == nil || m.Report.KeyIDs == nil {
 			continue
 		}
 		keys := m.Report.KeyIDs
 		if keys.Problem != "" {
-			notes = append(notes, fmt.Sprintf("%s cannot restart with its key files: %s", m.Label(), keys.Problem))
+			all.add("keys", m.Label(), "", "%s cannot restart with its key files: %s", m.Label(), keys.Problem)
 		}
 		pending, transition = pending || keys.Pending && !keys.Transition, transition || keys.Transition
 		twoAuthorities = twoAuthorities || len(keys.Authorities) > 1
@@ -105,17 +105,17 @@ func (o *Overview) keyNotes() (notes []string) {
 		for i, kind := range kinds {
 			kinds[i] = kind + " on " + join(holders[kind], "and")
 		}
-		notes = append(notes, "the members differ in their keys: "+strings.Join(kinds, "; "))
+		all.add("keys", "members", "", "the members differ in their keys: %s", strings.Join(kinds, "; "))
 	}
 	switch {
 	case pending:
-		notes = append(notes, "the replacement of the keys is incomplete; run 'concord cluster rotate-keys' to continue it")
+		all.add("keys", "", "run 'concord cluster rotate-keys' to continue it", "the replacement of the keys is incomplete")
 	case transition:
-		notes = append(notes, "the old certificate authority is still in use; "+
-			"when all clients trust the new one, run 'concord cluster rotate-keys --finish'")
+		all.add("keys", "", "when all clients trust the new one, run 'concord cluster rotate-keys --finish'",
+			"the old certificate authority is still in use")
 	case twoAuthorities: // a restore has ended the replacement
-		notes = append(notes, "the members have several certificate authorities, so a replacement of the keys is incomplete; "+
-			"complete it, or start a new one with 'concord cluster rotate-keys'")
+		all.add("keys", "", "complete it, or start a new one with 'concord cluster rotate-keys'",
+			"the members have several certificate authorities, so a replacement of the keys is incomplete")
 	}
-	return notes
+	return all
 }

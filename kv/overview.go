@@ -58,6 +58,8 @@ type MemberOverview struct {
 	Behind time.Duration
 	// OtherSecret is true if the process at the address of the member has another cluster secret.
 	OtherSecret bool
+	// Clock is how far the clock of the member is ahead of that of [Overview.Asked], or nil if this is unknown.
+	Clock *time.Duration
 }
 
 // Up reports whether the member responded or is connected to the leader.
@@ -104,6 +106,8 @@ type MemberReport struct {
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
+	// Findings contains the problems that the member has found at the ports of the other members.
+	Findings []Finding
 	// NoValidator is true if the member has no validator for schemas, so that it rejects all writes below an enforced schema.
 	NoValidator bool
 	// KeyIDs is nil if the member has no cluster secret, or if its program does not report keys.

@@ -47,6 +47,8 @@ type Stats struct {
 	SchemaRejections, SchemaWarnings uint64
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
+	// Findings counts the current findings of this member by kind. Those of the leader include the whole cluster.
+	Findings map[string]int
 	// Alarms contains the raised alarms of all members.
 	Alarms []Alarm
 }

@@ -1,6 +1,9 @@
 package server
 
 import (
+	"cmp"
+	"crypto/x509"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
@@ -34,7 +37,7 @@ func (s *Server) serverMetrics() metrics.Server {
 		EtcdVersion:  etcdapi.Version, Quota: s.cfg.Etcd.Quota,
 		Connections: s.limits.Usage().Connections, Received: received, Sent: sent,
 		Healthy: healthy, Unhealthy: unhealthy,
-		CertificateExpiry: conn.CertificateExpiry(s.cfg.TLS, s.listeners),
+		CertificateExpiry: cmp.Or(conn.FirstToExpire(s.cfg.TLS, s.listeners), new(x509.Certificate)).NotAfter,
 	}
 }
 

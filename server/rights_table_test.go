@@ -239,6 +239,7 @@ var pageRows = map[string]page{
 	"PUT /v1/cluster/backups":        {need: root, body: invalidBody},
 	"DELETE /v1/cluster/backups":     {need: root},
 	"GET /v1/cluster/samples":        {need: anyUser},
+	"GET /v1/cluster/diagnosis":      {need: profiles},
 	"GET /v1/cluster/callers":        {need: profiles},
 	"GET /v1/cluster/leases":         {need: anyUser},
 	"PUT /v1/cluster/leases":         {need: cluster, body: invalidBody},

@@ -102,7 +102,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	}
 	s.limits = limits.New(limits.Options{
 		Clients: limits.Config(cfg.Clients), Connections: cfg.Connections, Logger: cfg.Logger, Stats: m.Caps.Stats, Cluster: cluster,
-		TokenLimits: m.Caps.TokenLimits,
+		TokenLimits: m.Caps.TokenLimits, Doctor: m.Wiring.Doctor,
 	})
 	s.split = conn.NewSplitter(conn.Config{
 		TLS: cfg.TLS, Handshake: cfg.Handshake, Limits: s.limits, Logger: cfg.Logger,
@@ -132,12 +132,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 		}
 	}
 	s.http = s.newHTTPServer()
-	if m.Caps.ServerStats != nil {
-		m.Caps.ServerStats.TellServed(s.serverStats)
-	}
-	if m.Caps.ReportCallers != nil {
-		m.Caps.ReportCallers(s.limits.Callers)
-	}
+	s.attach()
 	return s, nil
 }
 
@@ -161,7 +156,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	s.router = router.New(s.gate, s.limits, s.metrics)
 	s.samples = samples.New(samples.Source{Status: s.member.Cluster.Status, Member: s.member.Caps.Stats, Server: s.serverStats})
 	more := adminapi.LogRoutes(s.cfg.LogLevel, s.cfg.Logger, s.auditLogLevel)
-	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute())
+	more = append(more, adminapi.SamplesRoute(s.samples.Recent), s.loginPageRoute(), adminapi.DiagnosisRoute(s.member.Wiring.Doctor))
 	more = append(more, adminapi.AccessRoutes(s.member.Wiring)...)
 	more = append(more, adminapi.ReaderRoutes(s.member.Wiring.Readers)...)
 	s.router.AddAPI(s.member.Store, append(more, s.joinRoutes()...)...)

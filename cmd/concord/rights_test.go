@@ -95,7 +95,7 @@ func commandCases(etcd, consul string) []commandCase {
 		}},
 		{insiderOrAdmin, []string{"can user:insider read in/key"}},
 		{backupOperator, []string{"backup create -"}},
-		{telemetryReader, []string{"log-level", "top --callers --once --interval 100ms"}},
+		{telemetryReader, []string{"log-level", "doctor --events", "top --callers --once --interval 100ms"}},
 		{anyCaller, []string{"cluster leases", "cluster secret-keys"}},
 		{clusterAdmin, []string{"cluster leases --protect=false", "cluster secret-keys --prefix s/"}},
 		{rootOnly, []string{

@@ -76,12 +76,12 @@ groups:
           summary: '{{ $value }} writes per second fail because of a missing leader, a timeout or a resource limit.'
           next: 'Run ''concord cluster status'' to find the cause. The metric concord_api_calls_total shows the results that the clients received.'
       - alert: ConcordWritesSlow
-        expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(concord_api_seconds_bucket{operation="put"}[5m]))) > 0.5 or histogram_quantile(0.99, sum by (job, instance) (rate(concord_api_seconds{operation="put"}[5m]))) > 0.5'
+        expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(concord_api_seconds_bucket{operation=~"put.*|delete.*|txn"}[5m]))) > 0.5 or histogram_quantile(0.99, sum by (job, instance) (rate(concord_api_seconds{operation=~"put.*|delete.*|txn"}[5m]))) > 0.5'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: '1 % of the puts take longer than {{ $value }} s.'
+          summary: '1 % of the writes take longer than {{ $value }} s.'
           next: 'Check concord_write_phase_seconds. A slow phase ''log'' means a slow disk on this member. A slow phase ''replicate'' means slow peers or a slow network.'
       - alert: ConcordDiskStalled
         expr: 'concord_disk_stalled == 1 or increase(concord_disk_stalls_total[5m]) > 0'
@@ -163,7 +163,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $value }} logins or calls were rejected in five minutes.'
-          next: 'Find the users in the log output of the members. ''concord can'' shows the rule that denies a request.'
+          next: 'concord doctor names the callers. ''concord can'' shows the rule that denies a request.'
       - alert: ConcordLimitHit
         expr: 'sum by (job, instance, limit) (increase(concord_limit_hits_total[5m])) > 100'
         for: 5m
@@ -233,4 +233,12 @@ groups:
           severity: warning
         annotations:
           summary: 'A watch is {{ $value }} revisions behind, because its client does not read the events.'
-          next: 'Find the slow client. If a compaction removes revisions that the watch needs, the client must start a new watch.'
+          next: 'concord doctor names the client. If a compaction removes revisions that the watch needs, the client must start a new watch.'
+      - alert: ConcordFinding
+        expr: 'max by (job, kind) (concord_findings{severity!="info"}) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster has a problem of the kind {{ $labels.kind }}.'
+          next: 'Run concord doctor.'

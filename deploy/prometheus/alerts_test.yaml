@@ -140,7 +140,7 @@ tests:
         exp_alerts:
           - exp_labels: {"instance": "n1", "job": "concord", "severity": "warning"}
             exp_annotations:
-              summary: "1 % of the puts take longer than 1.0188282828282829 s."
+              summary: "1 % of the writes take longer than 1.0188282828282829 s."
               next: "Check concord_write_phase_seconds. A slow phase 'log' means a slow disk on this member. A slow phase 'replicate' means slow peers or a slow network."
   - interval: 1m
     input_series:
@@ -291,7 +291,7 @@ tests:
           - exp_labels: {"job": "concord", "severity": "warning"}
             exp_annotations:
               summary: "500 logins or calls were rejected in five minutes."
-              next: "Find the users in the log output of the members. 'concord can' shows the rule that denies a request."
+              next: "concord doctor names the callers. 'concord can' shows the rule that denies a request."
   - interval: 1m
     input_series:
       - series: 'concord_limit_hits_total{job="concord",instance="n1",limit="rate"}'
@@ -353,7 +353,22 @@ tests:
           - exp_labels: {"instance": "n1", "job": "concord", "severity": "warning"}
             exp_annotations:
               summary: "A watch is 20000 revisions behind, because its client does not read the events."
-              next: "Find the slow client. If a compaction removes revisions that the watch needs, the client must start a new watch."
+              next: "concord doctor names the client. If a compaction removes revisions that the watch needs, the client must start a new watch."
+
+  - interval: 1m
+    input_series:
+      - series: 'concord_findings{job="concord",instance="n1",kind="queue",severity="warning"}'
+        values: "1x20"
+      - series: 'concord_findings{job="concord",instance="n1",kind="copy",severity="info"}'
+        values: "1x20"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ConcordFinding
+        exp_alerts:
+          - exp_labels: {"job": "concord", "kind": "queue", "severity": "warning"}
+            exp_annotations:
+              summary: "The cluster has a problem of the kind queue."
+              next: "Run concord doctor."
 
   # A cluster that is well: none fires.
   - interval: 1m
@@ -493,6 +508,9 @@ tests:
         exp_alerts: []
       - eval_time: 19m
         alertname: ConcordWatchBehind
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: ConcordFinding
         exp_alerts: []
   # The member that stored the last scheduled backup was restarted, so no running member has created a backup.
   - interval: 1m

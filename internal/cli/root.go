@@ -98,7 +98,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 			etcd.NewEtcdCommand, pod.NewPodCommand,
 		}},
 		{"Operate a cluster:", constructors{
-			newClusterCommand, cluster.NewTopCommand, keys.NewQuotaCommand, cluster.NewLogLevelCommand,
+			newClusterCommand, cluster.NewDoctorCommand, cluster.NewTopCommand, keys.NewQuotaCommand, cluster.NewLogLevelCommand,
 			cluster.NewAlarmCommand, cluster.NewCompactCommand, benchmark.NewBenchCommand,
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},

@@ -25,5 +25,5 @@ func (n *Node) Capabilities() kv.Capabilities {
 // Wiring returns all functions that a server can use.
 func (n *Node) Wiring() wiring.Member {
 	reports := &readers.Host{Store: n, Machine: n.machine, Caller: n.Caller}
-	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: reports}
+	return wiring.Member{Capabilities: n.Capabilities(), Access: n.Access, Readers: reports, Doctor: n.doctor}
 }

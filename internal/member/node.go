@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
@@ -62,6 +63,8 @@ type Node struct {
 	contacts  *contacts.Exchange // nil without a transport, and if an operator manages the members
 	watches   *watch.Set
 	rules     *rules.Host
+	record    *doctor.Record
+	doctor    *doctor.Doctor
 	Backups   *backups.Host
 	Keys      *keyhost.Host
 	memory    *memlimit.Monitor
@@ -103,8 +106,10 @@ var (
 )
 
 func newNode(cfg Config) *Node {
+	record := new(doctor.Record)
 	return &Node{
-		cfg: cfg, log: cfg.Logger, done: make(chan struct{}), events: events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
+		cfg: cfg, log: record.Logger(cfg.Logger), record: record, done: make(chan struct{}),
+		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		memoryScarce: make(chan struct{}, 1),
 		counters:     new(stats.Counters), passwords: password.NewHasher(),
 		conflicts: conflicts{changed: make(chan struct{}, 1), others: map[uint64]foreignCluster{}},

@@ -154,6 +154,9 @@ func (n *Node) commonLoops() []func(context.Context) error {
 	if n.transport == nil {
 		loops = append(loops, n.warnWithoutPeers)
 	}
+	if n.cfg.Hooks.Files == vfs.OS() && n.cfg.Hooks.Dial == nil { // it examines the real machine
+		loops = append(loops, n.doctor.Run)
+	}
 	checks, repair := n.integrityLoops()
 	n.closing.repair = repair
 	return append(loops, checks...)
@@ -301,6 +304,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.Backups = n.newBackupHost()
 	n.rules = n.newRulesHost()
 	n.Keys = n.newKeyHost()
+	n.doctor = n.newDoctor()
 	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
 		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
 			"one of them was copied from another directory", cluster, id.ClusterID)

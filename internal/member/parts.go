@@ -31,13 +31,14 @@ func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
 		ID: n.id, Cluster: cluster, Name: n.cfg.Name, Zone: n.cfg.Zone, Dir: n.cfg.Dir, Version: Version,
 		OperatorManaged: n.cfg.OperatorManaged, ElectionTimeout: n.cfg.ElectionTimeout, Done: n.done,
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, WAL: n.wal, Memory: n.memory,
-		Events: n.events, Counters: n.counters, Peers: n.peerClient(),
+		Events: n.events, Counters: n.counters, Watches: n.watches, Peers: n.peerClient(),
 		Authorize: n.Authorize, Barrier: n.barrier, Conflict: n.conflictCondition, AddStats: n.addStats, AddReport: n.addReport,
 	})
 }
 
 func (n *Node) addStats(s *kv.Stats) {
 	s.Watches, s.Journal, s.Backups, s.Access.Checking = n.watches.Stats(), n.journal.Stats(), n.Backups.Stats(), n.passwords.Pending()
+	s.Findings = n.record.Counts()
 	s.SchemaRejections, s.SchemaWarnings = n.rules.Rejections.Load(), n.rules.Warnings.Load()
 	if d, m := n.discovery, &s.Members; d != nil {
 		m.Known, m.Strangers, m.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
@@ -46,6 +47,7 @@ func (n *Node) addStats(s *kv.Stats) {
 
 func (n *Node) addReport(r *kv.MemberReport) {
 	r.KeyIDs, r.Backups, r.NoValidator = n.Keys.Report(), n.Backups.Report(), n.cfg.CompileSchema == nil
+	n.doctor.AddReport(r)
 	if healedRecently(n.healedAt) {
 		r.Wrong = append(r.Wrong, kv.Condition{
 			Name: "healed", Minor: true, Next: "check its disk, and delete the renamed data directory",
@@ -71,11 +73,15 @@ func (n *Node) newMembership() *membership.Membership {
 	})
 }
 
-func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop func()) {
-	dir := n.cfg.Dir
-	if absolute, err := filepath.Abs(dir); err == nil && n.cfg.Hooks.Files == vfs.OS() {
-		dir = absolute
+func (n *Node) absoluteDir() string {
+	if absolute, err := filepath.Abs(n.cfg.Dir); err == nil && n.cfg.Hooks.Files == vfs.OS() {
+		return absolute
 	}
+	return n.cfg.Dir
+}
+
+func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop func()) {
+	dir := n.absoluteDir()
 	return integrity.Loops(integrity.Host{
 		Files: n.cfg.Hooks.Files, Dir: dir, ElectionTimeout: n.cfg.ElectionTimeout, WAL: n.wal, Snapshots: n.snapshots, Replica: n.replica,
 		Log: n.log, Quarantined: n.service.quarantined.Load,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/contacts"
+	"github.com/concord-kv/concord/internal/member/doctor"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
 	"github.com/concord-kv/concord/internal/member/leader/consistency"
@@ -121,6 +122,7 @@ var peerMethods = []struct {
 		return n.journal.Serve(ctx, r)
 	})},
 	{"keys", handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
+	{"diagnosis", handler(func(n *Node, ctx context.Context, r doctor.Request) (any, error) { return n.doctor.Serve(ctx, r) })},
 	{"callers", handler((*Node).ServeCallers)},
 	{"memory", handler((*Node).setPeerMemory)},
 	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {

@@ -119,6 +119,7 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 }
 
 func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
+	n.doctor.SampleTxn(ctx, t)
 	if t.ReadOnly() {
 		return n.readTxn(ctx, t)
 	}
@@ -166,6 +167,7 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 
 // writeTxn replicates a transaction as one command.
 func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
+	n.doctor.SampleTxn(ctx, t)
 	check, err := n.checkRules(ctx, t, size)
 	if err != nil {
 		return kv.TxnResult{}, err

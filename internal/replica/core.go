@@ -227,6 +227,9 @@ func (c *Core) advance(now int64) {
 	if late := c.now - max(c.lastTick+int64(c.options.HeartbeatInterval), c.nextTick); late > tick {
 		c.lastTick += late / tick * tick
 		c.contacts.paused += late / tick * tick
+		for i := range c.writes.pending { // the disk is not to blame for this time
+			c.writes.pending[i].started += late / tick * tick
+		}
 	}
 	for c.lastTick+tick <= c.now {
 		c.lastTick += tick

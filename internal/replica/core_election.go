@@ -85,7 +85,7 @@ func (c *Core) checkElectionTimeout() {
 	if c.isLeader() || c.replaying() || c.runTime()-c.election.timerStart < c.election.timeout || !c.conf.isVoter(c.id) {
 		return
 	}
-	c.election.timerStart = c.runTime()
+	c.election.timerStart, c.state.Campaign = c.runTime(), "no leader was heard within the election timeout"
 	c.campaign()
 }
 
@@ -113,6 +113,7 @@ func (c *Core) peerDown(peer uint64) {
 	if peer != c.state.Leader || peer == c.id || !c.conf.isVoter(c.id) {
 		return
 	}
+	c.state.Campaign = "the connection to the previous leader was closed"
 	at := c.now
 	if c.promise.until > c.now {
 		at = c.promise.until

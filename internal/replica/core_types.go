@@ -224,6 +224,8 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
+	// Campaign is the reason why this member last asked for votes, or "".
+	Campaign string
 	// TermCommitted means that this member is the leader and has committed an entry of
 	// its term. A leader must not serve reads before that.
 	TermCommitted bool

@@ -53,6 +53,8 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 			}
 			c.heartbeatReceived(m, pm)
 		}
+	case raftpb.MsgTimeoutNow:
+		c.state.Campaign = "the previous leader has handed over"
 	case raftpb.MsgHeartbeatResp:
 		c.heartbeatRespReceived(m, pm)
 		c.recordAck(m)

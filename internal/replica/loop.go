@@ -246,8 +246,11 @@ func (r *Replica) logRole(old, s *State) {
 	if s.Leader != 0 && (s.Leader != old.Leader || s.Term != old.Term) {
 		level, message = slog.LevelInfo, "leader elected"
 	}
-	r.cfg.Logger.Log(context.Background(), level, message,
-		"leader", fmt.Sprintf("%x", s.Leader), "term", s.Term, "role", s.Role.String())
+	args := []any{"leader", fmt.Sprintf("%x", s.Leader), "term", s.Term, "role", s.Role.String()}
+	if s.Role == Leader {
+		args = append(args, "reason", cmp.Or(s.Campaign, "no leader was known"))
+	}
+	r.cfg.Logger.Log(context.Background(), level, message, args...)
 }
 
 // logWork is a write to the log.

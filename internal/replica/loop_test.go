@@ -26,7 +26,7 @@ func TestLeadersAreLogged(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	want := []string{
-		`msg="leader elected" leader=ab term=2 role=leader`,
+		`msg="leader elected" leader=ab term=2 role=leader reason="no leader was known"`,
 		`msg="leader elected" leader=cd term=3 role=follower`,
 		`msg="leader elected" leader=cd term=4 role=follower`,
 	}

@@ -88,6 +88,9 @@ telemetry-faults: ## test whether alerts, /readyz, cluster status and top report
 	go -C test/programs run ./alerts
 	go -C test/programs run ./alerts -native -faults slow
 
+incidents: build ## cause incidents, and check the first finding of concord doctor; needs root
+	CONCORD=bin/concord test/incidents/run
+
 kubernetes: ## check the Helm chart, and run its manual on a real Kubernetes, with random failures and seed SEED (1); needs root
 	go -C test/kubernetes test -count=1
 	SEED=$(SEED) test/kubernetes/run

@@ -60,7 +60,7 @@ func routes() []httpapi.Route {
 		locksapi.Routes(nil), queuesapi.Routes(kv.Limits{}),
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
 		adminapi.AccessRoutes(wiring.Member{}), adminapi.ReaderRoutes(nil),
-		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil)},
+		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil), adminapi.DiagnosisRoute(nil)},
 		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
 	)
 }

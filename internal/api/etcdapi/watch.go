@@ -414,6 +414,9 @@ func (ws *watchStream) remove(id int64) {
 // ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
 // ends, but they do not retry a canceled watch.
 func (ws *watchStream) fail(w *watch, err error) {
+	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted { // the limits have counted their own errors
+		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
+	}
 	if kv.CodeOf(err) == kv.Unavailable {
 		ws.cancel(toStatus(err))
 		return

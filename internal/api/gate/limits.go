@@ -17,6 +17,8 @@ type CallerLimits interface {
 	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if there is
 	// too little memory now and wait is false. The API calls release after the response was sent.
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
+	// Failed records an error that is not that of the whole request.
+	Failed(Client, error)
 	// StreamMemory returns the memory limiter for the watches of one stream.
 	StreamMemory(from Origin) StreamMemory
 }
@@ -45,6 +47,8 @@ func (NoLimits) AddWatch(context.Context, Client) (func(), error) { return func(
 func (NoLimits) ReserveResult(context.Context, Origin, int64, bool) (func(), error) {
 	return func() {}, nil
 }
+
+func (NoLimits) Failed(Client, error) {}
 
 func (NoLimits) StreamMemory(Origin) StreamMemory { return NoLimits{} }
 

@@ -14,7 +14,10 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 		return "", h, kv.ErrAuthNotEnabled
 	}
 	if id, err := kv.ParseSecretToken(password); err == nil {
-		if h, err = g.accessToken(ctx, id); err != nil {
+		if h, err = g.accessToken(ctx, id); errors.Is(err, kv.ErrAuthFailed) {
+			g.cfg.CallerLimits.Failed(Client{TokenCredentials(password), from}, kv.ErrInvalidAuthToken)
+		}
+		if err != nil {
 			return "", h, err
 		}
 		return password, h, nil

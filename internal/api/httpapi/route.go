@@ -168,14 +168,14 @@ func (r *Request) errTooLarge(limit int64) error {
 }
 
 // Handle checks the parameters of a request, serves it and writes its error, if any. status is the HTTP
-// status of the error, or 200. It calls rejected, if that is not nil, before it writes the error of a limit.
-func (route *Route) Handle(w http.ResponseWriter, r *Request, rejected func(error)) (status int) {
+// status of the error, or 200. It calls failed, if that is not nil, before it writes an error.
+func (route *Route) Handle(w http.ResponseWriter, r *Request, failed func(error)) (status int) {
 	err := route.serve(w, r)
 	if err == nil {
 		return http.StatusOK
 	}
-	if rejected != nil && kv.CodeOf(err) == kv.ResourceExhausted {
-		rejected(err)
+	if failed != nil {
+		failed(err)
 	}
 	return route.WriteError(w, r.Request, err)
 }

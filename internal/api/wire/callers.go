@@ -85,15 +85,16 @@ type Callers struct {
 
 // CallerUsage is the JSON form of [kv.CallerUsage].
 type CallerUsage struct {
-	Name         string       `json:"name" doc:"A user, token:NAME, or address:IP for requests without valid credentials."`
-	Requests     int64        `json:"requests_total" doc:"A member resets its totals when it restarts, or when the caller has been inactive for an hour."`
-	Rejected     int64        `json:"rejected_total" doc:"Requests that have failed because of a limit or a suspension."`
-	RequestRate  float64      `json:"requests_per_s"`
-	RejectedRate float64      `json:"rejected_per_s"`
-	Streams      int64        `json:"streams"`
-	Watches      int64        `json:"watches"`
-	Leases       int64        `json:"leases"`
-	Limits       *TokenLimits `json:"limits,omitempty"`
+	Name         string         `json:"name" doc:"A user, token:NAME, or address:IP for requests without valid credentials."`
+	Requests     int64          `json:"requests_total" doc:"A member resets its totals when it restarts, or when the caller has been inactive for an hour."`
+	Rejected     int64          `json:"rejected_total" doc:"Requests that have failed because of a limit or a suspension."`
+	RequestRate  float64        `json:"requests_per_s"`
+	RejectedRate float64        `json:"rejected_per_s"`
+	Streams      int64          `json:"streams"`
+	Watches      int64          `json:"watches"`
+	Leases       int64          `json:"leases"`
+	Limits       *TokenLimits   `json:"limits,omitempty"`
+	Cost         *kv.CallerCost `json:"cost,omitempty"`
 }
 
 // FromCallers returns the JSON form of a report.
@@ -101,7 +102,7 @@ func FromCallers(r kv.CallerReport) Callers {
 	out := Callers{Callers: make([]CallerUsage, len(r.Callers)), Truncated: r.Truncated, Missing: append([]string{}, r.Missing...)}
 	for i, c := range r.Callers {
 		out.Callers[i] = CallerUsage{
-			c.Name, c.Requests, c.Rejected, c.RequestRate, c.RejectedRate, c.Streams, c.Watches, c.Leases, fromTokenLimits(c.Limits),
+			c.Name, c.Requests, c.Rejected, c.RequestRate, c.RejectedRate, c.Streams, c.Watches, c.Leases, fromTokenLimits(c.Limits), c.Cost,
 		}
 	}
 	return out
@@ -113,7 +114,7 @@ func ToCallers(r Callers) kv.CallerReport {
 	for _, c := range r.Callers {
 		out.Callers = append(out.Callers, kv.CallerUsage{
 			Name: c.Name, Requests: c.Requests, Rejected: c.Rejected, RequestRate: c.RequestRate, RejectedRate: c.RejectedRate,
-			Streams: c.Streams, Watches: c.Watches, Leases: c.Leases, Limits: toTokenLimits(c.Limits),
+			Streams: c.Streams, Watches: c.Watches, Leases: c.Leases, Limits: toTokenLimits(c.Limits), Cost: c.Cost,
 		})
 	}
 	return out

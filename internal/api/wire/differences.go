@@ -15,8 +15,8 @@ type settingValue struct {
 	members []string
 }
 
-// differenceNotes describes each setting that must be equal on all members, but is not.
-func differenceNotes(o *kv.Overview) (notes []string) {
+// differences describes each setting that must be equal on all members, but is not.
+func differences(o *kv.Overview) (all []kv.Finding) {
 	values, stored := map[string][]settingValue{}, storedSchedule(o).Destination != ""
 	for i := range o.Members {
 		m := &o.Members[i]
@@ -34,10 +34,11 @@ func differenceNotes(o *kv.Overview) (notes []string) {
 			parts = append(parts, fmt.Sprintf("%s on %s", shortValue(v.value), strings.Join(v.members, " and ")))
 		}
 		if len(parts) > 1 {
-			notes = append(notes, fmt.Sprintf("the setting %s differs: %s; give all members the same value", name, strings.Join(parts, ", ")))
+			problem := fmt.Sprintf("the setting %s differs: %s", name, strings.Join(parts, ", "))
+			all = append(all, kv.NewFinding("settings", name, problem, "give all members the same value"))
 		}
 	}
-	return notes
+	return all
 }
 
 // equalSettings returns the settings in r, which can be nil. Those of backups have no effect if a schedule is stored.

@@ -125,8 +125,9 @@ func FromOverview(o *kv.Overview) Status {
 		},
 		Alarms: []Alarm{}, Members: []MemberStatus{}, Backups: fromBackups(o, time.Now()), Zones: fromZones(o),
 	}
-	s.Health.Notes = append(s.Health.Notes, backupNotes(s.Backups, o)...)
-	s.Health.Notes = append(s.Health.Notes, differenceNotes(o)...)
+	for _, f := range SettingFindings(o) {
+		s.Health.Notes = append(s.Health.Notes, f.String())
+	}
 	for _, a := range o.Alarms {
 		s.Alarms = append(s.Alarms, Alarm{Member: a.Member.String(), Type: a.Type.String()})
 	}

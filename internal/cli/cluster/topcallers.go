@@ -3,8 +3,10 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/kv"
@@ -24,6 +26,8 @@ var callerOrders = []callerOrder{
 	{"streams", func(a, b kv.CallerUsage) int { return cmp.Compare(b.Streams, a.Streams) }},
 	{"watches", func(a, b kv.CallerUsage) int { return cmp.Compare(b.Watches, a.Watches) }},
 	{"leases", func(a, b kv.CallerUsage) int { return cmp.Compare(b.Leases, a.Leases) }},
+	{"time", func(a, b kv.CallerUsage) int { return cmp.Compare(costOf(b).Seconds, costOf(a).Seconds) }},
+	{"bytes", func(a, b kv.CallerUsage) int { return cmp.Compare(costOf(b).Bytes, costOf(a).Bytes) }},
 	{"name", func(a, b kv.CallerUsage) int { return cmp.Compare(a.Name, b.Name) }},
 }
 
@@ -51,9 +55,11 @@ func (s *topScreen) callerLines(r kv.CallerReport) (out []string) {
 			rows[i] = append(rows[i], formatNumber(float64(n)))
 		}
 		rows[i] = append(rows[i], output.OrDash(c.Limits.String()))
+		rows[i] = append(rows[i], costCells(costOf(c))...)
 	}
 	var table strings.Builder // it returns no errors
-	_ = output.PrintTable(&table, strings.Fields("CALLER REQ/S REJ/S REQUESTS REJECTED STREAMS WATCHES LEASES LIMITS"), rows)
+	const header = "CALLER REQ/S REJ/S REQUESTS REJECTED STREAMS WATCHES LEASES LIMITS TIME BYTES LAG ADDRESSES REFUSED"
+	_ = output.PrintTable(&table, strings.Fields(header), rows)
 	lines := strings.Split(table.String(), "\n")
 	add(dim, lines[0])
 	for i, c := range r.Callers {
@@ -64,4 +70,17 @@ func (s *topScreen) callerLines(r kv.CallerReport) (out []string) {
 		add(style, lines[i+1])
 	}
 	return s.withFooter(out)
+}
+
+func costOf(c kv.CallerUsage) *kv.CallerCost { return cmp.Or(c.Cost, new(kv.CallerCost)) }
+
+func costCells(c *kv.CallerCost) []string {
+	var refusals []string
+	for _, reason := range slices.Sorted(maps.Keys(c.Refusals)) {
+		refusals = append(refusals, fmt.Sprintf("%s=%d", strings.ToLower(reason), c.Refusals[reason]))
+	}
+	return []string{
+		kv.FormatDuration(time.Duration(c.Seconds * float64(time.Second))), formatNumber(float64(c.Bytes)), formatNumber(float64(c.WatchLag)),
+		output.OrDash(strings.Join(c.Addresses, ",")), output.OrDash(strings.Join(refusals, ",")),
+	}
 }

@@ -18,8 +18,9 @@ import (
 // Member contains the functions of a member. Add new ones here, and not to the public type [kv.Capabilities].
 type Member struct {
 	kv.Capabilities
-	// Access is nil for a store that is no member.
+	// Access and Doctor are nil for a store that is no member.
 	Access Access
+	Doctor Doctor
 	// Readers is nil for a store that is no member, or that changes keys.
 	Readers kv.ReaderRegistry
 	// Hidden names the fields of Capabilities that are nil only because of a wrapper.

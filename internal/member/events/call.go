@@ -1,6 +1,7 @@
 package events
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"time"
@@ -125,6 +126,18 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 			o.Limit(observe.Limit{Kind: observe.LimitHit, Limit: limit, Who: user})
 		}
 	}
+}
+
+// ClientOf returns the name of a client as in [kv.CallerUsage], and its address. The name is empty for the member's own program.
+func ClientOf(ctx context.Context) (name, address string) {
+	c := kv.CallerOf(ctx)
+	if a := addressOf(ctx); a.IsValid() {
+		address = a.String()
+	}
+	if c != nil {
+		name = cmp.Or(c.User, "address:"+address)
+	}
+	return name, address
 }
 
 func addressOf(ctx context.Context) netip.Addr {

@@ -26,6 +26,9 @@ type Client struct {
 	Call func(ctx context.Context, addr string, request, response any) error
 }
 
+// ErrNoResponse means that a request has reached its time limit.
+var ErrNoResponse = errors.New("no response")
+
 var errNoAddr = errors.New("the member has no known address")
 
 // Member sends a request to all addresses of the member m at the same time, because some
@@ -52,7 +55,7 @@ func Member[Response any](
 			err := c.Call(ctx, addr, request, response)
 			switch from := member(response); {
 			case errors.Is(err, context.DeadlineExceeded):
-				err = fmt.Errorf("no response from %s within %v", addr, limit.Round(100*time.Millisecond))
+				err = fmt.Errorf("%w from %s within %v", ErrNoResponse, addr, limit.Round(100*time.Millisecond))
 			case err != nil:
 			case from == 0:
 				err = kv.Errorf(kv.Unsupported, "the member runs a version that does not support this request; run the same version on all members")

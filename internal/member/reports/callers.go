@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 
@@ -26,6 +27,12 @@ func (rep *Reporter) localCallers() *callersResponse {
 	if source := rep.serverCallers.Load(); source != nil {
 		r.Callers, r.Truncated = busiestCallers((*source)())
 	}
+	lags := rep.host.Watches.Lags()
+	for _, c := range r.Callers {
+		if c.Cost != nil {
+			c.Cost.WatchLag = lags[c.Name].Revisions
+		}
+	}
 	return r
 }
 
@@ -36,9 +43,14 @@ func (rep *Reporter) ServeCallers(context.Context, callersRequest) (*callersResp
 
 // busiestCallers sorts all, and returns its first [kv.MaxCallers] elements.
 func busiestCallers(all []kv.CallerUsage) (_ []kv.CallerUsage, truncated bool) {
-	load := func(c *kv.CallerUsage) float64 { return c.RequestRate + float64(c.Streams+c.Watches+c.Leases) }
+	const requestBytes = 4 << 10 // they cost about as much as a request
+	cost := func(c *kv.CallerUsage) *kv.CallerCost { return cmp.Or(c.Cost, &kv.CallerCost{}) }
+	total := func(c *kv.CallerUsage) int64 { return c.Requests + cost(c).Bytes/requestBytes }
+	load := func(c *kv.CallerUsage) float64 {
+		return c.RequestRate + math.Floor(cost(c).BytesRate/requestBytes) + float64(c.Streams+c.Watches+c.Leases)
+	}
 	slices.SortFunc(all, func(a, b kv.CallerUsage) int {
-		return cmp.Or(cmp.Compare(load(&b), load(&a)), cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(load(&b), load(&a)), cmp.Compare(total(&b), total(&a)), cmp.Compare(a.Name, b.Name))
 	})
 	return all[:min(len(all), kv.MaxCallers)], len(all) > kv.MaxCallers
 }
@@ -84,7 +96,7 @@ func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err e
 			sums[c.Name] = kv.CallerUsage{
 				Name: c.Name, Limits: s.Limits, Leases: s.Leases, Streams: s.Streams + c.Streams, Watches: s.Watches + c.Watches,
 				Requests: s.Requests + c.Requests, RequestRate: s.RequestRate + c.RequestRate,
-				Rejected: s.Rejected + c.Rejected, RejectedRate: s.RejectedRate + c.RejectedRate,
+				Rejected: s.Rejected + c.Rejected, RejectedRate: s.RejectedRate + c.RejectedRate, Cost: addCost(s.Cost, c.Cost),
 			}
 		}
 	}
@@ -92,4 +104,20 @@ func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err e
 	report.Callers, report.Truncated = busiestCallers(slices.Collect(maps.Values(sums)))
 	report.Truncated = report.Truncated || truncated
 	return report, ctx.Err()
+}
+
+// addCost can change its arguments, which can be nil.
+func addCost(sum, c *kv.CallerCost) *kv.CallerCost {
+	if sum == nil || c == nil {
+		return cmp.Or(sum, c)
+	} else if sum.Refusals == nil {
+		sum, c = c, sum
+	}
+	sum.Seconds, sum.SecondsRate, sum.WatchLag = sum.Seconds+c.Seconds, sum.SecondsRate+c.SecondsRate, max(sum.WatchLag, c.WatchLag)
+	sum.Bytes, sum.BytesRate = sum.Bytes+c.Bytes, sum.BytesRate+c.BytesRate
+	sum.Addresses = slices.Compact(slices.Sorted(slices.Values(append(sum.Addresses, c.Addresses...))))
+	for reason, n := range c.Refusals { // the order has no effect
+		sum.Refusals[reason] += n
+	}
+	return sum
 }

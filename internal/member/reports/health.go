@@ -20,6 +20,9 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	if s.DiskStalled {
 		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", rep.host.ElectionTimeout)
 	}
+	if diskWrites.Reason == "" && rep.host.Replica.Fault() == replica.FaultStalled {
+		diskWrites.Reason, diskWrites.Minor = "a test write to its disk fails or does not finish", true
+	}
 	if rep.host.Replica.Fault() == replica.FaultNoDirectory {
 		diskWrites.Reason = "the data directory was deleted, moved or replaced"
 		diskWrites.Next = "move it back; if it is gone, and no other member has the data, " +

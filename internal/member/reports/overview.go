@@ -43,6 +43,8 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 }
 
 type memberStatus struct {
+	// Now is in milliseconds since 1970. Older programs omit it.
+	Now int64 `json:"now,omitempty"`
 	// Fault is why the member stores no writes, or "". It explains the failure if no leader has a verdict.
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
@@ -80,7 +82,6 @@ func (rep *Reporter) memberStatus() *memberStatus {
 		DiskStalled: rep.host.Replica.Status().DiskStalled && rep.host.Replica.Fault() != replica.FaultNoDirectory,
 		Processor:   stats.CPUTime(), Figures: rep.Figures(), Served: rep.ServerStats(), Copy: rep.CopyProgress(),
 	}
-	rep.host.AddReport(&r)
 	r.Figures.Quotas = nil
 	if settings := rep.equalSettings.Load(); settings != nil {
 		r.Settings = *settings
@@ -90,6 +91,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 			r.Wrong = append(r.Wrong, c)
 		}
 	}
+	rep.host.AddReport(&r)
 	r.MemoryLimit, r.MemoryUsed, r.MemoryFull = rep.host.Memory.Usage()
 	if rep.host.Transport != nil {
 		for _, p := range rep.host.Transport.Peers() {
@@ -103,6 +105,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 		})
 	}
 	s := &memberStatus{
+		Now:    now.UnixMilli(),
 		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
 	}
 	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
@@ -119,6 +122,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 type statusResult struct {
 	status *memberStatus
 	err    error
+	clock  *time.Duration
 }
 
 // Overview requests the status of all members. It also works without a leader.
@@ -194,8 +198,9 @@ func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, re
 
 func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResult {
 	if m.ID == rep.host.ID {
-		return statusResult{status: rep.memberStatus()}
+		return statusResult{status: rep.memberStatus(), clock: new(time.Duration)}
 	}
+	sent := time.Now()
 	response, err := peercall.Member(ctx, rep.host.Peers, m, StatusRequest{true}, func(r *StatusResponse) kv.MemberID {
 		if r.Status == nil {
 			return 0
@@ -205,7 +210,16 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	if err != nil {
 		return statusResult{err: err}
 	}
-	return statusResult{status: response.Status}
+	result := statusResult{status: response.Status}
+	if theirs := time.UnixMilli(response.Status.Now); response.Status.Now != 0 { // it was read at some moment during the call
+		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
+	}
+	return result
+}
+
+// IsSilent reports whether a request to a member gets neither a response nor an error.
+func (rep *Reporter) IsSilent(ctx context.Context, m kv.Member) bool {
+	return errors.Is(rep.requestStatus(ctx, m).err, peercall.ErrNoResponse)
 }
 
 func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
@@ -225,7 +239,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 		o.Tolerance, o.Commits = &leader.Verdict.Tolerance, leader.Verdict.Tolerance >= 0
 	}
 	for i, m := range members {
-		view := kv.MemberOverview{Member: m}
+		view := kv.MemberOverview{Member: m, Clock: results[i].clock}
 		if leader != nil {
 			view.Connected = m.ID == o.Leader
 			if p := peerReport(leader, m.ID); p != nil {

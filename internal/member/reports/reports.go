@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/wal"
@@ -35,6 +36,7 @@ type Host struct {
 	Memory    *memlimit.Monitor
 	Events    *events.Events
 	Counters  *stats.Counters
+	Watches   *watch.Set
 	Peers     peercall.Client
 
 	Authorize func(context.Context, kv.Right) error

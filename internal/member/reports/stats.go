@@ -71,7 +71,7 @@ func (rep *Reporter) Figures() kv.Stats {
 		Leases:    rep.host.Machine.LeaseStats(),
 		Access: kv.AuthStats{
 			Enabled: access.Enabled(), Users: int64(len(access.Users())), Roles: int64(len(access.Roles())),
-			ExpiringTokens: access.Expiring(rep.host.Machine.Status().Time, time.Now().UnixMilli()),
+			ExpiringTokens: int64(len(access.Expiring(rep.host.Machine.Status().Time, time.Now().UnixMilli()))),
 		},
 		Peers:  rep.peerStats(v),
 		Alarms: rep.host.Machine.Alarms(),

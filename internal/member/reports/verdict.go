@@ -3,6 +3,7 @@ package reports
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -51,6 +52,13 @@ func (rep *Reporter) verdict() *verdict {
 		v.Members[kv.MemberID(p.ID)] = m
 	}
 	return v
+}
+
+// AllWork reports whether this member leads, and knows of no fault, missing link or alarm.
+func (rep *Reporter) AllWork() bool {
+	v := rep.verdict()
+	return v != nil && len(rep.host.Machine.Alarms()) == 0 &&
+		!slices.ContainsFunc(slices.Collect(maps.Values(v.Members)), func(m memberVerdict) bool { return m.Fault != "" || len(m.Unlinked) > 0 })
 }
 
 // hearsLeader reports whether this member is connected to another one that leads.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
@@ -156,4 +157,25 @@ func (s *Set) Parked() (open, idle int) {
 		}
 	}
 	return len(s.open), idle
+}
+
+// Lag describes a watch that has not delivered the revisions since From.
+type Lag struct {
+	From      kv.Revision
+	Revisions int64
+	Address   string
+}
+
+// Lags returns the slowest watch of each client, by its name.
+func (s *Set) Lags() map[string]Lag {
+	current, lags := s.state.NotifiedRevision(), map[string]Lag{}
+	s.mu.Lock()
+	unread := slices.Clone(s.unread)
+	s.mu.Unlock()
+	for _, u := range unread {
+		if name, address := events.ClientOf(u.watch.ctx); name != "" && int64(current-u.from) > lags[name].Revisions {
+			lags[name] = Lag{u.from, int64(current - u.from), address}
+		}
+	}
+	return lags
 }

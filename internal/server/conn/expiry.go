@@ -4,27 +4,23 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
-	"time"
 )
 
-// CertificateExpiry returns the earliest expiry time of the certificates of cfg and of the listeners,
-// or the zero time without TLS.
-func CertificateExpiry(cfg *tls.Config, listeners []net.Listener) time.Time {
-	first := certificateExpiry(cfg)
+// FirstToExpire returns one of the certificates of cfg and of the listeners, or nil without TLS.
+func FirstToExpire(cfg *tls.Config, listeners []net.Listener) *x509.Certificate {
+	first := defaultCertificate(cfg)
 	for _, l := range listeners {
 		_, own := Unwrap(l, nil)
-		if ends := certificateExpiry(own); first.IsZero() || !ends.IsZero() && ends.Before(first) {
-			first = ends
+		if c := defaultCertificate(own); first == nil || c != nil && c.NotAfter.Before(first.NotAfter) {
+			first = c
 		}
 	}
 	return first
 }
 
-// certificateExpiry returns the time at which the default certificate of cfg expires, or the zero
-// time without a certificate.
-func certificateExpiry(cfg *tls.Config) time.Time {
+func defaultCertificate(cfg *tls.Config) *x509.Certificate {
 	if cfg == nil {
-		return time.Time{}
+		return nil
 	}
 	var certificate *tls.Certificate
 	if cfg.GetCertificate != nil {
@@ -34,14 +30,14 @@ func certificateExpiry(cfg *tls.Config) time.Time {
 		certificate = &cfg.Certificates[0]
 	}
 	if certificate == nil || len(certificate.Certificate) == 0 {
-		return time.Time{}
+		return nil
 	}
 	leaf := certificate.Leaf
 	if leaf == nil {
 		var err error
 		if leaf, err = x509.ParseCertificate(certificate.Certificate[0]); err != nil {
-			return time.Time{}
+			return nil
 		}
 	}
-	return leaf.NotAfter
+	return leaf
 }

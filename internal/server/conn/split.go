@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -131,6 +132,10 @@ func waitForAlert(ctx context.Context, raw net.Conn) {
 func (s *Splitter) logRejection(remote net.Addr, err error) {
 	level := slog.LevelDebug
 	if isTLSError(err) {
+		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {
+			err = fmt.Errorf("the certificate %.64q: %w", invalid.UnverifiedCertificates[0].Subject.CommonName, err)
+		}
+		s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%.250v", err), "check the TLS settings and the certificates of this client")
 		if n := s.rejected.Add(1); n&(n-1) == 0 {
 			level = slog.LevelWarn
 		}

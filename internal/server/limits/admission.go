@@ -32,14 +32,10 @@ func (l *Limits) mayLog() bool {
 // reject counts and logs a request that has failed because of a limit or a suspension. It returns err.
 func (l *Limits) reject(s sender, err error) error {
 	if n := s.rejected.Add(1); s.lastRejection.due() && l.mayLog() {
-		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n)
+		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n, "remote", s.address())
 	}
+	l.refuse(s, "", err)
 	return err
-}
-
-// Rejected records an HTTP request that has passed [Limits.AdmitHTTP], and has then exceeded a limit.
-func (l *Limits) Rejected(ctx context.Context, c gate.Client, err error) {
-	_ = l.reject(l.identify(ctx, c), err)
 }
 
 // AdmitHTTP counts an HTTP request, and delays it if its token exceeds its rate. It returns an error if the token is
@@ -52,7 +48,7 @@ func (l *Limits) AdmitHTTP(r *http.Request, c gate.Client) (wait time.Duration, 
 }
 
 func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration, err error) {
-	s.requests.Add(1)
+	s.noteOrigin(s.requests.Add(1))
 	own, _ := l.limitsOf(s)
 	if own.Suspended {
 		return 0, l.reject(s, kv.ErrTokenSuspended)
@@ -66,6 +62,11 @@ func (l *Limits) admitRequest(ctx context.Context, s sender) (wait time.Duration
 		if s.lastDelay.due() && l.mayLog() {
 			l.log.Warn("delayed a request: the token has reached its rate", "caller", s.name, "rate", s.class.rate(own.Rate))
 		}
+		l.episodes.add("throttled", s.name, "", 0, func(e *episode) bool {
+			e.Problem = fmt.Sprintf("%d requests of %s were delayed by its rate of %d per second", e.count, s.describe(), own.Rate)
+			e.Next = "reduce its requests, or raise the rate with 'concord token set'"
+			return e.lasts()
+		})
 		retry.Sleep(ctx, wait)
 		return 0, ctx.Err()
 	}
@@ -110,7 +111,7 @@ func (l *Limits) addStream(s sender) error {
 }
 
 // OpenEvents applies the limits for streams and watches to an event stream. The caller must call
-// release when the stream has ended, or pass the error to [Limits.Rejected].
+// release when the stream has ended, or pass the error to [Limits.Failed].
 func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release func(), err error) {
 	s := l.identify(ctx, client)
 	if err := l.addStream(s); err != nil {

@@ -1,17 +1,14 @@
 package limits
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
+	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
-	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
 )
@@ -48,8 +45,10 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	}
 	name := "/" + service + "/" + m.MethodName
 	handle, class, isRange := m.Handler, methodClasses[name], name == "/etcdserverpb.KV/Range"
+	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
-		s := l.identify(ctx, etcdapi.ClientOf(ctx))
+		client := etcdapi.ClientOf(ctx)
+		s := l.identify(ctx, client)
 		s.class = class
 		// A write waits before it is received, because a large one would hold memory that all callers share.
 		if isRange && l.hasOwnRate(s) {
@@ -57,11 +56,13 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}
+		began := l.clock()
 		response, err := handle(srv, ctx, decode, by)
-		if status.Code(err) == codes.ResourceExhausted {
-			if cause := cmp.Or(wire.FromStatus(status.Convert(err)), err); !errors.Is(cause, kv.ErrRateLimited) { // already counted
-				_ = l.reject(s, cause)
-			}
+		if metered && client.Interface != gate.Gateway { // MeterHTTP includes the conversion to JSON
+			l.charge(s, method, l.clock()-began, dataBytes(response))
+		}
+		if err != nil {
+			l.failedCall(client, err)
 		}
 		return response, err
 	}
@@ -105,7 +106,10 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 		return etcdapi.StatusOf(l.reject(s, err))
 	}
 	defer s.streams.Add(-1)
-	return l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s)
+	if err = l.serveStream(stream.Context(), name, serve, l.LimitQueues(stream), s); err != nil {
+		l.failedCall(client, err)
+	}
+	return err
 }
 
 // ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count
@@ -144,7 +148,7 @@ func (l *Limits) serveStream(
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, from: from}
+	s := &limitedStream{ServerStream: stream, ctx: ctx, limits: l, from: from, metered: !strings.HasPrefix(name, "/concord.KVStream/")}
 	s.pendingWrite.abort = func() { cancel(kv.ErrSlowReader) }
 	defer l.slowReaders.add(&s.pendingWrite)()
 	var err error
@@ -176,6 +180,7 @@ type limitedStream struct {
 	limits        *Limits
 	from          sender
 	pendingWrite  pendingWrite
+	metered       bool // false if the handler of each call charges its response
 	receivedFirst bool // the first message arrived, which belongs to the call itself
 }
 
@@ -183,6 +188,9 @@ type limitedStream struct {
 func (s *limitedStream) Context() context.Context { return s.ctx }
 
 func (s *limitedStream) SendMsg(m any) error {
+	if s.metered {
+		s.from.bytes.Add(dataBytes(m))
+	}
 	s.limits.slowReaders.begin(&s.pendingWrite)
 	err := s.ServerStream.SendMsg(m)
 	s.pendingWrite.end()

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -44,6 +45,8 @@ type Options struct {
 	Cluster kv.Cluster
 	// TokenLimits is [kv.Capabilities.TokenLimits]. It may be nil.
 	TokenLimits func(mark uint64) (kv.TokenLimits, bool)
+	// Doctor may be nil.
+	Doctor wiring.Doctor
 }
 
 // Limits enforces the limits for the clients of one server. It implements [gate.CallerLimits]. Its
@@ -64,6 +67,7 @@ type Limits struct {
 	// Set by New, then read only.
 	opts        Options
 	cfg         Config
+	slowAfter   time.Duration
 	log         *slog.Logger
 	requestRate *rateLimiter
 	callers     *callerRegistry
@@ -75,6 +79,7 @@ type Limits struct {
 
 	// Safe for concurrent use.
 	addresses           keyedCounter
+	episodes            episodes
 	streamHandlers      sync.WaitGroup
 	connections         atomic.Int64
 	rejectedConnections atomic.Uint64
@@ -95,6 +100,9 @@ func New(o Options) *Limits {
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
+	if l.episodes.all = map[[3]string]*episode{}; o.Doctor != nil {
+		l.slowAfter = o.Doctor.SlowAfter()
+	}
 	if o.Stats != nil {
 		l.Results = NewPool(o.Stats.Figures().Memory.Limit / resultShare)
 	}
@@ -141,6 +149,7 @@ func (l *Limits) limitReached(name string, most int64) {
 // 1st, 2nd, 4th, 8th, … such connection.
 func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	l.limitReached("connections", limit)
+	l.RefusedConnection(c.RemoteAddr(), cause, "let the clients reuse their connections, or raise the limit")
 	if n := l.rejectedConnections.Add(1); n&(n-1) == 0 {
 		l.log.Warn("rejected a connection", "cause", cause, "limit", limit, "remote", c.RemoteAddr(), "rejected", n)
 	}

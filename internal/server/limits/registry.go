@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxCallers and maxTokens limit a callerRegistry to about 8 MiB. Callers with streams can exceed maxCallers; the
+	// maxCallers and maxTokens limit a callerRegistry to about 16 MiB. Callers with streams can exceed maxCallers; the
 	// memory limit bounds them by their connections.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
 	// evictionSample is the number of callers that a full registry examines to make room.
@@ -35,6 +35,8 @@ type caller struct {
 	requests, rejected, streams, watches atomic.Int64
 	lastRejection, lastDelay, lastShed   logTime
 
+	cost
+
 	// Guarded by callerRegistry.mu.
 	measured kv.CallerUsage // the totals and rates at the last measurement
 	inactive time.Duration
@@ -47,6 +49,7 @@ type sender struct {
 	*caller
 	mark  uint64
 	class class
+	from  gate.Origin
 }
 
 // verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.
@@ -136,6 +139,7 @@ func (r *callerRegistry) measure(now time.Time) {
 		c.measured = kv.CallerUsage{
 			Requests: requests, RequestRate: float64(requests-c.measured.Requests) / passed.Seconds(),
 			Rejected: rejected, RejectedRate: float64(rejected-c.measured.Rejected) / passed.Seconds(),
+			Cost: c.measure(c.measured.Cost, passed),
 		}
 		if c.inactive += passed; c.measured.RequestRate > 0 || c.hasStreams() {
 			c.inactive = 0
@@ -153,6 +157,7 @@ func (l *Limits) Callers() []kv.CallerUsage {
 	for _, c := range l.callers.byKey {
 		u := c.measured
 		u.Name, u.Requests, u.Rejected, u.Streams, u.Watches = c.name, c.requests.Load(), c.rejected.Load(), c.streams.Load(), c.watches.Load()
+		u.Cost = c.report(u.Cost)
 		all = append(all, u)
 	}
 	return all
@@ -160,19 +165,40 @@ func (l *Limits) Callers() []kv.CallerUsage {
 
 // identify returns the sender whose limits apply to a request. Without valid credentials, this is the client's address.
 func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
+	s := l.known(c)
+	if s.caller == nil {
+		s = l.lookUp(ctx, c)
+	}
+	s.from = c.Origin
+	return s
+}
+
+// recognize is like identify for a request that was already admitted. It does not verify an invalid token again.
+func (l *Limits) recognize(c gate.Client) sender {
+	s := l.known(c)
+	if s.caller == nil {
+		s = l.anonymous(c.Origin)
+	}
+	s.from = c.Origin
+	return s
+}
+
+// known returns a sender without a caller for a token that was not verified yet.
+func (l *Limits) known(c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
 		return l.named(auth.CallerName(c.Certificate, false))
 	}
 	if c.Token == "" {
 		return l.anonymous(c.Origin)
 	}
-	hash := l.requestRate.key('t', c.Token)
-	if s := l.callers.ofToken(hash); s.caller != nil {
-		if _, exists := l.limitsOf(s); !exists { // a new token can have the name of this revoked one
-			return l.anonymous(c.Origin)
-		}
-		return s
+	s := l.callers.ofToken(l.requestRate.key('t', c.Token))
+	if _, exists := l.limitsOf(s); !exists { // a new token can have the name of this revoked one
+		return l.anonymous(c.Origin)
 	}
+	return s
+}
+
+func (l *Limits) lookUp(ctx context.Context, c gate.Client) sender {
 	if l.requestRate.take(l.requestRate.addressKey(addressOfPeer(c.Addr))) > 0 {
 		return l.anonymous(c.Origin)
 	}
@@ -187,7 +213,7 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	if isAccessToken {
 		s.mark = user.Token
 	}
-	l.callers.addToken(hash, s)
+	l.callers.addToken(l.requestRate.key('t', c.Token), s)
 	return s
 }
 

@@ -139,6 +139,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 		err = p.checkCluster(r)
 	}
 	if err != nil {
+		p.limits.Failed(p.client(r), err)
 		return route.WriteError(w, r, err)
 	}
 	if r.ContentLength > limits.SmallMessage || r.ContentLength < 0 && route.Body > limits.SmallMessage {
@@ -148,7 +149,7 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	defer store.Release()
 	request := httpapi.NewRequest(ctx, r, store, p.streams)
 	request.Name, request.Member = name, p.member
-	return route.Handle(w, request, func(err error) { p.limits.Rejected(ctx, p.client(r), err) })
+	return route.Handle(w, request, func(err error) { p.limits.Failed(p.client(r), err) })
 }
 
 // checkCluster rejects a request that names another cluster. A cluster that is created again repeats

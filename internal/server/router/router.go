@@ -100,17 +100,17 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 func (p *Router) LimitRate(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		client := p.client(r)
 		switch page {
 		case "health", "livez", "readyz", "ui", "v3", "v3alpha", "v3beta": // gateway requests are counted as gRPC calls
-			next.ServeHTTP(w, r)
-			return
+		default:
+			if wait, err := p.limits.AdmitHTTP(r, client); err != nil {
+				w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
+				httpapi.WriteStreamError(w, r, err)
+				return
+			}
 		}
-		if wait, err := p.limits.AdmitHTTP(r, p.client(r)); err != nil {
-			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-			httpapi.WriteStreamError(w, r, err)
-			return
-		}
-		next.ServeHTTP(w, r)
+		p.limits.MeterHTTP(next, w, r, client)
 	})
 }
 

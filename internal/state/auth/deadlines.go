@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"strings"
@@ -82,8 +83,9 @@ const maxExpired = 1000
 // ExpiredTokens returns the tokens that have expired last, oldest first. The caller must not modify the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
-// Expiring counts the access tokens that are in the last tenth of their lifetime, and in its last 14 days.
-func (t *Tables) Expiring(now kv.Time, wall int64) (count int64) {
+// Expiring returns the remaining milliseconds of the tokens that [kv.AuthStats.ExpiringTokens] counts, by their names.
+func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
+	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000
 	for _, a := range t.accessTokens.list {
 		left := int64(a.expires - now)
@@ -91,8 +93,8 @@ func (t *Tables) Expiring(now kv.Time, wall int64) (count int64) {
 			left = a.deadline - wall
 		}
 		if a.expires != 0 && left > 0 && left < min(int64(a.expires-a.created)/10, maxNotice) && !strings.HasPrefix(a.label, kv.JoinTokenPrefix) {
-			count++
+			all[cmp.Or(a.label, a.id.String())] = left
 		}
 	}
-	return count
+	return all
 }

@@ -29,11 +29,14 @@ const (
 // KeysDir contains the keys of the machine after their replacement. It can be in a data directory, but is no part of the data.
 const KeysDir = "rotated-keys"
 
+// DiagnosisDir contains the record of events. It remains when the data is replaced, because it explains why.
+const DiagnosisDir = "diagnosis"
+
 // DataNames lists the files and directories in dir that belong to the current data of its member.
 func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, func(name string) bool {
-		return strings.HasPrefix(name, "aside-") ||
+		return strings.HasPrefix(name, "aside-") || name == DiagnosisDir ||
 			slices.Contains([]string{"LOCK", "lost+found", KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir}, name)
 	}), err
 }

@@ -7,10 +7,13 @@
 package metrics
 
 import (
+	"io"
 	"net/http"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/prometheus/common/expfmt"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -83,6 +86,15 @@ func (m *Metrics) Events() *Events { return m.events }
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
 
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
+
+// WriteText writes the metrics in the text format of Prometheus.
+func (m *Metrics) WriteText(w io.Writer) error {
+	all, err := m.Gather()
+	for i := 0; i < len(all) && err == nil; i++ {
+		_, err = expfmt.MetricFamilyToText(w, all[i])
+	}
+	return err
+}
 
 func (m *Metrics) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range m.descs {

@@ -1,6 +1,17 @@
 package metrics
 
+import "github.com/concord-kv/concord/kv"
+
 var ruleFamilies = []Family{
+	{
+		Name: "concord_findings", Kind: Gauge, Topic: topicState, Labels: []string{"kind", "severity"},
+		Help: "Current findings of concord doctor that this member has measured.",
+		values: func(s *sample, put func(v float64, labels ...string)) {
+			for kind, n := range s.member.Findings { // the registry sorts them
+				put(float64(n), kind, kv.NewFinding(kind, "", "", "").Severity)
+			}
+		},
+	},
 	{
 		Name: "concord_quota_used_ratio", Kind: Gauge, Topic: topicState, Labels: []string{"prefix", "limit"},
 		Help: "Use of a quota as a fraction of its limit for bytes or keys. At 1, the prefix cannot grow.",

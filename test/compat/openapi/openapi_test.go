@@ -89,6 +89,7 @@ var requests = []request{
 	{"GET /v1/cluster/secret-keys", "", "", 200, ""},
 	{"PATCH /v1/auth/tokens/ci", jsonBody, `{"rate":100,"leases":0}`, 200, ""},
 	{"GET /v1/cluster/callers", "", "", 200, ""},
+	{"GET /v1/cluster/diagnosis?since=1h", "", "", 200, ""},
 	{"PUT /v1/cluster/leases", jsonBody, `{"protect":true}`, 200, ""},
 	{"GET /v1/cluster/leases", "", "", 200, ""},
 	{"GET /v1/auth/tokens", "", "", 200, ""},

@@ -11,6 +11,7 @@ import { Icon } from '../../parts/icon.js';
 import { Page } from '../../parts/layout.js';
 import { Advice, Notice } from '../../parts/notices.js';
 import { Charts } from './charts.js';
+import { Events, Findings, useFindings } from './diagnosis.js';
 import { ClearAlarm, labelOf, Members } from './members.js';
 import { Quotas } from './quotas.js';
 import { headlineOf, useWorkloads, WorkloadCard } from './workloads.js';
@@ -20,7 +21,9 @@ function Verdict({ cluster, failures }) {
   const error = useStore(outage);
   const own = verdict(cluster, error);
   const onlyWorkloads = own.tone === 'good' && failures !== '';
-  const { tone, word } = onlyWorkloads ? { tone: 'warn', word: failures } : own;
+  const findings = useFindings(cluster);
+  const other = failures || (findings.some(({ severity }) => severity !== 'info') && 'Needs attention');
+  const { tone, word } = own.tone === 'good' && other ? { tone: 'warn', word: other } : own;
   const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
   // Each note has its own next step, which is more urgent than the advice to add voters.
   const secondary = onlyWorkloads || (serving && up === voters && notes.length > 0);
@@ -31,6 +34,7 @@ function Verdict({ cluster, failures }) {
         <h2>${word}</h2>
         <p>${error ? `Last status: ${summary}` : onlyWorkloads ? `The cluster itself works: ${summary}` : sentence(summary)}</p>
         ${notes.map((note) => html`<p><${Advice} text=${note} /></p>`)}
+        <${Findings} findings=${findings} />
         ${next && !secondary && html`<p class="next"><strong>Next step</strong> <${Advice} text=${next} /></p>`}
       </div>
     </div>`;
@@ -88,6 +92,7 @@ export function View() {
       <${Members} cluster=${cluster} open=${open} />
       <${Quotas} />
       <${Charts} />
+      <${Events} />
       ${!self.value?.auth_enabled && html`
         <${Notice} tone="warn">
           Authentication is off: every client that reaches this port can change all keys and members. <a href="#/permissions">Turn it on</a>

@@ -1,0 +1,182 @@
+package cluster
+
+import (
+	"archive/zip"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/sys/atomicfile"
+	"github.com/concord-kv/concord/internal/text/duration"
+	"github.com/concord-kv/concord/kv"
+)
+
+const doctorHelp = `Print the problems of the cluster, the worst first, each with its evidence and a next step.
+The command works without a leader, and needs the role concord:telemetry.
+
+The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
+the cluster cannot write. With --events, --slow, --keys or --archive, problems do not
+change the exit code.`
+
+type doctorOptions struct {
+	kv.DiagnosisRequest
+	events, slow bool
+	archive      string
+}
+
+// NewDoctorCommand returns the command 'concord doctor'.
+func NewDoctorCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	var o doctorOptions
+	cmd := &cobra.Command{
+		Use: "doctor", Short: "Name the causes of current and past problems", Long: doctorHelp, Args: cobra.NoArgs,
+		Example:     "  concord doctor\n  concord doctor --since 12h\n  concord doctor --events\n  concord doctor --archive report.zip",
+		Annotations: cmdutil.Properties(cmdutil.SingleValue("archive")),
+	}
+	f := cmd.Flags()
+	f.Var(duration.Flag(&o.Since, 0), "since", "include what has ended within this time (default: 1d for --events and --slow)")
+	f.BoolVar(&o.events, "events", false, "print the events of all members, such as elections and crashes")
+	f.BoolVar(&o.slow, "slow", false, "print the last slow requests")
+	f.BoolVar(&o.Keys, "keys", false, "sample the requests for three seconds, and print the most used keys")
+	f.StringVar(&o.archive, "archive", "", "write a zip file for a bug report, without values and credentials")
+	flagvalue.OnZero(f, flagvalue.Reject, "since")
+	flagvalue.WritesPath(f, "archive")
+	cmd.MarkFlagsMutuallyExclusive("events", "slow", "keys", "archive")
+	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, _ []string) error {
+		if !f.Changed("timeout") {
+			env.Timeout = max(env.Timeout, 20*time.Second)
+		}
+		return o.run(ctx, env)
+	})
+}
+
+func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
+	const day = 24 * time.Hour
+	if o.Files = o.archive != ""; o.Files {
+		o.Since = cmp.Or(o.Since, 365*day)
+	} else if o.events || o.slow {
+		o.Since = cmp.Or(o.Since, day)
+	}
+	d, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Diagnosis, error) {
+		d, err := c.Diagnose(ctx, o.DiagnosisRequest)
+		if err == nil && d.Serving {
+			for _, note := range cmdutil.AuthorityNotes(ctx, c) {
+				problem, next, _ := strings.Cut(note, "; ")
+				d.Findings = kv.MergeFindings(append(d.Findings, kv.NewFinding("certificate", "", problem, next)))
+			}
+		}
+		return d, err
+	})
+	switch {
+	case err != nil:
+		return err
+	case o.Files:
+		err = atomicfile.Write(o.archive, atomicfile.Options{}, func(file *os.File) error { return writeArchive(file, d) })
+		if err == nil {
+			fmt.Fprintln(env.Err, "wrote", output.OneLine(o.archive))
+		}
+	case env.Format == "json":
+		err = output.PrintJSON(env.Out, d)
+	default:
+		err = o.print(env.Out, &d)
+	}
+	for _, missing := range d.Missing {
+		fmt.Fprintln(env.Err, "could not ask", output.OneLine(missing))
+	}
+	switch {
+	case err != nil || o.Files || o.events || o.slow || o.Keys:
+		return err
+	case !d.Serving:
+		return clierr.Exit(clierr.ExitUnavailable)
+	case slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Ended == 0 && f.Severity != kv.SeverityInfo }):
+		return clierr.Exit(clierr.ExitError)
+	}
+	return nil
+}
+
+func localTime(millis int64) string { return time.UnixMilli(millis).Format(time.DateTime) }
+
+func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
+	var rows [][]string
+	add := func(cells ...any) {
+		row := make([]string, len(cells))
+		for i, cell := range cells {
+			row[i] = output.OneLine(fmt.Sprint(cell))
+		}
+		rows = append(rows, row)
+	}
+	switch {
+	case o.events:
+		add("TIME", "MEMBER", "EVENT")
+		for _, e := range d.Events {
+			add(localTime(e.Time), e.Member, e.Text)
+		}
+	case o.slow:
+		add("TIME", "MEMBER", "CALLER", "ADDRESS", "METHOD", "TOOK", "BYTES")
+		for _, s := range d.Slow {
+			add(localTime(s.Time), s.Member, s.Caller, s.Address, s.Method, time.Duration(s.Millis)*time.Millisecond, s.Bytes)
+		}
+	case o.Keys:
+		add("REQUESTS", "BYTES", "OPERATION", "CALLER", "ADDRESS", "KEY")
+		for _, k := range d.Keys {
+			key, _ := strconv.Unquote(cmp.Or(k.Key, `"(hidden)"`))
+			add(k.Requests, k.Bytes, k.Operation, k.Caller, k.Address, key)
+		}
+	default:
+		return printFindings(w, d)
+	}
+	return output.PrintTable(w, rows[0], rows[1:])
+}
+
+func printFindings(w io.Writer, d *kv.Diagnosis) error {
+	for _, f := range d.Findings {
+		fmt.Fprintf(w, "%s: %s\n", f.Severity, output.OneLine(f.Problem))
+		if f.Ended != 0 {
+			fmt.Fprintf(w, "  ended: first seen %s, last seen %s\n", localTime(f.Began), localTime(f.Ended))
+		} else if f.Began != 0 {
+			fmt.Fprintf(w, "  first seen %s\n", localTime(f.Began))
+		}
+		fmt.Fprintf(w, "  next: %s\n", output.OneLine(f.Next))
+	}
+	verdict := "now"
+	if len(d.Findings) == 0 {
+		verdict = "no problem found"
+	}
+	_, err := fmt.Fprintf(w, "%s: %s\n", verdict, output.OneLine(d.Summary))
+	return err
+}
+
+func writeArchive(w io.Writer, d kv.Diagnosis) (err error) {
+	archive := zip.NewWriter(w)
+	add := func(name string, write func(io.Writer) error) {
+		file, failed := archive.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
+		if err = cmp.Or(err, failed); err == nil {
+			err = write(file)
+		}
+	}
+	for _, f := range d.Files {
+		add("member-"+url.PathEscape(f.Member)+"/"+url.PathEscape(f.Name), func(w io.Writer) error {
+			_, err := io.Copy(w, base64.NewDecoder(base64.StdEncoding, strings.NewReader(f.Base64)))
+			return err
+		})
+	}
+	d.Files = nil
+	add("findings.txt", func(w io.Writer) error { return printFindings(w, &d) })
+	add("diagnosis.json", func(w io.Writer) error { return output.PrintJSON(w, d) })
+	return cmp.Or(err, archive.Close())
+}

@@ -1,0 +1,168 @@
+package doctor
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"runtime/pprof"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Request asks another member for its record.
+type Request struct {
+	Diagnosis kv.DiagnosisRequest `json:"diagnosis"`
+}
+
+// Response is the response to a [Request].
+type Response struct {
+	Member  kv.MemberID     `json:"member,string"`
+	History history         `json:"history"`
+	Keys    []kv.KeyUse     `json:"keys"`
+	Files   []kv.MemberFile `json:"files"`
+}
+
+// Serve responds to a member.
+func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
+	response := &Response{Member: d.host.ID}
+	var group sync.WaitGroup
+	if r.Diagnosis.Keys {
+		group.Go(func() { response.Keys = d.sample() })
+	}
+	if r.Diagnosis.Files {
+		response.Files = d.files(ctx)
+	}
+	group.Wait()
+	response.History = d.since(r.Diagnosis.Since)
+	return response, nil
+}
+
+// files returns profiles in the format that contains only the names of functions, and no arguments.
+func (d *Doctor) files(ctx context.Context) (files []kv.MemberFile) {
+	add := func(name string, write func(io.Writer) error) {
+		var b bytes.Buffer
+		if err := write(&b); err != nil {
+			name, b = name+".error", *bytes.NewBufferString(err.Error())
+		}
+		files = append(files, kv.MemberFile{Member: d.host.Name, Name: name, Base64: base64.StdEncoding.EncodeToString(b.Bytes())})
+	}
+	add("status-and-settings.json", func(w io.Writer) error {
+		return json.NewEncoder(w).Encode(d.host.Reports.ReportOf(ctx, kv.Member{ID: d.host.ID}))
+	})
+	if s := d.server.Load(); s != nil {
+		add("metrics.txt.gz", func(w io.Writer) error {
+			packed := gzip.NewWriter(w)
+			return errors.Join(s.Metrics(packed), packed.Close())
+		})
+	}
+	for _, name := range []string{"heap", "goroutine"} {
+		add(name+".pprof", func(w io.Writer) error { return pprof.Lookup(name).WriteTo(w, 0) })
+	}
+	add("cpu.pprof", func(w io.Writer) error {
+		if err := pprof.StartCPUProfile(w); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+		<-time.After(interval)
+		return nil
+	})
+	return files
+}
+
+func (d *Doctor) ask(ctx context.Context, m *kv.MemberOverview, r kv.DiagnosisRequest) (*Response, error) {
+	if m.ID == d.host.ID {
+		return d.Serve(ctx, Request{r})
+	} else if m.Report == nil {
+		return nil, errors.New(m.Err)
+	}
+	peers := d.host.Peers
+	peers.Limit = func(kv.MemberID) time.Duration { return peercall.Timeout(d.host.ElectionTimeout) }
+	return peercall.Member(ctx, peers, m.Member, Request{r}, func(r *Response) kv.MemberID { return r.Member })
+}
+
+func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Diagnosis, _ error) {
+	if err := d.host.Access.Authorize(ctx, kv.ReadTelemetry); err != nil {
+		return all, err
+	}
+	o, err := d.host.Reports.Overview(ctx)
+	if err != nil {
+		return all, err
+	}
+	health := o.Health()
+	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(&o), Missing: []string{}}
+	responses, errs := make([]*Response, len(o.Members)), make([]error, len(o.Members))
+	var group sync.WaitGroup
+	for i := range o.Members {
+		group.Go(func() { responses[i], errs[i] = d.ask(ctx, &o.Members[i], r) })
+	}
+	group.Wait()
+	for i, response := range responses {
+		if m := &o.Members[i]; errs[i] != nil {
+			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
+		} else {
+			d.hideKeys(ctx, response)
+			merge(&all, m, response, r.Since)
+		}
+	}
+	all.Findings, all.Keys = append([]kv.Finding{}, kv.MergeFindings(all.Findings)...), mostUsed(all.Keys)
+	for i := range all.Findings {
+		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, "if it lasts, read the log of the leader and of the named members")
+	}
+	slices.SortStableFunc(all.Events, func(a, b kv.ClusterEvent) int { return cmp.Compare(a.Time, b.Time) })
+	slices.SortStableFunc(all.Slow, func(a, b kv.SlowRequest) int { return cmp.Compare(a.Time, b.Time) })
+	return all, ctx.Err()
+}
+
+// merge adds the record of a member, on the clock of this member.
+func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
+	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
+	event := func(at int64, text string) {
+		if since > 0 && at >= r.History.Saved-since.Milliseconds() {
+			all.Events = append(all.Events, kv.ClusterEvent{Time: at - offset, Member: m.Label(), Text: text})
+		}
+	}
+	for _, e := range r.History.Events {
+		event(e.Time, e.Text)
+	}
+	for _, f := range r.History.Findings {
+		event(f.Began, "begins: "+f.Problem)
+		if f.Began -= offset; f.Ended != 0 {
+			event(f.Ended, "ends: "+f.Problem)
+			f.Ended -= offset
+		}
+		all.Findings = append(all.Findings, f)
+	}
+	for _, s := range r.History.Slow {
+		s.Time, s.Member = s.Time-offset, m.Label()
+		all.Slow = append(all.Slow, s)
+	}
+	all.Keys, all.Files = append(all.Keys, r.Keys...), append(all.Files, r.Files...)
+}
+
+// hideKeys removes the names that the caller may not read.
+func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
+	view := d.host.Machine.ViewAs(d.host.Access.Caller(ctx))
+	defer view.Close()
+	for i := range r.History.Findings {
+		if f := &r.History.Findings[i]; f.Key != "" && view.AuthorizeRange([]byte(f.Key), kv.Prefix([]byte(f.Key))) != nil {
+			f.Key, f.Subject, f.Next = "", "", "repeat the command with a token that can read all keys"
+			f.Problem = "keys that you may not read have a problem of the kind " + f.Kind
+		}
+	}
+	for i := range r.Keys {
+		if key, err := strconv.Unquote(r.Keys[i].Key); err != nil || view.AuthorizeRange([]byte(key), nil) != nil {
+			r.Keys[i].Key = ""
+		}
+	}
+}

@@ -1,0 +1,203 @@
+// Package doctor measures the problems of a member, keeps a record of them, and merges the records of all members.
+package doctor
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/access"
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/internal/member/peercall"
+	"github.com/concord-kv/concord/internal/member/reports"
+	"github.com/concord-kv/concord/internal/member/watch"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Host contains the parts of a member that a [Doctor] needs.
+type Host struct {
+	ID                           kv.MemberID
+	Name, Dir                    string
+	ElectionTimeout, SlowRequest time.Duration
+	Machine                      *machine.Machine
+	Transport                    *transport.Transport // can be nil
+	Reports                      *reports.Reporter
+	Access                       *access.Access
+	Watches                      *watch.Set
+	Events                       *events.Events
+	Peers                        peercall.Client
+	Log                          *slog.Logger
+	// Store reads without a caller and without observers.
+	Store kv.KV
+	// GossipAddr returns "" for an unknown address.
+	GossipAddr func(kv.MemberID) string
+}
+
+// Doctor implements [wiring.Doctor].
+type Doctor struct {
+	*Record
+	Sampler
+	host   Host
+	server atomic.Pointer[wiring.Examinations]
+
+	mu      sync.Mutex
+	current map[string][]kv.Finding // by examination
+}
+
+// interval is the time between two runs of an examination.
+const interval = 2 * time.Second
+
+// New returns the doctor of a member.
+func New(h Host, r *Record) *Doctor {
+	return &Doctor{Record: r, host: h, current: map[string][]kv.Finding{}}
+}
+
+func (d *Doctor) Attach(e wiring.Examinations) { d.server.Store(&e) }
+
+func (d *Doctor) SlowAfter() time.Duration { return d.host.SlowRequest }
+
+func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToken {
+	d.host.Events.Failed(kv.WithAuthor(context.Background(), kv.Author{Address: from}), 0, kv.ErrInvalidAuthToken)
+	id, err := kv.ParseSecretToken(token)
+	all, text := d.host.Machine.AuthTables().ExpiredTokens(), id.String()
+	if i := slices.IndexFunc(all, func(e wiring.ExpiredToken) bool { return e.ID == text }); i >= 0 && err == nil {
+		return &all[i]
+	}
+	return nil
+}
+
+// Run examines the member until ctx ends. Each examination has a goroutine, because a disk or a link can block it.
+func (d *Doctor) Run(ctx context.Context) error {
+	dir := filepath.Join(d.host.Dir, datadir.DiagnosisDir)
+	d.setMembers(d.host.Machine.Members())
+	own := &ownExamination{Doctor: d, crashed: d.open(dir)}
+	defer d.close(dir)
+	var group sync.WaitGroup
+	defer group.Wait()
+	group.Go(func() { d.watchPauses(ctx) })
+	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
+		"own": own.run, "ports": d.portExamination(), "cluster": d.clusterExamination(), "data": d.dataExamination(),
+	} {
+		group.Go(func() {
+			for ok := true; ok; ok = sleep(ctx, interval) {
+				if found := examine(ctx); ctx.Err() == nil {
+					d.publish(name, found)
+				}
+			}
+		})
+	}
+	for sleep(ctx, interval/2) {
+		d.setMembers(d.host.Machine.Members())
+		d.save(dir)
+	}
+	return nil
+}
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-wakeup.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+func (d *Doctor) publish(examination string, found []kv.Finding) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(found)+len(d.current[examination]) > 0 {
+		d.current[examination] = found
+		d.setCurrent(slices.Concat(slices.Collect(maps.Values(d.current))...))
+	}
+}
+
+func (d *Doctor) found(examination string) []kv.Finding {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.current[examination]
+}
+
+// AddReport adds the findings that the status shows. A process that does not run cannot measure its disk.
+func (d *Doctor) AddReport(r *kv.MemberReport) {
+	if r.Findings = d.found("ports"); len(d.found("pauses")) > 0 {
+		r.Wrong = slices.DeleteFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
+	}
+}
+
+// streaks counts how often in a row each finding was measured.
+type streaks map[[2]string]int
+
+// needed lists the kinds that also occur for a moment in a healthy cluster, for example at a start.
+var needed = map[string]int{
+	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "no_report": 2, "copy": 3, "slow_link": 3,
+	"watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
+}
+
+func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
+	before := *s
+	*s = streaks{}
+	return slices.DeleteFunc(kv.MergeFindings(found), func(f kv.Finding) bool {
+		id := [2]string{f.Kind, f.Subject}
+		(*s)[id] = before[id] + 1
+		return (*s)[id] < needed[f.Kind]
+	})
+}
+
+func (d *Doctor) leads() bool { return d.host.Reports.Status().Role == kv.LeaderRole }
+
+// clusterExamination asks the other members rarely while all of them work. A follower could be the one that is cut off.
+func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
+	var seen streaks
+	last := time.Now()
+	return func(ctx context.Context) []kv.Finding {
+		if !d.leads() {
+			seen = nil
+			return nil
+		} else if len(seen) == 0 && time.Since(last) < wiring.Linger/2 && d.host.Reports.AllWork() {
+			return nil
+		}
+		o, err := d.host.Reports.Overview(ctx)
+		if last = time.Now(); err != nil || !o.Commits {
+			return nil
+		}
+		return seen.confirmed(d.findingsOf(&o))
+	}
+}
+
+func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
+	if s := d.server.Load(); s != nil {
+		return append(o.Findings(), s.Cluster(o)...)
+	}
+	return o.Findings()
+}
+
+// dataExamination uses at most 0.5 % of one CPU core.
+func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
+	var next time.Time
+	var revision kv.Revision
+	return func(ctx context.Context) []kv.Finding {
+		s, began, previous, current := d.server.Load(), time.Now(), d.found("data"), d.host.Machine.Status().Revision
+		if s == nil || !d.leads() {
+			revision = 0
+			return nil
+		} else if began.Before(next) || current == revision && len(previous) == 0 {
+			return previous
+		}
+		found, err := s.Data(ctx, d.host.Store)
+		if next = began.Add(min(200*time.Since(began), 5*time.Minute)); err != nil {
+			return previous
+		}
+		revision = current
+		return found[:min(len(found), maxFindings)]
+	}
+}

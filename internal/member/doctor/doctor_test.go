@@ -1,0 +1,62 @@
+package doctor
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestFloodDisplacesOnlyItself(t *testing.T) {
+	var r, next Record
+	dir, log := filepath.Join(t.TempDir(), "d"), r.Logger(slog.New(slog.DiscardHandler))
+	r.open(dir)
+	log.Error("the cause", "member", kv.MemberID(0xabcdef0123))
+	r.setMembers([]kv.Member{{ID: 0xabcdef0123, Name: "n2"}})
+	r.setCurrent([]kv.Finding{kv.NewFinding("pause", "n1", "", "")})
+	for i := range 5000 {
+		log.Warn("an effect", "number", i)
+		r.setCurrent([]kv.Finding{kv.NewFinding("refusals", fmt.Sprint(i), "", "")})
+	}
+	r.save(dir)
+	crashed := next.open(dir)
+	h := next.since(time.Hour)
+	if !crashed || len(h.Events) != 6 || h.Events[0].Text != "the cause, member: n2" || len(next.Counts()) != 0 ||
+		len(h.Findings) != 1+maxPerKind || h.Findings[0].Kind != "pause" {
+		t.Errorf("crashed: %v, history: %+v", crashed, h)
+	}
+	if next.close(dir); new(Record).open(dir) {
+		t.Error("a clean stop counts as a crash")
+	}
+}
+
+func TestSampleFindsAHotKeyAmongMany(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Sampler
+		time.AfterFunc(time.Second, func() {
+			ctx := kv.WithCaller(t.Context(), kv.Caller{User: "web"})
+			for i := range 10 * maxSampled {
+				s.SampleRange(ctx, &kv.Range{Key: fmt.Append(nil, i*min(i%10, 1))}, nil)
+			}
+		})
+		if got := s.sample(); len(got) != maxListed || got[0] != (kv.KeyUse{Key: `"0"`, Operation: "get", Caller: "web", Requests: maxSampled}) {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestWrongClockOfTheAskedMember(t *testing.T) {
+	o := kv.Overview{Leader: 1}
+	for i, days := range []time.Duration{0, -400, -400} {
+		m := kv.Member{ID: kv.MemberID(i + 1), Name: fmt.Sprint("n", i+1)}
+		o.Members = append(o.Members, kv.MemberOverview{Member: m, Report: new(kv.MemberReport), Clock: new(days * 24 * time.Hour)})
+	}
+	if notes := o.Health().Notes; len(notes) != 1 || !strings.HasPrefix(notes[0], "the clock of n1 is 400d ahead") {
+		t.Errorf("%q", notes)
+	}
+}

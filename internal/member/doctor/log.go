@@ -1,0 +1,83 @@
+package doctor
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// The events are the warnings and errors of the member without ignored, and the lines that start like recorded.
+var (
+	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
+	ignored  = []string{"slow request", "a write violates", "a function that observes"} // they are frequent, or can contain keys
+)
+
+// Logger returns a logger that writes to next, records events, and adds the names of members to their IDs.
+func (r *Record) Logger(next *slog.Logger) *slog.Logger { return slog.New(handler{next.Handler(), r}) }
+
+type handler struct {
+	slog.Handler
+	record *Record
+}
+
+func (h handler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo || h.Handler.Enabled(ctx, level)
+}
+
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return handler{h.Handler.WithAttrs(attrs), h.record}
+}
+
+func (h handler) Handle(ctx context.Context, line slog.Record) error {
+	named, details := line.Clone(), ""
+	for a := range line.Attrs {
+		value := a.Value.String()
+		if name := h.record.nameOf(value); name != "" {
+			named.AddAttrs(slog.String(a.Key+"_name", name))
+			value = name
+		}
+		if a.Key != "stack" && a.Key != "panic" {
+			details += ", " + a.Key + ": " + value
+		}
+	}
+	starts := func(prefix string) bool { return strings.HasPrefix(line.Message, prefix) }
+	follows := starts("leader elected") && !strings.Contains(details, "role: leader") // only the winner knows the reason
+	if wanted := slices.ContainsFunc(recorded, starts); wanted && !follows ||
+		line.Level >= slog.LevelWarn && !slices.ContainsFunc(ignored, starts) {
+		h.record.addEvent(line.Message, details, !wanted)
+	}
+	if !h.Handler.Enabled(ctx, line.Level) {
+		return nil
+	}
+	return h.Handler.Handle(ctx, named)
+}
+
+func (r *Record) nameOf(id string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.names[id]
+}
+
+// setMembers also names the members in earlier events. The handler cannot read the member list, because its caller may have locked it.
+func (r *Record) setMembers(members []kv.Member) {
+	names := map[string]string{}
+	var pairs []string
+	for _, m := range members {
+		if id := m.ID.String(); m.Name != "" && len(id) > 8 { // a short ID could be any number
+			names[id], pairs = m.Name, append(pairs, id, m.Name)
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !maps.Equal(names, r.names) {
+		replacer := strings.NewReplacer(pairs...)
+		for i := range r.history.Events {
+			r.history.Events[i].Text = replacer.Replace(r.history.Events[i].Text)
+		}
+	}
+	r.names = names
+}

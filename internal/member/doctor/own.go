@@ -1,0 +1,114 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ownExamination finds the problems that a member can measure alone.
+type ownExamination struct {
+	*Doctor
+	crashed bool
+	seen    streaks
+	changes []uint64               // the count of leader changes at each recent run
+	unread  map[string]kv.Revision // of the slowest watch of each caller, at the previous run
+	all     []kv.Finding
+}
+
+func (e *ownExamination) add(kind, subject, next, format string, args ...any) {
+	e.all = append(e.all, kv.NewFinding(kind, subject, fmt.Sprintf(format, args...), next))
+}
+
+func (e *ownExamination) run(ctx context.Context) []kv.Finding {
+	h := &e.host
+	self := kv.MemberOverview{Member: kv.Member{ID: h.ID, Name: h.Name}}
+	r := h.Reports.ReportOf(ctx, self.Member)
+	self.Report, self.Learner, r.Findings = r, r.Role == kv.LearnerRole, nil
+	if e.all = self.Findings(); e.crashed && r.UpTime < wiring.Linger {
+		e.add("crash", h.Name, "read the end of its previous log, and search the kernel's log for a lack of memory or a reboot",
+			"%s has started after a crash: its previous process ended without a clean stop", h.Name)
+	}
+	if size, free := stats.DiskSpace(h.Dir); size > 0 && free < min(size/10, 1<<30) {
+		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)
+	}
+	e.changes = appendBounded(e.changes, int(wiring.Linger/interval), max(r.Figures.LeaderChanges, 1))
+	if n := e.changes[len(e.changes)-1] - e.changes[0]; n >= 4 {
+		e.add("elections", "", "'concord doctor --events' shows the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
+	}
+	for _, p := range r.Peers {
+		if name := e.nameOf(p.Member.String()); p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond) {
+			e.add("slow_link", name, "check the network between them; for distant members, raise election-timeout",
+				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
+		}
+	}
+	if e.checkWatches(); r.Role == kv.LeaderRole {
+		e.checkState(r.Time)
+	}
+	if s := e.server.Load(); s != nil {
+		e.all = append(e.all, s.Own()...)
+	}
+	return e.seen.confirmed(e.all)
+}
+
+func (e *ownExamination) checkWatches() {
+	const stuckLag, maxLag = 100, 10_000
+	before := e.unread
+	e.unread = map[string]kv.Revision{}
+	for caller, w := range e.host.Watches.Lags() { // the order has no effect
+		if e.unread[caller] = w.From; w.Revisions >= maxLag || w.Revisions >= stuckLag && before[caller] == w.From {
+			e.add("watch_lag", caller, "check whether this program still reads its events", "a watch of %s from %s is %d revisions behind on %s",
+				caller, w.Address, w.Revisions, e.host.Name)
+		}
+	}
+}
+
+func (e *ownExamination) checkState(clusterTime kv.Time) {
+	for name, left := range e.host.Machine.AuthTables().Expiring(clusterTime, now()) { // the order has no effect
+		e.add("token_expiring", "token:"+name, "if a program still needs it, give it a new token",
+			"the token %s expires in %s", name, kv.FormatDuration(time.Duration(left)*time.Millisecond))
+	}
+	for _, q := range e.host.Machine.Quotas() {
+		if q.Used() >= 0.95 {
+			e.add("quota", q.Prefix, "delete keys, or raise the quota", "the prefix %q uses %.0f %% of its quota", q.Prefix, 100*q.Used())
+			e.all[len(e.all)-1].Key = q.Prefix
+		}
+	}
+}
+
+// watchPauses measures how late a timer fires. It reports one long pause, or many short ones.
+func (d *Doctor) watchPauses(ctx context.Context) {
+	const step, short, long, samples = time.Second / 4, 100 * time.Millisecond, time.Second, 40
+	var recent []time.Duration
+	var reported time.Time
+	var worst time.Duration
+	for before := time.Now(); sleep(ctx, step); before = time.Now() {
+		late, sum := time.Since(before)-step, time.Duration(0)
+		if late < short {
+			late = 0
+		}
+		recent = appendBounded(recent, samples, late)
+		for _, pause := range recent {
+			sum += pause
+		}
+		if late < long && (late == 0 || sum < 2*long) {
+			if worst > 0 && time.Since(reported) > wiring.Linger {
+				worst = 0
+				d.publish("pauses", nil)
+			}
+			continue
+		}
+		if worst == 0 || late >= long {
+			d.host.Log.Warn("this process did not run: it was paused, or had no CPU time", "for", sum.Round(short))
+		}
+		reported, worst = time.Now(), max(worst, sum.Round(short))
+		f := kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst),
+			"check the CPU limit, the load and the swapping of its machine, and whether something suspends it")
+		f.Began = before.UnixMilli()
+		d.publish("pauses", []kv.Finding{f})
+	}
+}

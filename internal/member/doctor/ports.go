@@ -1,0 +1,103 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ports connects to the ports of the other members.
+type ports struct {
+	*Doctor
+	// opened contains the kinds of ports that were reachable at some member. A firewall can close the others on purpose.
+	opened sync.Map
+}
+
+func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
+	p, last := &ports{Doctor: d}, time.Now().Add(-3*interval)
+	var seen streaks
+	return func(ctx context.Context) []kv.Finding {
+		if d.host.Transport == nil || d.server.Load() == nil || d.host.Reports.Status().Role == kv.LearnerRole {
+			return nil
+		}
+		due := len(seen) > 0 || time.Since(last) > 5*interval
+		if due {
+			last = time.Now()
+		}
+		members, peers := d.host.Machine.Members(), d.host.Transport.Peers()
+		found := make([][]kv.Finding, len(members))
+		var group sync.WaitGroup
+		for i, m := range members {
+			switch k := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID }); {
+			case k < 0:
+			case !peers[k].Connected:
+				group.Go(func() { found[i] = p.ofAbsent(ctx, m) })
+			case due:
+				group.Go(func() {
+					found[i] = append(p.ofPresent(ctx, m, "client", m.ClientAddrs...), p.ofPresent(ctx, m, "gossip", d.host.GossipAddr(m.ID))...)
+				})
+			}
+		}
+		group.Wait()
+		return seen.confirmed(slices.Concat(found...))
+	}
+}
+
+var errNoAddress = errors.New("no TCP address")
+
+// connect returns nil if one of the addresses accepts a connection.
+func connect(ctx context.Context, addrs []string) error {
+	failure := errNoAddress
+	for _, addr := range addrs {
+		addr = strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://")
+		if addr == "" || strings.HasPrefix(addr, "unix:") || strings.Contains(addr, "/") {
+			continue
+		}
+		conn, err := (&net.Dialer{Timeout: 3 * interval / 4}).DialContext(ctx, "tcp", addr)
+		if failure = err; err == nil {
+			return conn.Close()
+		}
+	}
+	return failure
+}
+
+func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
+	return []kv.Finding{kv.NewFinding(port+"_port", m.Name,
+		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, p.host.Name, port, err), "open this port in the firewall")}
+}
+
+func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs ...string) []kv.Finding {
+	if err := connect(ctx, addrs); err == nil {
+		p.opened.Store(port, true)
+	} else if _, expected := p.opened.Load(port); expected && !errors.Is(err, errNoAddress) {
+		return p.closed(m, port, err)
+	}
+	return nil
+}
+
+// ofAbsent tells a stopped member from a closed port and from a paused process, whose kernel still accepts connections.
+func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
+	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
+	case err == nil && p.host.Reports.IsSilent(ctx, m):
+		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
+			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check the MTU of its link")}
+	case err != nil && !errors.Is(err, errNoAddress) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
+		return p.closed(m, "peer", err)
+	}
+	return nil
+}
+
+// sharesAddress reports whether another member can accept the connections to a client address of m, as with a load balancer.
+func (p *ports) sharesAddress(m kv.Member) bool {
+	return slices.ContainsFunc(p.host.Machine.Members(), func(other kv.Member) bool {
+		return other.ID != m.ID && slices.ContainsFunc(other.ClientAddrs, func(addr string) bool { return slices.Contains(m.ClientAddrs, addr) })
+	})
+}

@@ -1,0 +1,113 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/events"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	sampleTime                           = 3 * time.Second
+	maxSampled, maxListed, maxSampledKey = 4096, 30, 1024
+)
+
+// Sampler counts the keys in the requests of clients while an administrator asks for them.
+type Sampler struct {
+	active atomic.Pointer[sample]
+}
+
+type sample struct {
+	done chan struct{}
+	mu   sync.Mutex
+	uses map[kv.KeyUse][2]int64 // requests and bytes
+}
+
+// SampleRange counts a read.
+func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyValue) {
+	if active := s.active.Load(); active != nil {
+		bytes := 0
+		for i := range result {
+			bytes += len(result[i].Value)
+		}
+		active.add(ctx, kv.OpRange, r.Key, r.End, bytes)
+	}
+}
+
+// SampleTxn counts the operations of a transaction.
+func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn) {
+	if active := s.active.Load(); active != nil {
+		for i := range t.Success {
+			switch op := &t.Success[i]; op.Kind {
+			case kv.OpRange:
+				s.SampleRange(ctx, op.Range, nil)
+			case kv.OpTxn:
+				s.SampleTxn(ctx, op.Txn)
+			default:
+				active.add(ctx, op.Kind, op.Key, nil, len(op.Value))
+			}
+		}
+	}
+}
+
+func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes int) {
+	use := kv.KeyUse{Operation: cmp.Or(map[kv.OpKind]string{kv.OpRange: "get", kv.OpDelete: "delete"}[kind], "put")}
+	if use.Caller, use.Address = events.ClientOf(ctx); use.Caller == "" {
+		return
+	}
+	if len(end) > 0 {
+		use.Operation = "list"
+	}
+	if len(key) <= maxSampledKey { // the permission for a part says nothing about the key
+		use.Key = strconv.Quote(string(key))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for least := int64(1); len(s.uses) >= maxSampled; least *= 2 {
+		maps.DeleteFunc(s.uses, func(_ kv.KeyUse, n [2]int64) bool { return n[0] <= least })
+	}
+	s.uses[use] = [2]int64{s.uses[use][0] + 1, s.uses[use][1] + int64(bytes)}
+}
+
+// sample starts a sample, or shares the one that is running.
+func (s *Sampler) sample() (uses []kv.KeyUse) {
+	active := s.active.Load()
+	for ; active == nil; active = s.active.Load() {
+		if own := (&sample{done: make(chan struct{}), uses: map[kv.KeyUse][2]int64{}}); s.active.CompareAndSwap(nil, own) {
+			time.AfterFunc(sampleTime, func() {
+				s.active.Store(nil)
+				close(own.done)
+			})
+		}
+	}
+	<-active.done
+	active.mu.Lock()
+	defer active.mu.Unlock()
+	for use, n := range active.uses { // mostUsed sorts them
+		use.Requests, use.Bytes = n[0], n[1]
+		uses = append(uses, use)
+	}
+	return mostUsed(uses)
+}
+
+// mostUsed adds up equal uses, and returns the most expensive ones. 4 KiB cost about as much as a request.
+func mostUsed(all []kv.KeyUse) []kv.KeyUse {
+	sums := map[kv.KeyUse]kv.KeyUse{}
+	for _, use := range all {
+		id := use
+		id.Requests, id.Bytes = 0, 0
+		use.Requests, use.Bytes = use.Requests+sums[id].Requests, use.Bytes+sums[id].Bytes
+		sums[id] = use
+	}
+	all = slices.SortedFunc(maps.Values(sums), func(a, b kv.KeyUse) int {
+		return cmp.Or(cmp.Compare(b.Requests+b.Bytes>>12, a.Requests+a.Bytes>>12), cmp.Compare(a.Key, b.Key))
+	})
+	return all[:min(len(all), maxListed)]
+}

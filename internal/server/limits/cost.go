@@ -1,0 +1,157 @@
+package limits
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// largeResponse is above the pages of Concord's clients. Several of them, or one of largeTotal, are a finding.
+	largeResponse, largeTotal = 6 << 20, 20 << 20
+	maxAddresses              = 4
+)
+
+// cost contains the details of a caller.
+type cost struct {
+	nanos, bytes atomic.Int64
+	// origins contains recent connections, at the position of their ID.
+	origins  [maxAddresses]atomic.Pointer[gate.Origin]
+	lastSlow logTime
+
+	mu       sync.Mutex
+	refusals map[string]int64
+}
+
+// noteOrigin replaces a known connection only rarely, because a write in each request would be slow.
+func (s sender) noteOrigin(requests int64) {
+	slot := &s.origins[s.from.Conn%maxAddresses]
+	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
+		slot.Store(new(s.from))
+	}
+}
+
+func (s sender) address() string { return addressOfPeer(s.from.Addr).String() }
+
+// describe returns the caller with its address.
+func (s sender) describe() string {
+	if strings.HasPrefix(s.name, addressPrefix) {
+		return "a client at " + s.address()
+	}
+	return s.name + " at " + s.address()
+}
+
+// report adds the current totals to the last measurement, which can be nil.
+func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
+	r := *cmp.Or(measured, new(kv.CallerCost))
+	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
+	for i := range c.origins {
+		if from := c.origins[i].Load(); from != nil {
+			r.Addresses = append(r.Addresses, addressOfPeer(from.Addr).String())
+		}
+	}
+	slices.Sort(r.Addresses)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.Addresses, r.Refusals = slices.Compact(r.Addresses), maps.Clone(c.refusals)
+	return &r
+}
+
+func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCost {
+	before = cmp.Or(before, new(kv.CallerCost))
+	r := &kv.CallerCost{Seconds: time.Duration(c.nanos.Load()).Seconds(), Bytes: c.bytes.Load()}
+	r.SecondsRate, r.BytesRate = (r.Seconds-before.Seconds)/passed.Seconds(), float64(r.Bytes-before.Bytes)/passed.Seconds()
+	return r
+}
+
+// clock is faster than [time.Now].
+func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
+
+// charge records a request that does not wait for another client.
+func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
+	if s.nanos.Add(int64(took)); bytes > 0 {
+		s.bytes.Add(bytes)
+	}
+	if bytes >= largeResponse {
+		l.episodes.add("large_reads", s.name, "", bytes, func(e *episode) bool {
+			e.Problem = fmt.Sprintf("%s has read %d MiB in %d large responses; the last one took %v",
+				s.describe(), e.sum>>20, e.count, took.Round(time.Millisecond))
+			e.Next = "let it read in pages or use a watch; 'concord doctor --keys' shows the keys"
+			return e.sum >= largeTotal
+		})
+	}
+	if l.slowAfter == 0 || took < l.slowAfter {
+		return
+	}
+	l.opts.Doctor.RecordSlow(kv.SlowRequest{
+		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
+	})
+	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
+		e.Problem = fmt.Sprintf("%d requests took more than %v, the last one of %s", e.count, l.slowAfter, s.describe())
+		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
+		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
+	})
+	if s.lastSlow.due() && l.mayLog() {
+		l.log.Warn("slow response", "caller", s.name, "remote", s.address(), "method", method, "took", took, "bytes", bytes)
+	}
+}
+
+// dataBytes returns the size of the keys and values in a response.
+func dataBytes(response any) (bytes int64) {
+	switch r := response.(type) {
+	case *pb.RangeResponse:
+		for _, pair := range r.GetKvs() {
+			bytes += int64(len(pair.GetKey()) + len(pair.GetValue()))
+		}
+	case *pb.TxnResponse:
+		for _, op := range r.GetResponses() {
+			bytes += dataBytes(op.GetResponseRange()) + dataBytes(op.GetResponseTxn())
+		}
+	case *pb.RangeStreamResponse:
+		return dataBytes(r.GetRangeResponse())
+	case interface{ Size() int }:
+		return int64(r.Size())
+	}
+	return bytes
+}
+
+// meteredPaths lists the HTTP requests for keys. Others can wait for a long time on purpose.
+var meteredPaths = []string{"/v1/keys", "/v1/txn", "/v1/history", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/kv/deleterange"}
+
+// MeterHTTP serves a request, and charges its caller the size of the response and the time until its first byte.
+func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Request, c gate.Client) {
+	i := slices.IndexFunc(meteredPaths, func(path string) bool { return strings.HasPrefix(r.URL.Path, path) })
+	if i < 0 || strings.Contains(r.URL.RawQuery, "wait=") || r.Header.Get("Upgrade") != "" {
+		next.ServeHTTP(w, r)
+		return
+	}
+	m := &meteredWriter{ResponseWriter: w, began: time.Now()}
+	next.ServeHTTP(m, r)
+	l.charge(l.recognize(c), fmt.Sprintf("%.7s %s", r.Method, meteredPaths[i]), cmp.Or(m.took, time.Since(m.began)), m.bytes)
+}
+
+type meteredWriter struct {
+	http.ResponseWriter
+	began time.Time
+	took  time.Duration
+	bytes int64
+}
+
+func (w *meteredWriter) Write(p []byte) (int, error) {
+	w.took, w.bytes = cmp.Or(w.took, time.Since(w.began)), w.bytes+int64(len(p))
+	return w.ResponseWriter.Write(p)
+}
+
+// Unwrap is for [http.ResponseController].
+func (w *meteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,150 @@
+package limits
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// maxEpisodes limits the memory for a flood from many addresses.
+const maxEpisodes = 256
+
+// episode is a series of similar occurrences without a pause of [wiring.Linger].
+type episode struct {
+	kv.Finding
+	first, last time.Time
+	count, sum  int64
+	matters     bool
+}
+
+// lasts tells a program that keeps failing from a person who has mistyped a command.
+func (e *episode) lasts() bool {
+	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
+}
+
+type episodes struct {
+	mu  sync.Mutex
+	all map[[3]string]*episode
+}
+
+// add counts an occurrence. describe sets the texts, and reports whether the episode is a finding.
+func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id, now := [3]string{kind, subject, reason}, time.Now()
+	if s.all[id] == nil && len(s.all) >= maxEpisodes { // the rest shares one episode
+		id = [3]string{kind}
+	}
+	e := s.all[id]
+	if e == nil {
+		e = &episode{Finding: kv.NewFinding(kind, id[1], "", ""), first: now}
+		e.Began, s.all[id] = now.UnixMilli(), e
+	}
+	e.last, e.count, e.sum = now, e.count+1, e.sum+amount
+	if e.matters = describe(e); id[1] != subject {
+		e.Problem = "many further callers count together: " + e.Problem
+	}
+}
+
+// Findings returns the problems of the callers, the most frequent first.
+func (l *Limits) Findings() (found []kv.Finding) {
+	s := &l.episodes
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.all, func(_ [3]string, e *episode) bool { return time.Since(e.last) > wiring.Linger })
+	for _, e := range slices.SortedFunc(maps.Values(s.all), func(a, b *episode) int { return cmp.Compare(b.count, a.count) }) {
+		if e.matters {
+			found = append(found, e.Finding)
+		}
+	}
+	return found
+}
+
+// refusalTexts contains the cause and the next step. The errors themselves can contain keys.
+var refusalTexts = []struct {
+	err         error
+	cause, next string
+}{
+	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations"},
+	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
+	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
+	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
+	{kv.ErrTokenSuspended, "the token is suspended", "stop the program, or run 'concord token resume'"},
+	{kv.ErrSchemaViolation, "the values violate a schema", "'concord doctor --keys' shows the keys"},
+	{kv.ErrQuotaExceeded, "a quota is reached", "'concord quota ls' shows the prefix"},
+	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
+}
+
+// Failed records the error of a request that was admitted. It ignores errors that are no refusals.
+func (l *Limits) Failed(c gate.Client, err error) {
+	if kv.CodeOf(err) == kv.ResourceExhausted {
+		_ = l.reject(l.recognize(c), err)
+	} else {
+		l.refuse(l.recognize(c), c.Token, err)
+	}
+}
+
+// failedCall is like Failed for a status of gRPC.
+func (l *Limits) failedCall(c gate.Client, err error) {
+	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
+	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) { // the admission has counted these
+		l.Failed(c, cause)
+	}
+}
+
+func (l *Limits) refuse(s sender, token string, err error) {
+	described, _ := wire.ErrorOf(err)
+	var cause, next string
+	if kv.CodeOf(err) == kv.ResourceExhausted {
+		cause, next = "a limit is reached ("+described.Reason+")", "'concord top --callers' shows its load and its limits"
+	}
+	for _, t := range refusalTexts {
+		if errors.Is(err, t.err) {
+			cause, next = t.cause, t.next
+		}
+	}
+	if cause == "" {
+		return
+	}
+	f := kv.Finding{Kind: "refusals", Subject: s.name, Problem: cause, Next: next}
+	if errors.Is(err, kv.ErrInvalidAuthToken) && l.opts.Doctor != nil {
+		if e := l.opts.Doctor.InvalidToken(token, addressOfPeer(s.from.Addr).ip); e != nil {
+			f.Kind, f.Subject, f.Next = "token_expired", "token:"+cmp.Or(e.Name, e.ID), "give the program a new token"
+			f.Problem, described.Reason = f.Subject+" expired at "+time.UnixMilli(e.Deadline).UTC().Format(time.RFC3339), "TOKEN_EXPIRED"
+		}
+	}
+	if l.countRefusal(s, "requests", described.Reason, f); s.lastRejection.due() && l.mayLog() {
+		l.log.Warn("refused a request", "caller", s.name, "remote", s.address(), "cause", f.Problem)
+	}
+}
+
+// RefusedConnection records a connection that a limit or its TLS handshake has ended.
+func (l *Limits) RefusedConnection(from net.Addr, cause, next string) {
+	s := l.recognize(gate.Client{Origin: gate.Origin{Addr: from}})
+	l.countRefusal(s, "connections", "CONNECTION", kv.Finding{Kind: "refusals", Subject: s.name, Problem: cause, Next: next})
+}
+
+func (l *Limits) countRefusal(s sender, what, reason string, f kv.Finding) {
+	s.mu.Lock()
+	if s.refusals == nil {
+		s.refusals = map[string]int64{}
+	}
+	s.refusals[reason]++
+	s.mu.Unlock()
+	l.episodes.add(f.Kind, f.Subject, reason, 0, func(e *episode) bool {
+		e.Problem, e.Next = fmt.Sprintf("%s of %s are refused, %d so far: %s", what, s.describe(), e.count, f.Problem), f.Next
+		return e.lasts() || f.Kind == "token_expired"
+	})
+}

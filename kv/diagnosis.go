@@ -1,0 +1,130 @@
+package kv
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Finding is a problem that a member has measured. Times are in milliseconds since 1970.
+type Finding struct {
+	Kind     string `json:"kind" doc:"A constant such as disk_space."`
+	Severity string `json:"severity" doc:"critical, warning or info."`
+	Subject  string `json:"subject" doc:"The member, caller, service or queue; empty for the cluster."`
+	Problem  string `json:"problem" doc:"What was measured."`
+	Next     string `json:"next" doc:"The next step."`
+	Began    int64  `json:"began_ms,omitempty" doc:"The first measurement, in milliseconds since 1970."`
+	Ended    int64  `json:"ended_ms,omitempty" doc:"Missing while the problem lasts."`
+	// Key is a key that a caller must be able to read to learn the subject.
+	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
+}
+
+// The values of [Finding.Severity].
+const (
+	SeverityCritical = "critical"
+	SeverityWarning  = "warning"
+	SeverityInfo     = "info"
+)
+
+// findingKinds is sorted by severity, and then has causes before their effects. Each severity follows its kinds.
+var findingKinds = strings.Fields(`
+	lost_writes data_mismatch cluster_conflict other_secret member_failed disk_space disk_writes memory alarm crash pause peer_port
+	unresponsive no_majority member_fault member_down link leader critical
+	clock certificate client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
+	quota disk_low gossip_port healed keys duplicate_name zones learner behind no_report elections slow_requests settings warning
+	copy versions token_expiring service_gone info`)
+
+// rankOf treats the unknown kinds of a newer member as warnings.
+func rankOf(kind string) int {
+	if i := slices.Index(findingKinds, kind); i >= 0 {
+		return i
+	}
+	return slices.Index(findingKinds, SeverityWarning)
+}
+
+// NewFinding returns a finding with the severity of its kind.
+func NewFinding(kind, subject, problem, next string) Finding {
+	rest := findingKinds[rankOf(kind):]
+	i := slices.IndexFunc(rest, func(s string) bool { return s == SeverityCritical || s == SeverityWarning || s == SeverityInfo })
+	return Finding{Kind: kind, Severity: rest[i], Subject: subject, Problem: problem, Next: next}
+}
+
+// String returns the problem and the next step.
+func (f Finding) String() string { return strings.TrimSuffix(f.Problem+"; "+f.Next, "; ") }
+
+// MergeFindings returns one finding for each kind and subject, the worst first. Of two findings of one kind, the one that more
+// members have measured is first.
+func MergeFindings(all []Finding) (merged []Finding) {
+	index, reports := map[[2]string]int{}, map[[2]string]int{}
+	id := func(f Finding) [2]string { return [2]string{f.Kind, f.Subject} }
+	for _, f := range all {
+		if reports[id(f)]++; reports[id(f)] == 1 {
+			index[id(f)], merged = len(merged), append(merged, f)
+			continue
+		}
+		m := &merged[index[id(f)]]
+		began := min(cmp.Or(m.Began, f.Began), cmp.Or(f.Began, m.Began))
+		if m.Ended != 0 && (f.Ended == 0 || f.Ended > m.Ended) {
+			*m = f
+		}
+		m.Began = began
+	}
+	slices.SortStableFunc(merged, func(a, b Finding) int { return cmp.Or(rankOf(a.Kind)-rankOf(b.Kind), reports[id(b)]-reports[id(a)]) })
+	return merged
+}
+
+// DiagnosisRequest selects the parts of a [Diagnosis].
+type DiagnosisRequest struct {
+	// Since adds the events, the slow requests and the ended findings of this time.
+	Since time.Duration
+	// Keys samples the requests for three seconds. Files takes as long.
+	Keys, Files bool
+}
+
+// Diagnosis describes the problems of a cluster.
+type Diagnosis struct {
+	Summary  string         `json:"summary" doc:"The first line of the status."`
+	Serving  bool           `json:"serving"`
+	Findings []Finding      `json:"findings" doc:"The worst first."`
+	Missing  []string       `json:"missing_members" doc:"The members that could not be asked, each with the reason."`
+	Events   []ClusterEvent `json:"events,omitempty" doc:"The oldest first."`
+	Slow     []SlowRequest  `json:"slow_requests,omitempty" doc:"The oldest first."`
+	Keys     []KeyUse       `json:"keys,omitempty" doc:"The most used first."`
+	Files    []MemberFile   `json:"files,omitempty"`
+}
+
+// ClusterEvent is an entry in the record of a member.
+type ClusterEvent struct {
+	Time   int64  `json:"time_ms" doc:"In milliseconds since 1970."`
+	Member string `json:"member"`
+	Text   string `json:"text"`
+}
+
+// SlowRequest is a request whose response was not ready within the threshold of its member.
+type SlowRequest struct {
+	Time    int64  `json:"time_ms" doc:"In milliseconds since 1970."`
+	Member  string `json:"member"`
+	Caller  string `json:"caller"`
+	Address string `json:"address"`
+	Method  string `json:"method"`
+	Millis  int64  `json:"duration_ms"`
+	Bytes   int64  `json:"bytes" doc:"The size of the response."`
+}
+
+// KeyUse counts the sampled requests of one client for one key, or for the ranges that start at it.
+type KeyUse struct {
+	Key       string `json:"key" doc:"In quotes, with the escapes of Go; empty if the caller may not read it."`
+	Operation string `json:"operation" doc:"get, list, put or delete."`
+	Caller    string `json:"caller"`
+	Address   string `json:"address"`
+	Requests  int64  `json:"requests"`
+	Bytes     int64  `json:"bytes" doc:"The size of the values."`
+}
+
+// MemberFile is a file for a bug report.
+type MemberFile struct {
+	Member string `json:"member"`
+	Name   string `json:"name"`
+	Base64 string `json:"base64"`
+}

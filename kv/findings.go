@@ -1,0 +1,160 @@
+package kv
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const linkAdvice = "check the firewall and the MTU between the peer addresses of these members"
+
+// maxClockOffset is far above the error of NTP, and far below the tolerance of certificates.
+const maxClockOffset = 5 * time.Second
+
+type findings []Finding
+
+func (all *findings) add(kind, subject, next, format string, args ...any) {
+	*all = append(*all, NewFinding(kind, subject, fmt.Sprintf(format, args...), next))
+}
+
+// Findings returns the problems in o, the worst first. [Overview.Health] describes the same problems.
+func (o *Overview) Findings() []Finding {
+	all, h := findings(o.details()), o.Health()
+	if !h.Serving() || h.Unknown {
+		kind := "leader"
+		if h.Up <= h.Voters/2 && !o.Commits {
+			kind = "no_majority"
+		}
+		all.add(kind, "", h.Next, "%s", h.Summary)
+	}
+	for i := range o.Members {
+		m := &o.Members[i]
+		explained := slices.ContainsFunc(all, func(f Finding) bool { return f.Subject == m.Label() && rankOf(f.Kind) < rankOf("no_majority") })
+		if m.Learner || m.votes() || explained {
+			continue
+		}
+		kind, evidence := "member_down", " ("+strings.ReplaceAll(m.Err, "\n", "; ")+")"
+		if m.Failure != "" {
+			kind, evidence = "member_failed", ""
+		} else if m.Up() {
+			kind, evidence = "member_fault", ""
+		}
+		all.add(kind, m.Label(), repairAdvice([]*MemberOverview{m}), "%s %s%s", m.Label(), silence(m), evidence)
+	}
+	if links := o.brokenLinks(false); len(links) > 0 {
+		all.add("link", "", linkAdvice, "%s", strings.Join(links, "; "))
+	}
+	return MergeFindings(all)
+}
+
+// details returns the findings that the summary of [Overview.Health] does not contain.
+func (o *Overview) details() []Finding {
+	all := slices.Concat(o.dataFindings(), o.keyFindings(), o.clockFindings())
+	if links := o.brokenLinks(true); len(links) > 0 {
+		all.add("learner", "", linkAdvice, "%s", strings.Join(links, "; "))
+	}
+	var versions []string
+	for i := range o.Members {
+		m := &o.Members[i]
+		if all = append(all, m.Findings()...); m.Report == nil {
+			continue
+		}
+		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {
+			all.add("duplicate_name", m.Name, "restart one of them with another name", "two running members have the name %s", m.Name)
+		}
+		if v := m.Report.Version; !slices.Contains(versions, v) {
+			versions = append(versions, v)
+		}
+	}
+	if len(versions) > 1 {
+		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
+	}
+	return MergeFindings(all)
+}
+
+// Findings returns the problems that need no comparison with other members.
+func (m *MemberOverview) Findings() []Finding {
+	var all findings
+	name, r := m.Label(), m.Report
+	switch {
+	case r == nil && m.Connected && m.Failure == "":
+		all.add("no_report", name, "check its peer port and its load", "%s is connected but does not respond: %s", name, m.Err)
+	case r != nil && r.Copy != nil:
+		all.add("copy", name, "", "%s is %v", name, r.Copy)
+	case m.Learner && (r == nil || m.Unacknowledged):
+		all.add("learner", name, "repair or remove it", "learner %s %s", name, silence(m))
+	}
+	if r == nil {
+		return all
+	}
+	if r.DiskFull {
+		all.add("disk_space", name, "free disk space", "the disk of %s is full, so it rejects puts", name)
+	} else if r.DiskStalled {
+		all.add("disk_writes", name, "find the cause or replace the disk", "the disk of %s does not finish its writes", name)
+	}
+	next := "delete keys or raise the limit"
+	if r.MemoryBytes < r.MemoryUsed/4 {
+		next = fmt.Sprintf("the keys use only %d of %d MiB, so check the rest of the process, or raise the limit",
+			r.MemoryBytes>>20, r.MemoryUsed>>20)
+	}
+	if r.MemoryFull && m.Learner {
+		all.add("memory", name, next, "the memory limit of learner %s is reached, so it is not ready and gets no vote", name)
+	} else if r.MemoryFull {
+		all.add("memory", name, next, "the memory limit of %s is reached, so writes that add data are rejected", name)
+	}
+	for _, c := range r.Wrong {
+		if c.Name != "caught_up" && c.Name != "memory" && (c.Name != "disk_writes" || !r.DiskFull) {
+			all.add(c.Name, name, c.Next, "%s: %s", name, c.Reason)
+		}
+	}
+	if m.Behind > slowAge || m.Lag > slowEntries {
+		all.add("behind", name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
+			name, m.Lag, m.Behind.Round(100*time.Millisecond))
+	}
+	return append(all, r.Findings...)
+}
+
+func (o *Overview) dataFindings() (all findings) {
+	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
+	// The member that differs then has the better data, and its condition says so.
+	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
+	for _, a := range o.Alarms {
+		subject := "the cluster"
+		if a.Member != 0 {
+			subject = o.label(a.Member)
+		}
+		if a.Type != AlarmDataMismatch {
+			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm with 'concord alarm clear'",
+				"alarm %v was raised for %s", a.Type, subject)
+		} else if !lostWrites {
+			all.add("data_mismatch", subject, "if another voter has returned to an old copy of its disk, only this member has the writes "+
+				"since then, so copy its data directory; then stop it and "+rejoin,
+				"%s is quarantined because its data differs from that of a majority", subject)
+		}
+	}
+	if a, b := o.differing(); a != nil && !lostWrites {
+		all.add("data_mismatch", "", "stop the member with the wrong data and "+rejoin,
+			"the data of %s and %s differs after entry %d", a.Label(), b.Label(), a.Report.Applied)
+	}
+	return all
+}
+
+// clockFindings compares each clock with the median.
+func (o *Overview) clockFindings() (all findings) {
+	known := slices.DeleteFunc(slices.Clone(o.Members), func(m MemberOverview) bool { return m.Clock == nil })
+	slices.SortStableFunc(known, func(a, b MemberOverview) int { return cmp.Compare(*a.Clock, *b.Clock) })
+	for _, m := range known {
+		median, direction := &known[len(known)/2], "ahead of"
+		offset := *m.Clock - *median.Clock
+		if offset < 0 {
+			direction = "behind"
+		}
+		if offset.Abs() > maxClockOffset {
+			all.add("clock", m.Label(), "synchronize the clocks with NTP", "the clock of %s is %s %s that of %s",
+				m.Label(), FormatDuration(offset.Abs().Round(time.Second)), direction, median.Label())
+		}
+	}
+	return all
+}
