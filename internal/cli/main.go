@@ -39,9 +39,6 @@ func Main() int {
 	root := newRootFor(args, std)
 	cmd, _, _ := root.Find(args) // execute reports an unknown command
 	if cmdutil.Has(cmd, cmdutil.RunsMembers) {
-		if !cmdutil.Has(cmd, cmdutil.Temporary) {
-			daemon.IncreaseTimerSlack() // first, because it may execute the program again
-		}
 		daemon.TuneRuntime()
 		std, flush = daemon.MemberOutput()
 		root = newRootFor(args, std)

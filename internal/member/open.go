@@ -262,7 +262,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if err := checkComplete(n.wal, n.snapshots); err != nil {
 		return n.dataLossError(err)
 	}
-	n.machine = machine.New(machine.Options{ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix})
+	n.machine = machine.New(machine.Options{
+		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
+	})
 	n.onClose("machine", func() error { n.machine.Close(); return nil })
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
@@ -313,6 +315,13 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return err
 	}
 	return n.openContacts(id)
+}
+
+// awaitViews gives a snapshot or a backup of the old state time to finish.
+func awaitViews(closed func() bool) {
+	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
+		<-time.After(10 * time.Millisecond)
+	}
 }
 
 // checkComplete returns an error if the log or the snapshots are missing. A member without its log

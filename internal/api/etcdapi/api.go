@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"time"
 
@@ -70,6 +71,9 @@ func (o Options) withDefaults() Options {
 
 // API implements the services. All methods are safe for concurrent use.
 type API struct {
+	// largeReads has an element for each large response that is being built. Half of the CPU cores remain for small requests.
+	largeReads chan struct{}
+
 	// Set by New, then read only.
 	store        kv.Store // adds the caller to each call
 	gate         *gate.Gate
@@ -97,7 +101,8 @@ type API struct {
 func New(g *gate.Gate, o Options) *API {
 	cfg := g.Config()
 	a := &API{
-		gate: g, store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, stopped: g.Stopping(), opts: o.withDefaults(),
+		largeReads: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		gate:       g, store: authorStore{g.Store(CredentialsOf), cfg.Capabilities.Auth}, stopped: g.Stopping(), opts: o.withDefaults(),
 		cluster: cfg.Cluster, caps: cfg.Capabilities, identity: cfg.Capabilities.Identity, limits: cfg.Limits, callerLimits: cfg.CallerLimits,
 	}
 	if a.identity == nil {

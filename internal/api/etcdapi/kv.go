@@ -24,9 +24,11 @@ const sizeSlack = 64
 
 // rangeReply combines a response, its header and its memory reservation in one allocation.
 type rangeReply struct {
-	resp   pb.RangeResponse
-	header pb.ResponseHeader
-	memory gate.ResultMemory
+	turns   chan struct{} // API.largeReads
+	hasTurn bool
+	resp    pb.RangeResponse
+	header  pb.ResponseHeader
+	memory  gate.ResultMemory
 }
 
 // Range returns keys.
@@ -48,15 +50,19 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if x != nil && x.Level != nil {
 		q.Level = kv.ReadLevel(min(*x.Level, 255))
 	}
-	reply := &rangeReply{memory: s.resultMemory(ctx)}
-	q.Reserve = reply.memory.Reserve
-	res, err := readResult(&reply.memory, func() (kv.RangeResult, error) { return s.store.Range(ctx, q) })
+	reply := &rangeReply{memory: s.resultMemory(ctx), turns: s.largeReads}
+	defer reply.endTurn()
+	res, err := reply.read(ctx, s.store, q)
 	if err != nil {
 		return nil, err
 	}
 	finishRange(r, &res, x.GetWanted())
 	resp := &reply.resp
-	resp.Kvs, resp.More, resp.Count = fromKVs(res.KVs, x.GetWanted()), res.More, res.Count
+	if resp.More, resp.Count = res.More, res.Count; reply.hasTurn && len(res.KVs) >= manyKeys {
+		resp.ProtoReflect().SetUnknown(encodeKVs(res.KVs, x.GetWanted()))
+	} else {
+		resp.Kvs = fromKVs(res.KVs, x.GetWanted())
+	}
 	resp.Header = &reply.header
 	s.fillHeader(resp.Header, res.Header, x.GetWanted())
 	s.releaseAfter(&reply.memory, resp)

@@ -11,6 +11,7 @@ import (
 	"runtime/metrics"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/wakeup"
@@ -62,13 +63,12 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 		return
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	adjustGCPercent := gcPercentAdjuster()
-	var adjusted time.Time
+	var adjusting sync.WaitGroup
+	defer adjusting.Wait()
+	if os.Getenv("GOGC") == "" {
+		adjusting.Go(func() { adjustGCPercent(ctx) })
+	}
 	for last := int64(math.MaxInt64); ; {
-		if time.Since(adjusted) >= heapLimitInterval-heapLimitInterval/16 { // the timer can end slightly early
-			adjustGCPercent()
-			adjusted = time.Now()
-		}
 		state := stateBytes()
 		heap := heapLimit(limit, state)
 		if change := last - heap; max(change, -change) >= limit/heapLimitStep {
@@ -97,38 +97,38 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// GOGC is lowered only if at least minGarbage bytes can be allocated between garbage collections.
-const minGarbage = 32 << 20
+// minGarbage is the number of bytes that can always be allocated between two garbage collections.
+const minGarbage = 16 << 20
 
-// gcPercentFor chooses GOGC from the values 100, 200 and gcPercent. It returns the lowest value
-// that causes at most one garbage collection per heapLimitInterval. The parameter allocated is the
-// number of bytes that were allocated in the last interval. If GOGC were always gcPercent, the heap
-// of a member with many idle connections would grow to five times the size that they need.
-func gcPercentFor(inUse, allocated uint64) int {
-	for _, percent := range [...]uint64{100, 200} {
-		if inUse*percent/100 >= max(allocated, minGarbage) {
+// gcPercentFor returns the lowest value of GOGC at which the garbage collector is cheap. Its work is the memory that it scans, which
+// excludes the buffers of large responses. One collection per second is cheap too; allocated is the bytes of the last second.
+func gcPercentFor(inUse, scanned, allocated uint64) int {
+	for _, percent := range [...]uint64{25, 50, 100, 200} {
+		if inUse*percent/100 >= max(min(allocated, scanned*gcPercent/100), scanned, minGarbage) {
 			return int(percent)
 		}
 	}
 	return gcPercent
 }
 
-// gcPercentAdjuster returns a function that updates GOGC with gcPercentFor. Call that function once
-// per heapLimitInterval. The environment variable GOGC takes precedence.
-func gcPercentAdjuster() func() {
-	if os.Getenv("GOGC") != "" {
-		return func() {}
-	}
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
-	percent, before := gcPercent, uint64(0)
-	return func() {
+// adjustGCPercent updates GOGC after each garbage collection, until ctx ends.
+func adjustGCPercent(ctx context.Context) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	collected := make(chan struct{}, 1)
+	for percent, before, since := 0, uint64(0), time.Now(); ; since = time.Now() {
+		runtime.AddCleanup(new(*int), func(c chan struct{}) { c <- struct{}{} }, collected)
+		select {
+		case <-ctx.Done():
+			return
+		case <-collected:
+		}
 		metrics.Read(samples)
-		total := samples[1].Value.Uint64()
-		if next := gcPercentFor(samples[0].Value.Uint64(), total-before); next != percent {
+		rate := float64(samples[2].Value.Uint64()-before) / max(time.Since(since).Seconds(), 0.001)
+		if next := gcPercentFor(samples[0].Value.Uint64(), samples[1].Value.Uint64(), uint64(rate)); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
-		before = total
+		before = samples[2].Value.Uint64()
 	}
 }
 

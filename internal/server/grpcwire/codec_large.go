@@ -31,6 +31,9 @@ func isPooledSize(n int) bool { return n > 1<<minPooledBits && n <= 1<<maxPooled
 func (c *largeCodec) Marshal(v any) (mem.BufferSlice, error) {
 	if r, ok := v.(*pb.RangeResponse); ok && hasLargeValues(r) {
 		return marshalSharingValues(r)
+	} else if ok && r.GetKvs() == nil && len(r.ProtoReflect().GetUnknown()) >= minSharedValue { // the keys are already encoded
+		head, err := proto.Marshal(&pb.RangeResponse{Header: r.Header, More: r.More, Count: r.Count})
+		return mem.BufferSlice{mem.SliceBuffer(head), mem.SliceBuffer(r.ProtoReflect().GetUnknown())}, err
 	}
 	m, ok := v.(proto.Message)
 	if !ok {

@@ -5,15 +5,16 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
 )
 
-// testedVersions lists the values of grpc.Version with which the tests of this package and of
+// testedVersions lists the minor versions of gRPC with which the tests of this package and of
 // package server have passed. Before you add a version, also run 'make limits' with it, and compare
 // the sources that the comments in this package name.
-var testedVersions = []string{"1.85.0"}
+var testedVersions = []string{"1.85"}
 
 // Internals decides whether a server uses the internals of gRPC. A program that embeds Concord
 // chooses its own version of gRPC, and does not run Concord's tests.
@@ -30,7 +31,8 @@ type Internals struct {
 
 // NewInternals logs an error if version, a value of grpc.Version, is not tested.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	in := &Internals{tested: slices.Contains(testedVersions, version), log: log}
+	minor := version[:max(0, strings.LastIndexByte(version, '.'))] // for a patch release, the checks at run time suffice
+	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {
 		log.Error("cannot limit the memory of large gRPC requests and of queued messages: the version of gRPC is not tested",
 			"version", version, "tested", testedVersions, "next", "build the program with a tested version of google.golang.org/grpc")

@@ -67,7 +67,7 @@ func reservesLargeRequest(t *testing.T, p *Parser) bool {
 }
 
 func TestOnlyTestedVersionsUseInternals(t *testing.T) {
-	for version, tested := range map[string]bool{grpc.Version: true, "1.0.0": false} {
+	for version, tested := range map[string]bool{grpc.Version: true, testedVersions[0] + ".99": true, "1.0.0": false} {
 		var log strings.Builder
 		p := newTestParser(t, io.Discard)
 		p.internals = NewInternals(version, slog.New(slog.NewTextHandler(&log, nil)))

@@ -111,6 +111,9 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 func dataBytes(response any) (bytes int64) {
 	switch r := response.(type) {
 	case *pb.RangeResponse:
+		if r != nil && r.Kvs == nil { // a large one is already encoded
+			return int64(len(r.ProtoReflect().GetUnknown()))
+		}
 		for _, pair := range r.GetKvs() {
 			bytes += int64(len(pair.GetKey()) + len(pair.GetValue()))
 		}

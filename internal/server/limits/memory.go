@@ -62,7 +62,7 @@ func (l *Limits) limitClientMemory() bool {
 		l.limitReached("memory", budget)
 		l.log.Warn("closed client connections: clients use too much memory", "closed", n, "limit", budget)
 	}
-	l.Results.largest.Store(memory.Limit + memory.Limit/singleShare - memory.Used)
+	l.Results.largest.Store(memory.Limit/singleShare + max(0, memory.Limit-memory.Used))
 	return true
 }
 

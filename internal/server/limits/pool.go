@@ -33,7 +33,7 @@ type Pool struct {
 
 	used    atomic.Int64 // reserved bytes
 	waiting atomic.Int64 // calls that wait for memory
-	// largest is the maximum size of a single reservation that exceeds the size of the pool.
+	// largest is the memory that the process has left for reservations, or 0 if it is unknown.
 	largest atomic.Int64
 
 	mu   sync.Mutex
@@ -53,6 +53,7 @@ type turn struct {
 type Reservation struct {
 	conn  *Account // nil if it is unknown
 	size  int64
+	share int64 // of Pool.free
 	since time.Time
 	// transferred is true after the whole request has arrived.
 	transferred atomic.Bool
@@ -81,12 +82,21 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // Transferred records that the whole request has arrived, so that its client is not slow.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
+// shareOf makes the pool smaller while the stored data leaves less than its size.
+func (p *Pool) shareOf(size int64) int64 {
+	if left := p.largest.Load(); left > 0 && left < p.max {
+		size = int64(float64(size) * float64(p.max) / float64(left))
+	}
+	return min(size, p.max)
+}
+
 // TryReserve reserves memory for a call on c, which may be nil. It returns nil if too little memory is free.
 func (p *Pool) TryReserve(c *Account, size int64) *Reservation {
-	if !p.free.TryAcquire(min(size, p.max)) {
+	share := p.shareOf(size)
+	if !p.free.TryAcquire(share) {
 		return nil
 	}
-	return p.add(c, size)
+	return p.add(c, size, share)
 }
 
 // Reserve is like TryReserve, but waits for the memory until ctx ends.
@@ -103,10 +113,11 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 		return nil, err
 	}
 	defer first.Release(1)
-	if err := p.free.Acquire(ctx, min(size, p.max)); err != nil {
+	share := p.shareOf(size)
+	if err := p.free.Acquire(ctx, share); err != nil {
 		return nil, err
 	}
-	return p.add(c, size), nil
+	return p.add(c, size, share), nil
 }
 
 // joinQueue adds a call to the queue of a client address, until leave is called. The call must
@@ -130,9 +141,9 @@ func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func(
 	}
 }
 
-func (p *Pool) add(c *Account, size int64) *Reservation {
+func (p *Pool) add(c *Account, size, share int64) *Reservation {
 	now := time.Now()
-	r := &Reservation{conn: c, size: size, since: now, receivedAt: now}
+	r := &Reservation{conn: c, size: size, share: share, since: now, receivedAt: now}
 	if c != nil {
 		r.received = c.largeBytes.Load()
 	}
@@ -151,7 +162,7 @@ func (p *Pool) Release(r *Reservation) {
 	p.mu.Unlock()
 	if held {
 		p.used.Add(-r.size)
-		p.free.Release(min(r.size, p.max))
+		p.free.Release(r.share)
 	}
 }
 

@@ -1,6 +1,7 @@
 package limits
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -10,9 +11,9 @@ import (
 
 const (
 	// The results of all calls together may use 1/resultShare of the memory limit. A single result
-	// may be larger than this. With such a result, the process may exceed its memory limit by at
+	// may be larger than this. With its results, the process may exceed its memory limit by at
 	// most 1/singleShare of the limit.
-	resultShare, singleShare = 2, 4
+	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
 	// is higher, because the gateway decodes the response and converts it to JSON.
@@ -62,7 +63,7 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 	if m.gateway {
 		size = bytes * resultCopiesJSON
 	}
-	if size > max(p.max, p.largest.Load()) {
+	if size > cmp.Or(p.largest.Load(), p.max) {
 		m.limits.limitReached("results", p.max)
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.ResourceExhausted, "the result of %d MiB is too large for the memory limit of this member", bytes>>20), next)

@@ -25,6 +25,13 @@ type Options struct {
 	ProgramLevel uint32
 	// Prefix is the prefix for [Machine.PrefixWritten]. It can be empty.
 	Prefix string
+	// MemoryLimit is that of the process, or 0. It needs Await, which waits for a condition, but not forever.
+	MemoryLimit int64
+	Await       func(func() bool)
+}
+
+func (o *Options) newStore() *mvcc.Store {
+	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3})
 }
 
 // Position is the position of an entry in the log. The field Now is the cluster time in
@@ -75,6 +82,7 @@ type Machine struct {
 	storeMu       sync.RWMutex
 	store         *mvcc.Store
 	storeReplaced chan struct{} // closed when store is replaced
+	loading       chan struct{} // not nil while Restore has closed store early
 
 	// mu guards Machine.shared. A command that changes leases or TTLs does not unlock mu before it
 	// has also changed the affected keys. Readers hold mu only for one lookup or copy.
@@ -137,7 +145,7 @@ func New(o Options) *Machine {
 	m := &Machine{
 		options:       o,
 		requests:      newRequestResults(),
-		store:         mvcc.New(mvcc.Options{Keys: o.ExpectedKeys}),
+		store:         o.newStore(),
 		storeReplaced: make(chan struct{}),
 		shared:        shared{leases: lease.New()},
 		kindLevels:    &kindLevels,

@@ -183,6 +183,9 @@ func (c *stateSnapshot) write(w io.Writer) error {
 // Restore replaces the state by a snapshot. Readers see the old state until Restore returns. Views
 // of the old state remain valid until they are closed. After an error, the state is unchanged.
 //
+// If both states may not fit into the memory, Restore first frees the old keys. Their readers then wait, and after an error the
+// machine is closed.
+//
 // Even for a damaged snapshot, Restore allocates at most the size of the snapshot data plus
 // MaxUploadBytes plus maxTotalResultBytes.
 func (m *Machine) Restore(r io.Reader) error {
@@ -191,7 +194,10 @@ func (m *Machine) Restore(r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
-	store := mvcc.New(mvcc.Options{Keys: m.options.ExpectedKeys})
+	if limit := m.options.MemoryLimit; limit > 0 && m.MemoryBytes() > limit/4 {
+		defer m.dropKeys()()
+	}
+	store := m.options.newStore()
 	if err := store.Load(buffered, m.options.LoadGoroutines); err != nil {
 		store.Close()
 		return fmt.Errorf("restore keys: %w", err)
@@ -224,6 +230,31 @@ func (m *Machine) Restore(r io.Reader) error {
 	m.resetEvents()
 	old.Close()
 	return nil
+}
+
+// dropKeys frees the keys, and blocks their readers until resume is called.
+func (m *Machine) dropKeys() (resume func()) {
+	m.retainChanges()
+	m.storeMu.Lock()
+	m.loading = make(chan struct{})
+	m.storeMu.Unlock()
+	m.store.Close()
+	m.options.Await(m.store.Freed)
+	return func() {
+		m.storeMu.Lock()
+		defer m.storeMu.Unlock()
+		close(m.loading)
+		m.loading = nil
+	}
+}
+
+// lockKeys locks storeMu for a reader of keys. The statistics of a closed store remain readable.
+func (m *Machine) lockKeys() {
+	for m.storeMu.RLock(); m.loading != nil; m.storeMu.RLock() {
+		loaded := m.loading
+		m.storeMu.RUnlock()
+		<-loaded
+	}
 }
 
 func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {

@@ -27,7 +27,7 @@ func (m *Machine) View() View {
 	// is older than the keys, and remaining TTLs only appear slightly too long. In the opposite
 	// order, the view could contain keys that have already expired at the time of the view.
 	now := kv.Time(m.clusterTime.Load())
-	m.storeMu.RLock()
+	m.lockKeys()
 	keys := m.store.View()
 	m.storeMu.RUnlock()
 	return View{m: m, keys: keys, time: now}
@@ -262,7 +262,7 @@ func (v View) Leases() (kv.LeasesResult, error) {
 
 // Get reads the latest version of one key. It is faster than a read through a view.
 func (m *Machine) Get(key []byte) (k kv.KeyValue, ok bool) {
-	m.storeMu.RLock()
+	m.lockKeys()
 	k, ok = m.store.Get(key)
 	m.storeMu.RUnlock()
 	return k, ok
@@ -296,7 +296,7 @@ func (m *Machine) NotifiedRevision() kv.Revision {
 // StoreView returns a consistent view of the whole state, in nearly constant time. The
 // caller must close it. Any goroutine may call it.
 func (m *Machine) StoreView() kv.StoreView {
-	m.storeMu.RLock()
+	m.lockKeys()
 	m.mu.Lock() // a command that changes keys and leases holds mu until both are changed
 	keys := m.store.View()
 	leases, applied := m.shared.leases.Copy(), m.shared.published

@@ -21,6 +21,8 @@ const (
 	// are moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
+	// tightDeadShare replaces deadShare above Options.TightBytes, where dead records would keep a full member from accepting writes.
+	tightDeadShare = 40
 )
 
 // compaction records the progress of freeing compacted history. Only the writer uses it.
@@ -197,12 +199,15 @@ func (s *Store) chooseSparsePage() bool {
 		return true
 	}
 	total := s.mem.kindBytes[pageKeys].Load() + s.mem.kindBytes[pageVersions].Load()
-	records := c.dead > max(minDeadBytes, total/deadShare) && (c.dead >= c.retryAtDead || c.next >= c.retryAtRevision)
+	best, share, tolerated := uint32(0), 0.9, total/deadShare
+	if s.mem.isTight() {
+		share, tolerated = 1-1.0/tightDeadShare, total/tightDeadShare
+	}
+	records := c.dead > max(minDeadBytes, tolerated) && (c.dead >= c.retryAtDead || c.next >= c.retryAtRevision)
 	leaves, inners := s.tree.leaves.hasSparsePages(), s.tree.inners.hasSparsePages()
 	if !records && !leaves && !inners {
 		return false
 	}
-	best, share := uint32(0), 0.9
 	for slot := uint32(1); slot < s.mem.slots; slot++ {
 		p := s.mem.info(slot)
 		switch {
@@ -219,7 +224,7 @@ func (s *Store) chooseSparsePage() bool {
 		case !(p.kind == pageLeaves && leaves || p.kind == pageInners && inners):
 			continue
 		}
-		if f := float64(p.live) / float64(p.used); f < share {
+		if f := float64(p.live) / float64(p.used); f < share && (f < 0.9 || p.kind == pageKeys || p.kind == pageVersions) {
 			best, share = slot, f
 		}
 	}

@@ -90,6 +90,8 @@ type arena struct {
 	free  []uint32   // slots to reuse
 	spare []unsafe.Pointer
 	large largeMemory
+
+	tightBytes int64 // see Options
 	// mapped is the number of all mapped bytes, including spare pages and hash tables.
 	// kindBytes contains the mapped bytes of each page kind.
 	mapped    atomic.Int64
@@ -156,6 +158,8 @@ func (a *arena) newPage(kind pageKind, size int64) uint32 {
 	return slot
 }
 
+func (a *arena) isTight() bool { return a.tightBytes > 0 && a.mapped.Load() > a.tightBytes }
+
 // pageFull asks the kernel to use huge pages for the memory of a full arena page.
 func (a *arena) pageFull(slot uint32) {
 	if slot > hugePageThreshold {
@@ -168,7 +172,11 @@ func (a *arena) freePage(slot uint32) {
 	p := a.info(slot)
 	base := a.at(ref(slot) << offBits)
 	a.kindBytes[p.kind].Add(-p.size)
-	if p.kind != pageLarge && int64(len(a.spare)) < minSparePages+a.mapped.Load()/(spareShare*pageSize) {
+	spares := int64(minSparePages)
+	if !a.isTight() {
+		spares += a.mapped.Load() / (spareShare * pageSize)
+	}
+	if p.kind != pageLarge && int64(len(a.spare)) < spares {
 		a.spare = append(a.spare, base) // not zeroed, because all allocated bytes are overwritten
 	} else {
 		a.unmapPage(p, base)

@@ -11,6 +11,8 @@ type Options struct {
 	// Keys is the expected number of keys. It determines the initial size of the hash table,
 	// which grows if necessary.
 	Keys int
+	// TightBytes is the size from which the store spends more time to return unused memory; 0 means never.
+	TightBytes int64
 }
 
 // Store is the key space. One goroutine, the writer, must make all calls of Begin,
@@ -56,6 +58,7 @@ func add(c *atomic.Int64, n int64) { c.Store(c.Load() + n) }
 // New returns an empty store at revision 1.
 func New(o Options) *Store {
 	s := &Store{mem: newArena(), epochs: newEpochs()}
+	s.mem.tightBytes = o.TightBytes
 	s.versions = bumpAllocator{arena: s.mem, kind: pageVersions}
 	s.survivors = bumpAllocator{arena: s.mem, kind: pageVersions}
 	s.keys = bumpAllocator{arena: s.mem, kind: pageKeys}
@@ -76,6 +79,9 @@ func (s *Store) Close() {
 	s.epochs.current.Store(closedEpoch)
 	s.unmapIfIdle()
 }
+
+// Freed reports whether a closed store has no open view any more.
+func (s *Store) Freed() bool { return s.unmapped.Load() }
 
 func (s *Store) unmapIfIdle() {
 	if s.epochs.idle() && s.unmapped.CompareAndSwap(false, true) {

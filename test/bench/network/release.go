@@ -64,11 +64,14 @@ func (s *settings) measureReleases(ctx context.Context) (err error) {
 			}
 		}
 	}
-	if !strings.Contains("concord get", s.only) {
-		return nil
+	var lines []string
+	if strings.Contains("concord get", s.only) {
+		lines, err = s.measureStart(ctx)
 	}
-	lines, err := s.measureStart(ctx)
-	if err == nil {
+	if err == nil && strings.Contains("memory", s.only) {
+		lines, err = s.measureLists(ctx, lines)
+	}
+	if err == nil && len(lines) > 0 {
 		fmt.Println("\n| measurement | Concord | etcd | ratio |\n|---|---|---|---|\n" + strings.Join(lines, "\n"))
 	}
 	return err

@@ -14,16 +14,13 @@ import (
 	"log"
 	"net"
 	"os"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
@@ -34,7 +31,7 @@ import (
 )
 
 func main() {
-	useConcordSettings()
+	debug.SetGCPercent(400) // as 'concord serve' with a small heap
 	s := &server{log: openLog(argument("--data-dir"), argument("--name"), argument("--peers"))}
 	s.streams.open = map[*watchStream]bool{}
 	l, err := net.Listen("tcp", argument("--client-addr"))
@@ -46,19 +43,6 @@ func main() {
 	pb.RegisterWatchServer(g, s)
 	pb.RegisterMaintenanceServer(g, s)
 	must(g.Serve(l))
-}
-
-// useConcordSettings sets GOGC and the Linux timer slack to the values that 'concord serve' uses. A
-// change of the timer slack affects only the calling thread. Therefore, the program then restarts
-// itself with exec, so that all threads inherit the new value.
-func useConcordSettings() {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	if slack, _ := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); slack < int(time.Millisecond) {
-		must(unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(time.Millisecond), 0, 0, 0))
-		must(unix.Exec(os.Args[0], os.Args, os.Environ()))
-	}
-	debug.SetGCPercent(400)
 }
 
 // argument returns the value of a command-line flag, or "".

@@ -1,0 +1,192 @@
+// Memory fills two members in cgroups of 1 GiB. They must survive lists, a backup, a restart and a snapshot. It needs root.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/cluster"
+	"github.com/concord-kv/concord/test/harness/loopback"
+)
+
+const limit = 1 << 30
+
+type member struct {
+	*client.Client
+	process *cluster.Process
+	group   string
+	args    []string
+}
+
+type run struct {
+	ctx             context.Context
+	leader, learner member
+	value           []byte
+	keys            int
+}
+
+func main() {
+	binary, size := flag.String("binary", "concord", "the program"), flag.Int("value", 256, "bytes per value")
+	flag.Parse()
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
+	defer cancel()
+	(&run{ctx: ctx, value: make([]byte, *size)}).all(*binary)
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err) // the deferred calls remove the members
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// newGroup creates a cgroup of version 1 or 2, without swap.
+func newGroup() string {
+	parent, files := "/sys/fs/cgroup", []string{"memory.max", "memory.swap.max"}
+	if own := regexp.MustCompile(`:memory:(.*)`).FindSubmatch(must(os.ReadFile("/proc/self/cgroup"))); own != nil {
+		parent, files = parent+"/memory"+string(own[1]), []string{"memory.limit_in_bytes", "memory.swappiness"}
+	}
+	dir := must(os.MkdirTemp(parent, "concord-test-"))
+	check(os.WriteFile(filepath.Join(dir, files[0]), fmt.Append(nil, limit), 0))
+	_ = os.WriteFile(filepath.Join(dir, files[1]), []byte("0"), 0) // a kernel without swap lacks the file
+	return dir
+}
+
+func address() string {
+	addr, _, err := loopback.Reserve()
+	return must(addr, err)
+}
+
+func (r *run) start(m *member) {
+	args := append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, m.group}, m.args...)
+	m.process = must(cluster.Start(exec.Command("sh", args...), ""))
+	r.catchUp(m)
+}
+
+func (r *run) catchUp(m *member) {
+	check(cluster.Retry(r.ctx, 3*time.Minute, func(ctx context.Context) error {
+		m.peak()
+		_, err := m.Range(ctx, kv.Range{Key: key(0)})
+		return err
+	}))
+}
+
+// peak panics if the process has ended.
+func (m *member) peak() int {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.Cmd.Process.Pid))
+	found := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)
+	if found == nil {
+		panic("a member has ended: " + m.process.Output())
+	}
+	return must(strconv.Atoi(string(found[1]))) >> 10
+}
+
+func (r *run) report(step string) {
+	log.Printf("%s: peaks of %d and %d MiB", step, r.leader.peak(), r.learner.peak())
+}
+
+func (r *run) all(binary string) {
+	dir, peers := must(os.MkdirTemp("", "concord-memory-")), []string{address(), address()}
+	defer os.RemoveAll(dir)
+	must(cluster.Run(binary, "secret", dir+"/secret"))
+	for i, m := range []*member{&r.leader, &r.learner} {
+		addr, name := address(), fmt.Sprint("n", i)
+		m.Client, m.group = must(client.New(client.Config{Endpoints: []string{addr}, Timeout: time.Minute})), newGroup()
+		defer os.Remove(m.group)
+		m.args = []string{
+			binary, "serve", "--cluster=memory", "--name", name, "--secret-file", dir + "/secret", "--data-dir", dir + "/" + name,
+			"--client-addr", addr, "--peer-addr", peers[i], "--join", peers[0], "--gossip-addr=off", "--dns-addr=off", "--no-multicast",
+			[]string{"--bootstrap-expect=1", "--never-vote"}[i],
+		}
+		defer func() { m.process.Kill() }()
+		r.start(m)
+	}
+	r.fill()
+	r.report(fmt.Sprintf("full with %d keys", r.keys))
+	r.list()
+	r.report("large lists")
+	must(cluster.Run(binary, "backup", "create", dir+"/backup", "--endpoints", r.leader.args[10], "--timeout=5m"))
+	r.report("backup")
+	r.catchUp(&r.learner)
+	r.learner.process.Kill()
+	r.replace()
+	r.leader.process.Kill()
+	r.start(&r.leader)
+	r.start(&r.learner)
+	if !strings.Contains(r.learner.process.Output(), "receiving a snapshot") {
+		panic("the learner needed no snapshot")
+	}
+	r.report("restart and snapshot")
+}
+
+func key(n int) []byte { return fmt.Appendf(nil, "key/%08d", n) }
+
+func (r *run) write(kind kv.OpKind, first, count, step int) error {
+	var t kv.Txn
+	for i := range count {
+		if t.Success = append(t.Success, kv.Op{Kind: kind, Key: key(first + i*step)}); kind == kv.OpPut {
+			t.Success[i].Value = r.value
+		}
+	}
+	_, err := r.leader.Txn(r.ctx, t)
+	return err
+}
+
+func (r *run) fill() {
+	batch := min(2000, 1<<20/len(r.value))
+	for refused := 0; refused < 3; {
+		if err := r.write(kv.OpPut, r.keys, batch, 1); errors.Is(err, kv.ErrNoSpace) {
+			refused++
+			check(cluster.Pause(r.ctx, time.Second))
+		} else {
+			r.keys += must(batch, err)
+		}
+	}
+}
+
+// list reads with four clients. The member may refuse a result above 64 MiB.
+func (r *run) list() {
+	for _, mib := range []int{64, 90, 180} {
+		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 4)
+		var readers sync.WaitGroup
+		for i := range errs {
+			readers.Go(func() {
+				res, err := r.leader.Range(r.ctx, kv.Range{Key: key(0), End: key(r.keys), Limit: count})
+				if int64(len(res.KVs)) != count && (mib == 64 || kv.CodeOf(err) != kv.ResourceExhausted) {
+					errs[i] = fmt.Errorf("%d of %d keys: %v", len(res.KVs), count, err)
+				}
+			})
+		}
+		readers.Wait()
+		check(errors.Join(errs...))
+	}
+}
+
+// replace deletes every eighth key, which empties no page. It then writes so much that the log does not suffice for the learner.
+func (r *run) replace() {
+	for first := 0; first < r.keys; first += 8000 {
+		check(r.write(kv.OpDelete, first, 1000, 8))
+	}
+	r.value = make([]byte, 1<<20)
+	for range 1500 {
+		check(cluster.Retry(r.ctx, time.Minute, func(context.Context) error { return r.write(kv.OpPut, 0, 1, 1) }))
+	}
+	log.Printf("writes after deletions: peak of %d MiB", r.leader.peak())
+}
