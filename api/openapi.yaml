@@ -1511,6 +1511,25 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getClusterSamples
+  /v1/cluster/diagnosis:
+    get:
+      summary: List the problems of the cluster, the worst first.
+      description: |-
+        The member asks all other members. It does not need a quorum.
+
+        Requires the role root or concord:telemetry.
+      parameters:
+        - {name: since, in: query, schema: {type: string}, example: 12h, description: 'Add the events, the slow requests and the ended findings of this time.'}
+        - {name: keys, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Sample the most used keys for three seconds.}
+        - {name: files, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'Add settings, metrics and profiles.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Diagnosis'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getClusterDiagnosis
   /v1/cluster/identity:
     get:
       summary: Get the name, the ID and the certificate authority of the cluster.
@@ -2143,6 +2162,7 @@ components:
         watches: {type: integer, format: int64}
         leases: {type: integer, format: int64}
         limits: {$ref: '#/components/schemas/TokenLimits'}
+        cost: {$ref: '#/components/schemas/CallerCost'}
     TokenLimits:
       type: object
       required: [rate, watches, leases, suspended]
@@ -2151,6 +2171,17 @@ components:
         watches: {type: integer, format: int64, description: Watches on each member; 0 means the limit of the member.}
         leases: {type: integer, format: int64, description: Leases in the cluster; 0 means no limit.}
         suspended: {type: boolean}
+    CallerCost:
+      type: object
+      required: [seconds_total, seconds_per_s, bytes_total, bytes_per_s, watch_lag]
+      properties:
+        seconds_total: {type: number, description: The time until the responses for keys and leases were ready.}
+        seconds_per_s: {type: number}
+        bytes_total: {type: integer, format: int64, description: 'The size of the responses; for unary gRPC calls, that of their keys and values.'}
+        bytes_per_s: {type: number}
+        watch_lag: {type: integer, format: int64, description: The revisions that its slowest watch has not received.}
+        refusals: {type: object, additionalProperties: {type: integer, format: int64}, description: 'The refused requests, by the reason of their error.'}
+        addresses: {type: array, items: {type: string}, description: Up to 4 recent addresses per member.}
     LeaseRules:
       type: object
       required: [protect]
@@ -3230,6 +3261,65 @@ components:
         log_bytes: {type: integer, format: int64, description: The size of the Raft log on disk.}
         snapshot_bytes: {type: integer, format: int64, description: The size of the last snapshot that the member has created.}
         free_bytes: {type: integer, format: int64, description: The free space of the disk; -1 if unknown.}
+    Diagnosis:
+      type: object
+      required: [summary, serving, findings, missing_members]
+      properties:
+        summary: {type: string, description: The first line of the status.}
+        serving: {type: boolean}
+        findings: {type: array, items: {$ref: '#/components/schemas/Finding'}, description: The worst first.}
+        missing_members: {type: array, items: {type: string}, description: 'The members that could not be asked, each with the reason.'}
+        events: {type: array, items: {$ref: '#/components/schemas/ClusterEvent'}, description: The oldest first.}
+        slow_requests: {type: array, items: {$ref: '#/components/schemas/SlowRequest'}, description: The oldest first.}
+        keys: {type: array, items: {$ref: '#/components/schemas/KeyUse'}, description: The most used first.}
+        files: {type: array, items: {$ref: '#/components/schemas/MemberFile'}}
+    Finding:
+      type: object
+      required: [kind, severity, subject, problem, next]
+      properties:
+        kind: {type: string, description: A constant such as disk_space.}
+        severity: {type: string, description: 'critical, warning or info.'}
+        subject: {type: string, description: 'The member, caller, service or queue; empty for the cluster.'}
+        problem: {type: string, description: What was measured.}
+        next: {type: string, description: The next step.}
+        began_ms: {type: integer, format: int64, description: 'The first measurement, in milliseconds since 1970.'}
+        ended_ms: {type: integer, format: int64, description: Missing while the problem lasts.}
+        key: {type: string, description: 'The prefix of a service, queue or quota.'}
+    ClusterEvent:
+      type: object
+      required: [time_ms, member, text]
+      properties:
+        time_ms: {type: integer, format: int64, description: In milliseconds since 1970.}
+        member: {type: string}
+        text: {type: string}
+    SlowRequest:
+      type: object
+      required: [time_ms, member, caller, address, method, duration_ms, bytes]
+      properties:
+        time_ms: {type: integer, format: int64, description: In milliseconds since 1970.}
+        member: {type: string}
+        caller: {type: string}
+        address: {type: string}
+        method: {type: string}
+        duration_ms: {type: integer, format: int64}
+        bytes: {type: integer, format: int64, description: The size of the response.}
+    KeyUse:
+      type: object
+      required: [key, operation, caller, address, requests, bytes]
+      properties:
+        key: {type: string, description: 'In quotes, with the escapes of Go; empty if the caller may not read it.'}
+        operation: {type: string, description: 'get, list, put or delete.'}
+        caller: {type: string}
+        address: {type: string}
+        requests: {type: integer, format: int64}
+        bytes: {type: integer, format: int64, description: The size of the values.}
+    MemberFile:
+      type: object
+      required: [member, name, base64]
+      properties:
+        member: {type: string}
+        name: {type: string}
+        base64: {type: string}
     Identity:
       type: object
       required: [cluster_id, name, unix_time_ms]

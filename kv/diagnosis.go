@@ -29,10 +29,10 @@ const (
 
 // findingKinds is sorted by severity, and then has causes before their effects. Each severity follows its kinds.
 var findingKinds = strings.Fields(`
-	lost_writes data_mismatch cluster_conflict other_secret member_failed disk_space disk_writes memory alarm crash pause peer_port
+	lost_writes data_mismatch cluster_conflict other_secret member_failed damaged disk_space disk_writes memory alarm crash pause peer_port
 	unresponsive no_majority member_fault member_down link leader critical
 	clock certificate client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
-	quota disk_low gossip_port healed keys duplicate_name zones learner behind no_report elections slow_requests settings warning
+	quota disk_low gossip_port healed keys duplicate_name learner behind no_report elections slow_requests settings warning
 	copy versions token_expiring service_gone info`)
 
 // rankOf treats the unknown kinds of a newer member as warnings.
@@ -59,7 +59,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 	index, reports := map[[2]string]int{}, map[[2]string]int{}
 	id := func(f Finding) [2]string { return [2]string{f.Kind, f.Subject} }
 	for _, f := range all {
-		if reports[id(f)]++; reports[id(f)] == 1 {
+		reports[id(f)]++
+		if reports[id(f)] == 1 {
 			index[id(f)], merged = len(merged), append(merged, f)
 			continue
 		}

@@ -57,7 +57,7 @@ incident_stuck_watch() {
 	local watcher=$!
 	await prints '"watches":1' c top --callers --once -o json
 	kill -STOP $watcher && c bench put --prefix app/ --keys 10 --value-size 16KiB --rate 400 --duration 8s
-	expect 'watch of token:sleepy' kill -KILL $watcher
+	expect 'watch of token:sleepy from 10.0.0.100' kill -KILL $watcher
 }
 incident_failed_service() {
 	c service register shop --id a --address 10.0.0.100 --port 1 --check tcp --check-interval 2s

@@ -206,7 +206,7 @@ func (ws *watchStream) startFeed(w *watch, r kv.WatchRequest, x *extension.Watch
 // context as long as the caller does not change, so that the watches of the stream share one
 // context.
 func (ws *watchStream) callerContext() (context.Context, error) {
-	ctx, err := ws.api.withCaller(ws.ctx)
+	ctx, err := ws.api.withCaller(withAuthor(ws.ctx))
 	if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,8 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 		len(h.Findings) != 1+maxPerKind || h.Findings[0].Kind != "pause" {
 		t.Errorf("crashed: %v, history: %+v", crashed, h)
 	}
-	if next.close(dir); new(Record).open(dir) {
+	next.close(dir)
+	if new(Record).open(dir) {
 		t.Error("a clean stop counts as a crash")
 	}
 }

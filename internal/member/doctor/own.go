@@ -38,7 +38,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	}
 	e.changes = appendBounded(e.changes, int(wiring.Linger/interval), max(r.Figures.LeaderChanges, 1))
 	if n := e.changes[len(e.changes)-1] - e.changes[0]; n >= 4 {
-		e.add("elections", "", "'concord doctor --events' shows the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
+		e.add("elections", "", "the events (--events) show the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
 	}
 	for _, p := range r.Peers {
 		if name := e.nameOf(p.Member.String()); p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond) {
@@ -46,7 +46,8 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
 		}
 	}
-	if e.checkWatches(); r.Role == kv.LeaderRole {
+	e.checkWatches()
+	if r.Role == kv.LeaderRole {
 		e.checkState(r.Time)
 	}
 	if s := e.server.Load(); s != nil {

@@ -80,7 +80,8 @@ func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) 
 
 // charge records a request that does not wait for another client.
 func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
-	if s.nanos.Add(int64(took)); bytes > 0 {
+	s.nanos.Add(int64(took))
+	if bytes > 0 {
 		s.bytes.Add(bytes)
 	}
 	if bytes >= largeResponse {

@@ -125,7 +125,8 @@ func (l *Limits) refuse(s sender, token string, err error) {
 			f.Problem, described.Reason = f.Subject+" expired at "+time.UnixMilli(e.Deadline).UTC().Format(time.RFC3339), "TOKEN_EXPIRED"
 		}
 	}
-	if l.countRefusal(s, "requests", described.Reason, f); s.lastRejection.due() && l.mayLog() {
+	l.countRefusal(s, "requests", described.Reason, f)
+	if s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("refused a request", "caller", s.name, "remote", s.address(), "cause", f.Problem)
 	}
 }

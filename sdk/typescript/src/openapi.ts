@@ -1254,6 +1254,28 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/diagnosis": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the problems of the cluster, the worst first.
+         * @description The member asks all other members. It does not need a quorum.
+         *
+         *     Requires the role root or concord:telemetry.
+         */
+        get: operations["getClusterDiagnosis"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/identity": {
         parameters: {
             query?: never;
@@ -1840,6 +1862,7 @@ export interface components {
             /** Format: int64 */
             leases: number;
             limits?: components["schemas"]["TokenLimits"];
+            cost?: components["schemas"]["CallerCost"];
         };
         TokenLimits: {
             /**
@@ -1858,6 +1881,28 @@ export interface components {
              */
             leases: number;
             suspended: boolean;
+        };
+        CallerCost: {
+            /** @description The time until the responses for keys and leases were ready. */
+            seconds_total: number;
+            seconds_per_s: number;
+            /**
+             * Format: int64
+             * @description The size of the responses; for unary gRPC calls, that of their keys and values.
+             */
+            bytes_total: number;
+            bytes_per_s: number;
+            /**
+             * Format: int64
+             * @description The revisions that its slowest watch has not received.
+             */
+            watch_lag: number;
+            /** @description The refused requests, by the reason of their error. */
+            refusals?: {
+                [key: string]: number;
+            };
+            /** @description Up to 4 recent addresses per member. */
+            addresses?: string[];
         };
         LeaseRules: {
             /** @description Only its creator or an administrator can revoke a lease without keys. */
@@ -3285,6 +3330,93 @@ export interface components {
              * @description The free space of the disk; -1 if unknown.
              */
             free_bytes: number;
+        };
+        Diagnosis: {
+            /** @description The first line of the status. */
+            summary: string;
+            serving: boolean;
+            /** @description The worst first. */
+            findings: components["schemas"]["Finding"][];
+            /** @description The members that could not be asked, each with the reason. */
+            missing_members: string[];
+            /** @description The oldest first. */
+            events?: components["schemas"]["ClusterEvent"][];
+            /** @description The oldest first. */
+            slow_requests?: components["schemas"]["SlowRequest"][];
+            /** @description The most used first. */
+            keys?: components["schemas"]["KeyUse"][];
+            files?: components["schemas"]["MemberFile"][];
+        };
+        Finding: {
+            /** @description A constant such as disk_space. */
+            kind: string;
+            /** @description critical, warning or info. */
+            severity: string;
+            /** @description The member, caller, service or queue; empty for the cluster. */
+            subject: string;
+            /** @description What was measured. */
+            problem: string;
+            /** @description The next step. */
+            next: string;
+            /**
+             * Format: int64
+             * @description The first measurement, in milliseconds since 1970.
+             */
+            began_ms?: number;
+            /**
+             * Format: int64
+             * @description Missing while the problem lasts.
+             */
+            ended_ms?: number;
+            /** @description The prefix of a service, queue or quota. */
+            key?: string;
+        };
+        ClusterEvent: {
+            /**
+             * Format: int64
+             * @description In milliseconds since 1970.
+             */
+            time_ms: number;
+            member: string;
+            text: string;
+        };
+        SlowRequest: {
+            /**
+             * Format: int64
+             * @description In milliseconds since 1970.
+             */
+            time_ms: number;
+            member: string;
+            caller: string;
+            address: string;
+            method: string;
+            /** Format: int64 */
+            duration_ms: number;
+            /**
+             * Format: int64
+             * @description The size of the response.
+             */
+            bytes: number;
+        };
+        KeyUse: {
+            /** @description In quotes, with the escapes of Go; empty if the caller may not read it. */
+            key: string;
+            /** @description get, list, put or delete. */
+            operation: string;
+            caller: string;
+            address: string;
+            /** Format: int64 */
+            requests: number;
+            /**
+             * Format: int64
+             * @description The size of the values.
+             */
+            bytes: number;
+        };
+        MemberFile: {
+            member: string;
+            name: string;
+            base64: string;
         };
         Identity: {
             cluster_id: string;
@@ -6286,6 +6418,38 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Samples"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getClusterDiagnosis: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Add the events, the slow requests and the ended findings of this time.
+                 * @example 12h
+                 */
+                since?: string;
+                /** @description Sample the most used keys for three seconds. */
+                keys?: "" | "true" | "false";
+                /** @description Add settings, metrics and profiles. */
+                files?: "" | "true" | "false";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Diagnosis"];
                 };
             };
             default: components["responses"]["Error"];
