@@ -2,24 +2,54 @@ package client
 
 import (
 	"context"
+	"math"
 	"net/url"
+	"slices"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum.
+// Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum. A member with a bad link
+// misses the others, so Diagnose prefers the endpoint that reaches the most members.
 func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagnosis, error) {
 	query := url.Values{"keys": {strconv.FormatBool(r.Keys)}, "files": {strconv.FormatBool(r.Files)}}
 	if r.Since > 0 {
 		query.Set("since", r.Since.String())
 	}
-	if len(c.endpoints()) > 1 { // selects a member with a majority, if there is one
-		if _, err := c.ClusterStatus(ctx); err != nil {
-			return kv.Diagnosis{}, err
-		}
+	if best := c.bestInformed(ctx); best != nil {
+		c.current.Store(best)
 	}
 	d, err := sendTo(ctx, c, &wire.GetDiagnosis, "", query, wire.None{})
 	return d, sinceVersion(err, "0.4.0")
+}
+
+// bestInformed returns the endpoint of a working leader, or else the one that reaches the most members, or nil.
+func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	all := c.endpoints()
+	if len(all) < 2 {
+		return nil
+	}
+	scores := make([]int, len(all))
+	var group sync.WaitGroup
+	for i, e := range all {
+		group.Go(func() {
+			s, _ := send(context.WithValue(ctx, onlyEndpoint{c}, e), c, &wire.GetStatus, wire.None{}) // an error gives 0
+			scores[i] = len(slices.DeleteFunc(s.Members, func(m wire.MemberStatus) bool { return !m.Answered }))
+			if s.Health.Serving && s.Asked == s.Leader {
+				scores[i] = math.MaxInt
+				cancel()
+			}
+		})
+	}
+	group.Wait()
+	if most := slices.Max(scores); most > 0 {
+		best = all[slices.Index(scores, most)]
+	}
+	return best
 }

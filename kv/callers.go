@@ -66,7 +66,7 @@ type CallerUsage struct {
 type CallerCost struct {
 	Seconds     float64          `json:"seconds_total" doc:"The time until the responses for keys and leases were ready."`
 	SecondsRate float64          `json:"seconds_per_s"`
-	Bytes       int64            `json:"bytes_total" doc:"The size of the responses; for unary gRPC calls, that of their keys and values."`
+	Bytes       int64            `json:"bytes_total" doc:"The approximate size of the values that it has written, read and watched."`
 	BytesRate   float64          `json:"bytes_per_s"`
 	WatchLag    int64            `json:"watch_lag" doc:"The revisions that its slowest watch has not received."`
 	Refusals    map[string]int64 `json:"refusals,omitempty" doc:"The refused requests, by the reason of their error."`

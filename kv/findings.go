@@ -22,12 +22,16 @@ func (all *findings) add(kind, subject, next, format string, args ...any) {
 // Findings returns the problems in o, the worst first. [Overview.Health] describes the same problems.
 func (o *Overview) Findings() []Finding {
 	all, h := findings(o.details()), o.Health()
-	if !h.Serving() || h.Unknown {
-		kind := "leader"
-		if h.Up <= h.Voters/2 && !o.Commits {
-			kind = "no_majority"
-		}
-		all.add(kind, "", h.Next, "%s", h.Summary)
+	switch asked := o.label(o.Asked); {
+	case h.Unknown && o.Commits && o.Asked != o.Leader: // only the leader can judge the others
+		all.add("link", asked, "check the link of "+asked+", or ask another member",
+			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
+		return MergeFindings(all)
+	case h.Up <= h.Voters/2 && !o.Commits:
+		all.add("no_majority", "", "if they run, check the link of "+asked+"; otherwise "+h.Next, "as seen from %s, %s", asked, h.Summary)
+		return MergeFindings(all)
+	case !h.Serving() || h.Unknown:
+		all.add("leader", "", h.Next, "%s", h.Summary)
 	}
 	for i := range o.Members {
 		m := &o.Members[i]
@@ -80,7 +84,7 @@ func (m *MemberOverview) Findings() []Finding {
 	name, r := m.Label(), m.Report
 	switch {
 	case r == nil && m.Connected && m.Failure == "":
-		all.add("no_report", name, "check its peer port and its load", "%s is connected but does not respond: %s", name, m.Err)
+		all.add("no_report", name, "check its load, its open files, and its link for lost packets", "%s is connected but does not respond: %s", name, m.Err)
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):

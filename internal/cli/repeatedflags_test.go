@@ -14,7 +14,7 @@ import (
 
 // Each flag with one text value must be in one of these lists, as "FLAG" or as "COMMAND --FLAG".
 var (
-	acceptOneValue = strings.Split("add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
+	acceptOneValue = strings.Split("archive,add-prefix,key,author,prefix,to,compare,where,until,with-lock,apply --name,file,files,dir,data-dir,config,join-file,secret-file,"+
 		"root-token-file,token-file,tls-ca,tls-cert,tls-key,tls-client-ca,peer-tls-ca,peer-tls-cert,peer-tls-key,"+
 		"series,after,position-file,backup-to,cluster-id,s3-ca,s3-credentials,etcd-cacert,etcd-cert,etcd-key,profile,restore,cache,schema,ready,concord run --check,template --check,template --reload", ",")
 	combineValues = []string{"apply --file", "run --prefix"}

@@ -167,7 +167,6 @@ func (n *Node) reserveResult(t *kv.Txn) error {
 
 // writeTxn replicates a transaction as one command.
 func (n *Node) writeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	n.doctor.SampleTxn(ctx, t)
 	check, err := n.checkRules(ctx, t, size)
 	if err != nil {
 		return kv.TxnResult{}, err

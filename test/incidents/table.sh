@@ -7,7 +7,10 @@ fill() { for i in $(seq "$1"); do head -c 1000000 /dev/zero | http root "/v1/key
 start_both() { start 2 && start 3; }
 
 incident_none() {
+	keep c lock l -- true
 	c bench put --rate 1000 --duration 20s
+	(sleep 1.5 && c put once 1234567) &
+	prints '^1 +7 +put .* once' c doctor --keys
 	first '^no problem found' --since 19s >found
 }
 incident_stopped_member() { stop 3 && expect 'n3 .*connection refused' start 3; }
@@ -31,6 +34,10 @@ incident_client_port() { drop 3 tcp dport 2379 && expect 'n3 runs.*client port' 
 incident_gossip_port() { drop 3 th dport 7946 && expect 'n3 runs.*gossip port' unblock 3; }
 incident_cut_machine() { drop 3 && expect 'n3 has not responded' unblock 3; }
 incident_cut_followers() { drop 3 ip saddr 10.0.0.2 && expect 'n2 cannot reach n3' unblock 3; }
+incident_lost_packets() { drop 1 ip saddr != 10.0.0.100 numgen random mod 10 lt 6 && expect n1 unblock 1; }
+incident_open_files() {
+	prlimit --pid "${pids[3]}" --nofile=8: && later='n3 has too many open files' expect n3 prlimit --pid "${pids[3]}" --nofile=1024:
+}
 incident_small_mtu() { drop 3 meta length gt 1200 && expect 'n3.*(large packets|nothing answers)' unblock 3; }
 incident_full_disk() { cp /dev/zero n2/other || expect 'n2.*(is full|no space)' rm n2/other; }
 incident_nearly_full_disk() { fallocate -l $(($(df -B1 --output=avail n2 | tail -n 1) - 38000000)) n2/other && expect 'disk of n2 has only' rm n2/other; }

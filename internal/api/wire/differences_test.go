@@ -28,6 +28,7 @@ func TestNotesAboutSettings(t *testing.T) {
 			t.Errorf("got the notes %q, want %q", got, want)
 		}
 	}
+	differenceNotes := func(o *kv.Overview) []string { return FromOverview(o).Health.Notes }
 	const timeout = "the setting election-timeout differs: 1s on n1 and n3, 2s on n2; give all members the same value"
 	check(differenceNotes(o),
 		"the setting backup-keep-all differs: 3d on n1 and n2, 71h59m0s on n3; give all members the same value",

@@ -139,7 +139,9 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 		event(f.Began, "begins: "+f.Problem)
 		if f.Began -= offset; f.Ended != 0 {
 			event(f.Ended, "ends: "+f.Problem)
-			f.Ended -= offset
+			if f.Ended -= offset; f.Kind == "member_down" {
+				f.Next = "the events (--events) show whether it was stopped, or has lost its link"
+			}
 		}
 		all.Findings = append(all.Findings, f)
 	}

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
@@ -32,6 +33,11 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	if e.all = self.Findings(); e.crashed && r.UpTime < wiring.Linger {
 		e.add("crash", h.Name, "read the end of its previous log, and search the kernel's log for a lack of memory or a reboot",
 			"%s has started after a crash: its previous process ended without a clean stop", h.Name)
+	}
+	if f, err := os.Open(os.DevNull); err == nil {
+		_ = f.Close() // nothing was written
+	} else if lacksDescriptors(err) {
+		e.add("descriptors", h.Name, "raise its limit of open files (LimitNOFILE)", "%s has too many open files", h.Name)
 	}
 	if size, free := stats.DiskSpace(h.Dir); size > 0 && free < min(size/10, 1<<30) {
 		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)

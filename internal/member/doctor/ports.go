@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
@@ -38,6 +39,7 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 		for i, m := range members {
 			switch k := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID }); {
 			case k < 0:
+			case !peers[k].Connected && !p.leads() && d.host.Reports.Status().Leader != 0: // the leader judges
 			case !peers[k].Connected:
 				group.Go(func() { found[i] = p.ofAbsent(ctx, m) })
 			case due:
@@ -51,11 +53,15 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-var errNoAddress = errors.New("no TCP address")
+var errUntested = errors.New("the port cannot be tested")
+
+func lacksDescriptors(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}
 
 // connect returns nil if one of the addresses accepts a connection.
 func connect(ctx context.Context, addrs []string) error {
-	failure := errNoAddress
+	failure := errUntested
 	for _, addr := range addrs {
 		addr = strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://")
 		if addr == "" || strings.HasPrefix(addr, "unix:") || strings.Contains(addr, "/") {
@@ -64,6 +70,8 @@ func connect(ctx context.Context, addrs []string) error {
 		conn, err := (&net.Dialer{Timeout: 3 * interval / 4}).DialContext(ctx, "tcp", addr)
 		if failure = err; err == nil {
 			return conn.Close()
+		} else if lacksDescriptors(err) {
+			return errUntested
 		}
 	}
 	return failure
@@ -77,7 +85,7 @@ func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
 func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs ...string) []kv.Finding {
 	if err := connect(ctx, addrs); err == nil {
 		p.opened.Store(port, true)
-	} else if _, expected := p.opened.Load(port); expected && !errors.Is(err, errNoAddress) {
+	} else if _, expected := p.opened.Load(port); expected && !errors.Is(err, errUntested) {
 		return p.closed(m, port, err)
 	}
 	return nil
@@ -86,11 +94,15 @@ func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs .
 // ofAbsent tells a stopped member from a closed port and from a paused process, whose kernel still accepts connections.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
-	case err == nil && p.host.Reports.IsSilent(ctx, m):
+	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
 		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
-			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check the MTU of its link")}
-	case err != nil && !errors.Is(err, errNoAddress) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
-		return p.closed(m, "peer", err)
+			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
+	case err != nil && !errors.Is(err, errUntested) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
+		found := p.closed(m, "peer", err)
+		if !p.leads() { // without a majority behind it, this member can be the cause
+			found[0].Kind, found[0].Subject, found[0].Next = "link", p.host.Name, "check the firewall and the link between them"
+		}
+		return found
 	}
 	return nil
 }

@@ -46,6 +46,7 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 	name := "/" + service + "/" + m.MethodName
 	handle, class, isRange := m.Handler, methodClasses[name], name == "/etcdserverpb.KV/Range"
 	metered, method := service == "etcdserverpb.KV" || service == "etcdserverpb.Lease", m.MethodName
+	writes, isProbe := method == "Put" || method == "Txn", strings.HasSuffix(method, "Status") // clients probe without credentials
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
@@ -56,12 +57,15 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
 			return nil, etcdapi.StatusOf(err)
 		}
+		if writes && client.Interface != gate.Gateway {
+			decode = s.countDecoded(decode)
+		}
 		began := l.clock()
 		response, err := handle(srv, ctx, decode, by)
 		if metered && client.Interface != gate.Gateway { // MeterHTTP includes the conversion to JSON
 			l.charge(s, method, l.clock()-began, dataBytes(response))
 		}
-		if err != nil {
+		if err != nil && !isProbe {
 			l.failedCall(client, err)
 		}
 		return response, err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -108,9 +109,9 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 	}
 }
 
-// dataBytes returns the size of the keys and values in a response.
-func dataBytes(response any) (bytes int64) {
-	switch r := response.(type) {
+// dataBytes returns the size of the keys and values in a message.
+func dataBytes(message any) (bytes int64) {
+	switch r := message.(type) {
 	case *pb.RangeResponse:
 		if r != nil && r.Kvs == nil { // a large one is already encoded
 			return int64(len(r.ProtoReflect().GetUnknown()))
@@ -124,10 +125,27 @@ func dataBytes(response any) (bytes int64) {
 		}
 	case *pb.RangeStreamResponse:
 		return dataBytes(r.GetRangeResponse())
+	case *pb.WatchResponse:
+		return int64(len(r.ProtoReflect().GetUnknown())) // the encoded events
+	case *pb.PutRequest:
+		return int64(len(r.GetValue()))
+	case *pb.TxnRequest:
+		for _, op := range r.GetSuccess() {
+			bytes += dataBytes(op.GetRequestPut())
+		}
 	case interface{ Size() int }:
 		return int64(r.Size())
 	}
 	return bytes
+}
+
+// countDecoded adds the values in a request to the bytes of the caller.
+func (c *cost) countDecoded(decode func(any) error) func(any) error {
+	return func(request any) error {
+		err := decode(request)
+		c.bytes.Add(dataBytes(request))
+		return err
+	}
 }
 
 // meteredPaths lists the HTTP requests for keys. Others can wait for a long time on purpose.
@@ -142,7 +160,9 @@ func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Req
 	}
 	m := &meteredWriter{ResponseWriter: w, began: time.Now()}
 	next.ServeHTTP(m, r)
-	l.charge(l.recognize(c), fmt.Sprintf("%.7s %s", r.Method, meteredPaths[i]), cmp.Or(m.took, time.Since(m.began)), m.bytes)
+	s := l.recognize(c)
+	s.bytes.Add(min(max(0, r.ContentLength), math.MaxInt32))
+	l.charge(s, fmt.Sprintf("%.7s %s", r.Method, meteredPaths[i]), cmp.Or(m.took, time.Since(m.began)), m.bytes)
 }
 
 type meteredWriter struct {

@@ -92,7 +92,8 @@ func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 		if a.deadline != 0 {
 			left = a.deadline - wall
 		}
-		if a.expires != 0 && left > 0 && left < min(int64(a.expires-a.created)/10, maxNotice) && !strings.HasPrefix(a.label, kv.JoinTokenPrefix) {
+		forJoin := strings.HasPrefix(a.label, kv.JoinTokenPrefix) || strings.HasPrefix(a.label, kv.JoiningTokenPrefix)
+		if a.expires != 0 && left > 0 && left < min(int64(a.expires-a.created)/10, maxNotice) && !forJoin {
 			all[cmp.Or(a.label, a.id.String())] = left
 		}
 	}

@@ -9,6 +9,7 @@ package metrics
 import (
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -87,9 +88,10 @@ func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.
 
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
 
-// WriteText writes the metrics in the text format of Prometheus.
+// WriteText writes the metrics in the text format of Prometheus, without those that name keys.
 func (m *Metrics) WriteText(w io.Writer) error {
 	all, err := m.Gather()
+	all = slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return strings.HasPrefix(f.GetName(), "concord_quota_") })
 	for i := 0; i < len(all) && err == nil; i++ {
 		_, err = expfmt.MetricFamilyToText(w, all[i])
 	}

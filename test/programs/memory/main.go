@@ -112,7 +112,7 @@ func (r *run) all(binary string) {
 		defer os.Remove(m.group)
 		m.args = []string{
 			binary, "serve", "--cluster=memory", "--name", name, "--secret-file", dir + "/secret", "--data-dir", dir + "/" + name,
-			"--client-addr", addr, "--peer-addr", peers[i], "--join", peers[0], "--gossip-addr=off", "--dns-addr=off", "--no-multicast",
+			"--client-addr", addr, "--peer-addr", peers[i], "--join", peers[0], "--gossip-addr=127.0.0.1:0", "--dns-addr=off", "--no-multicast",
 			[]string{"--bootstrap-expect=1", "--never-vote"}[i],
 		}
 		defer func() { m.process.Kill() }()
