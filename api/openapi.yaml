@@ -2177,7 +2177,7 @@ components:
       properties:
         seconds_total: {type: number, description: The time until the responses for keys and leases were ready.}
         seconds_per_s: {type: number}
-        bytes_total: {type: integer, format: int64, description: 'The size of the responses; for unary gRPC calls, that of their keys and values.'}
+        bytes_total: {type: integer, format: int64, description: 'The approximate size of the values that it has written, read and watched.'}
         bytes_per_s: {type: number}
         watch_lag: {type: integer, format: int64, description: The revisions that its slowest watch has not received.}
         refusals: {type: object, additionalProperties: {type: integer, format: int64}, description: 'The refused requests, by the reason of their error.'}

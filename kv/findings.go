@@ -75,7 +75,10 @@ func (o *Overview) details() []Finding {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	return MergeFindings(all)
+	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool { // the member has returned since the last test of its ports
+		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
+		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
+	}))
 }
 
 // Findings returns the problems that need no comparison with other members.
@@ -84,7 +87,8 @@ func (m *MemberOverview) Findings() []Finding {
 	name, r := m.Label(), m.Report
 	switch {
 	case r == nil && m.Connected && m.Failure == "":
-		all.add("no_report", name, "check its load, its open files, and its link for lost packets", "%s is connected but does not respond: %s", name, m.Err)
+		all.add("no_report", name, "check its load, its open files, and its link for lost packets",
+			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):

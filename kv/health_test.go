@@ -55,13 +55,13 @@ func TestHealth(t *testing.T) {
 		{[]string{"n1", "n2", "n3"}, 1, "3 of 3 voters, survives 1 failure", "", 1, ""},
 		{[]string{"n1", "n2", "n3", "n4", "n5"}, 1, "5 of 5 voters, survives 2 failures", "", 2, ""},
 		{[]string{"n1", "n2", "n3!"}, 1, "2 of 3 voters, survives 0 failures: n3 has not responded for 2m5s", "start n3 again, or remove it from the cluster with 'concord cluster remove n3'", 0, ""},
-		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond: timeout"},
+		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond: timeout; check its load, its open files, and its link for lost packets"},
 		{[]string{"n1", "n2!", "n3!"}, 0, "no majority: 1 of 3 voters responds and 2 are needed: n2 has not responded for 2m5s and n3 has not responded for 2m5s", "start n2 or n3 again;", -1, ""},
 		{[]string{"n1", "n2!", "n3!"}, 1, "no majority: 1 of 3", "start n2 or n3 again;", -1, ""},
 		{[]string{"n1", "n2", "n3!"}, 0, "no leader: 2 of 3 voters respond, and an election is under way", "retry in a few seconds", -1, ""},
 		{[]string{"n1"}, 1, "1 of 1 voters, survives 0 failures", "with 2 more voters the cluster survives a failure", 0, ""},
 		{[]string{"n1", "n2"}, 1, "2 of 2 voters, survives 0 failures", "with 1 more voter", 0, ""},
-		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s"},
+		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s; repair or remove it"},
 	} {
 		t.Run(strings.Join(c.members, " "), func(t *testing.T) {
 			o := overviewOf(c.members...)
@@ -98,15 +98,15 @@ func TestHealthNotes(t *testing.T) {
 	o.Members[2].Report.Hash = 2
 	o.Members[2].Lag, o.Members[2].Behind = 12, 6*time.Second
 	want := []string{
-		"alarm NOSPACE was raised for n2;",
-		"alarm CORRUPT was raised for 9;",
 		"n1 is quarantined",
-		"alarm NOSPACE was raised for the cluster;",
 		"the data of n2 and 3 differs after entry 7",
 		"the disk of n1 is full",
-		"the memory limit of n1 is reached",
-		"n1: the clock is wrong; set it",
 		"the disk of n2 does not finish its writes",
+		"the memory limit of n1 is reached",
+		"alarm NOSPACE was raised for n2;",
+		"alarm CORRUPT was raised for 9;",
+		"alarm NOSPACE was raised for the cluster;",
+		"n1: the clock is wrong; set it",
 		"3 is 12 entries (6s) behind the leader",
 		"the members run versions 1.0.0 and 0.9.0",
 	}

@@ -86,7 +86,7 @@ func TestEveryMetricChanges(t *testing.T) {
 	need.Long(t)
 	l := &metricsWatcher{T: t, nonZero: map[string]bool{}}
 	// One after the other, because each server has its own metrics.
-	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, expiringTokens, disks, memory, searching, certificates, invalidMessages, brokenDirectories} {
+	for _, step := range []func(*metricsWatcher){replication, requests, teams, users, expiringTokens, disks, memory, searching, certificates, invalidMessages, brokenDirectories, findings} {
 		step(l)
 		l.scrapeAll()
 		l.bases = nil
@@ -324,4 +324,13 @@ func expiringTokens(l *metricsWatcher) {
 		}
 	}
 	l.waitFor("concord_auth_tokens_expiring")
+}
+
+// findings needs a real disk, because a simulated member does not examine itself.
+func findings(l *metricsWatcher) {
+	n := must(concord.Open(l.Context(), l.TempDir()))(l.T)
+	l.Cleanup(func() { _ = n.Close() })
+	l.serve(n, server.Config{})
+	must(n.Capabilities().Alarms.SetAlarm(l.Context(), kv.Alarm{Type: kv.AlarmNoSpace}, true))(l.T)
+	l.waitFor("concord_findings")
 }

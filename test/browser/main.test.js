@@ -102,6 +102,9 @@ test('markup remains text, and copied commands work in a shell', async (t) => {
     await see(page, markup);
     assert.equal(await page.locator('main img, main script').count(), 0);
   }
+  await page.getByRole('navigation', { name: 'Views' }).getByText('Overview').click();
+  await page.getByRole('button', { name: 'Show events' }).click();
+  await page.getByText('leader elected').first().waitFor();
   for (const key of keys) {
     await visit(page, `#/keys?key=${encodeURIComponent(key)}`);
     await page.getByLabel('Value', { exact: true }).getByText(valueOf(key)).waitFor();

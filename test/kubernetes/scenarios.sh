@@ -166,8 +166,7 @@ single() {
 	load http
 	scale_without_pod0 . kubectl scale statefulset/concord --replicas=3
 	voters 3
-	change --set replicas=3
-	change --set replicas=0
+	change --set replicas=0 --force-conflicts
 	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
 	kubectl delete pvc data-concord-0
 	change --set replicas=1

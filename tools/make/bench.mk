@@ -31,6 +31,9 @@ bench-release: ## compare the working tree with RELEASES (the last release) and 
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord-stripped" -releases $(RELEASES) -duration 1s $(NETWORK)
 
+bench-zookeeper: build ## compare the puts of three callers with ZooKeeper; needs the Debian packages zookeeper and default-jdk-headless
+	CONCORD=bin/concord test/bench/zookeeper/run
+
 PEERS ?= main
 bench-peers: build ## compare the main operations with etcd in one table (PEERS=all: all operations; downloads etcd)
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -peers $(PEERS) -rounds 5 -duration 1s

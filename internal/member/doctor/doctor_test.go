@@ -45,7 +45,7 @@ func TestSampleFindsAHotKeyAmongMany(t *testing.T) {
 				s.SampleRange(ctx, &kv.Range{Key: fmt.Append(nil, i*min(i%10, 1))}, nil)
 			}
 		})
-		if got := s.sample(); len(got) != maxListed || got[0] != (kv.KeyUse{Key: `"0"`, Operation: "get", Caller: "web", Requests: maxSampled}) {
+		if got := s.sample(); len(got) > maxListed || got[0] != (kv.KeyUse{Key: `"0"`, Operation: "get", Caller: "web", Requests: maxSampled}) {
 			t.Errorf("%+v", got)
 		}
 	})

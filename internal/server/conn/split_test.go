@@ -125,7 +125,7 @@ func TestAcceptedConnectionSurvivesStop(t *testing.T) {
 // A rejected client certificate is visible at the default log level, but not each time.
 func TestRejectedCertificatesAreLogged(t *testing.T) {
 	var out strings.Builder
-	s := &Splitter{cfg: Config{Logger: slog.New(slog.NewTextHandler(&out, nil))}}
+	s := &Splitter{cfg: Config{Logger: slog.New(slog.NewTextHandler(&out, nil)), Limits: limits.New(limits.Options{})}}
 	s.logRejection(&net.TCPAddr{}, io.EOF)
 	if out.Len() > 0 {
 		t.Errorf("a closed connection was logged: %s", out.String())

@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +18,7 @@ import (
 )
 
 func TestVersionIsTested(t *testing.T) {
-	if !slices.Contains(testedVersions, grpc.Version) {
+	if !NewInternals(grpc.Version, slog.Default()).tested {
 		t.Errorf("go.mod selects gRPC %s, but testedVersions contains only %v; see its comment", grpc.Version, testedVersions)
 	}
 }

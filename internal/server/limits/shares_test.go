@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -117,7 +117,7 @@ func TestRegistryIsBounded(t *testing.T) {
 		t.Errorf("%d callers and %d tokens, want %d and %d", callers, tokens, maxCallers, maxTokens)
 	}
 	l.callers.measure(time.Now().Add(forgetAfter))
-	if got, want := l.Callers(), []kv.CallerUsage{{Name: "watcher", Watches: 1}}; !slices.Equal(got, want) {
+	if got, want := l.Callers(), []kv.CallerUsage{{Name: "watcher", Watches: 1, Cost: new(kv.CallerCost)}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("after an hour, %d callers remain, want only %v", len(got), want)
 	}
 }
@@ -146,7 +146,8 @@ func TestRateOfToken(t *testing.T) {
 		}
 		l.callers.measure(time.Now())
 		want := kv.CallerUsage{Name: "token:a", Requests: 61, RequestRate: 30.5, Rejected: 1, RejectedRate: 0.5}
-		if got := l.Callers()[0]; got != want {
+		got := l.Callers()[0]
+		if want.Cost = got.Cost; got != want || len(got.Cost.Refusals) != 1 {
 			t.Errorf("usage %+v, want %+v", got, want)
 		}
 	})

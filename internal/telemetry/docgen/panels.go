@@ -81,7 +81,8 @@ var dashboard = []row{
 		}},
 		{"Applied entries per second", "", "ops", []series{{rate("concord_applied_entries_total", "instance"), legendInstance}}},
 	}},
-	{"Quotas and schemas", []panel{
+	{"Findings, quotas and schemas", []panel{
+		{"Findings of concord doctor", "", "short", []series{{`max by (kind) (concord_findings$S)`, "{{kind}}"}}},
 		{"Fullest quotas", "", "percentunit", []series{{`topk(10, max by (prefix) (concord_quota_used_ratio$S))`, "{{prefix}}"}}},
 		{"Schema violations per second", "", "ops", []series{{rate("concord_schema_violations_total", "mode"), "{{mode}}"}}},
 	}},

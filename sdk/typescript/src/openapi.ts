@@ -1888,7 +1888,7 @@ export interface components {
             seconds_per_s: number;
             /**
              * Format: int64
-             * @description The size of the responses; for unary gRPC calls, that of their keys and values.
+             * @description The approximate size of the values that it has written, read and watched.
              */
             bytes_total: number;
             bytes_per_s: number;
