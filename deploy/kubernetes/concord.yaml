@@ -11,6 +11,20 @@ metadata:
 data:
   CONCORD_BOOTSTRAP_EXPECT: "3"
 ---
+# Settings that depend on the number of members. A member uses them only at its first start.
+# They are not in the pod template, so that scaling does not restart the running members.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: concord-members
+  # This copy takes precedence. As a hook, it keeps its number of members in a rollback.
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
+  labels:
+    app.kubernetes.io/name: "concord"
+    app.kubernetes.io/instance: "concord"
+data:
+  CONCORD_BOOTSTRAP_EXPECT: "3"
+---
 # A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
 apiVersion: v1
 kind: ServiceAccount
@@ -192,6 +206,7 @@ spec:
             - --root-token-file=/etc/concord/keys/root.token
           envFrom:
             - configMapRef: {name: concord}
+            - configMapRef: {name: concord-members, optional: true}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -33,7 +33,7 @@ load() {
 	url=${1:-https}://$(kubectl get service "$set" -o 'jsonpath={.spec.clusterIP}'):2379/v1/keys/load
 	[ "$set" != concord ] || header="Authorization: Bearer $(c token create --prefix load/ --allow write)"
 	await curl -sfk -m 5 -H "$header" -X PUT "$url/0"
-	for i in {1..10000}; do
+	for ((i = SECONDS * 10000 + 1; i % 10000; i++)); do
 		[ -e hold ] || curl -sfk -m 5 -H "$header" -X PUT "$url/$i" -o /dev/null -w "%{exitcode} load/$i\n" >>writes || true
 		sleep 0.2
 	done &
@@ -94,6 +94,8 @@ operations() {
 	manual reference "Enlarge the volumes"
 	helm uninstall concord --wait
 	manual guides "Start a cluster"
+	kill "$writer"
+	load # the service has a new address
 	no_write_is_lost
 }
 
@@ -119,6 +121,10 @@ restores() {
 	c pod restore /backups --at "$minute"
 	prints good kubectl exec concord-2 -- concord get state
 	c pod recover --previous --force
+	prints bad c get state
+	manual guides Restore
+	manual guides Restore
+	c pod recover --data-dir /var/lib/concord/data --force
 	prints bad c get state
 	manual guides Restore
 	voters 3
@@ -169,7 +175,7 @@ single() {
 	change --set replicas=0 --force-conflicts
 	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
 	kubectl delete pvc data-concord-0
-	change --set replicas=1
+	helm rollback concord 1
 	await prints . kubectl logs concord-0
 	! kubectl wait --for=condition=Ready pod/concord-0 --timeout=15s || return 1
 	kubectl scale statefulset/concord --replicas=3

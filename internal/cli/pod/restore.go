@@ -52,10 +52,12 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "recover", Short: "Replace a cluster that has lost its majority with the data of this pod", Args: cobra.NoArgs,
 		Long:    "Form a cluster from the volume of this pod. Writes that only other members have are lost.\n" + generationHelp,
-		Example: "  concord pod recover",
+		Example: "  concord pod recover", Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
 	force := cmd.Flags().Bool("force", false, "recover although the cluster works, or its state is unknown")
 	previous := cmd.Flags().Bool("previous", false, "use the data from before the last restore or recovery")
+	chosen := cmd.Flags().String("data-dir", "", "use this older data; 'concord pod prune' lists the directories, the oldest first")
+	cmd.MarkFlagsMutuallyExclusive("previous", "data-dir")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		p, err := findPod()
 		if err != nil {
@@ -70,7 +72,7 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 				slices.Reverse(older)
 				from = cmp.Or(slices.DeleteFunc(older, func(dir string) bool { return !hasData(dir) })...)
 			}
-			return p.recover(std, from, dir)
+			return p.recover(std, cmp.Or(*chosen, from), dir)
 		})
 	}
 	return cmd

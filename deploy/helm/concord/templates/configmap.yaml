@@ -4,17 +4,25 @@
 {{- range untilStep $expect (int (add $expect 8)) 1 }}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name .) }}{{ $expect = int (add1 .) }}{{ end }}
 {{- end -}}
+{{- range list "" "-members" }}
+{{- if . }}
+---
+{{ end -}}
 # Settings that depend on the number of members. A member uses them only at its first start.
 # They are not in the pod template, so that scaling does not restart the running members.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ $name }}
-  namespace: {{ quote .Release.Namespace }}
+  name: {{ $name }}{{ . }}
+  {{- if . }}
+  # This copy takes precedence. As a hook, it keeps its number of members in a rollback.
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
+  {{- end }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
-    {{- include "concord.selector" . | nindent 4 }}
+    {{- include "concord.selector" $ | nindent 4 }}
 data:
-  {{- if eq .Values.mode "serve" }}
+  {{- if eq $.Values.mode "serve" }}
   CONCORD_BOOTSTRAP_EXPECT: {{ quote $expect }}
   {{- else }}
   {{- $members := list }}
@@ -23,3 +31,4 @@ data:
   {{- end }}
   ETCD_INITIAL_CLUSTER: {{ join "," $members | quote }}
   {{- end }}
+{{- end }}

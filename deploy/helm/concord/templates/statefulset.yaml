@@ -61,6 +61,7 @@ spec:
           {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
+            - configMapRef: {name: {{ $name }}-members, optional: true}
             {{- with dig "s3" "secretName" "" (get .Values "backup" | default dict) }}
             - secretRef: {name: {{ quote . }}}
             {{- end }}
