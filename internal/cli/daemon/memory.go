@@ -97,14 +97,15 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// minGarbage is the number of bytes that can always be allocated between two garbage collections.
-const minGarbage = 16 << 20
+// minGarbage is the number of bytes that can always be allocated between two garbage collections. Each one shrinks the stacks
+// of idle goroutines, which must then grow again.
+const minGarbage = 30 << 20
 
 // gcPercentFor returns the lowest value of GOGC at which the garbage collector is cheap. Its work is the memory that it scans, which
 // excludes the buffers of large responses. One collection per second is cheap too; allocated is the bytes of the last second.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
-	for _, percent := range [...]uint64{25, 50, 100, 200} {
-		if inUse*percent/100 >= max(min(allocated, scanned*gcPercent/100), scanned, minGarbage) {
+	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
+		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {
 			return int(percent)
 		}
 	}
