@@ -288,10 +288,14 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	var failure error // of the last attempt
 	loop := newLoop(ctx, r.env, s, keys, "template", r.report)
 	defer loop.Reporter.Close(false)
-	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.UsesCached
+	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.AlsoReads
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
 		if result.Keys != nil && stopReports == nil { // before that, each read reports its error
+			if named := keymirror.NewSnapshot(s); result.Reason != "" && r.report != "" {
+				r.template.ReadNamed(ctx, named)
+				loop.AlsoReads(named)
+			}
 			stopReports = cmdutil.ReportOutages(ctx, r.env.Err, s, result.Keys.FirstKey())
 		}
 		return result

@@ -165,9 +165,9 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// UsesCached adds the keys of a cache to the reports, until newer values are accepted.
-func (l *Loop) UsesCached(s *keymirror.Snapshot) {
-	l.accepted = s.Record().Reads
+// AlsoReads adds the keys of s to the reports, until newer values are accepted.
+func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
+	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })
 }
 
