@@ -274,6 +274,7 @@ func emptyAndStop(t *testing.T, kind string) {
 			t.Fatal(err)
 		}
 	}
+	c.put(0, "later")
 	c.close(0)
 	c.open(0)
 	checkValue(t, c.nodes[0], "k", "1")

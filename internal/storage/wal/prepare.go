@@ -535,6 +535,9 @@ func (p *preparer) close() error {
 	p.fileMu.Lock()
 	defer p.fileMu.Unlock()
 	var err error
+	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) { // Open would reject a damaged one
+		err, p.obsolete = p.removeFiles(p.obsolete), nil
+	}
 	for _, seg := range append(p.ready, p.obsolete...) {
 		_, e := seg.release()
 		err = errors.Join(err, e)
