@@ -29,8 +29,8 @@ const (
 
 // findingKinds is sorted by severity, and then has causes before their effects. Each severity follows its kinds.
 var findingKinds = strings.Fields(`
-	lost_writes data_mismatch cluster_conflict other_secret member_failed damaged disk_space disk_writes memory descriptors alarm crash pause
-	peer_port unresponsive no_majority member_fault member_down link leader critical
+	lost_writes data_mismatch cluster_conflict other_secret no_majority member_failed damaged disk_space disk_writes memory descriptors
+	alarm peer_port unresponsive member_fault member_down crash pause link leader critical
 	clock certificate client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
 	quota disk_low gossip_port healed keys duplicate_name learner behind no_report elections slow_requests settings warning
 	copy versions token_expiring service_gone info`)
@@ -71,7 +71,18 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	slices.SortStableFunc(merged, func(a, b Finding) int { return cmp.Or(rankOf(a.Kind)-rankOf(b.Kind), reports[id(b)]-reports[id(a)]) })
+	rank := func(f Finding) int { // these kinds explain the absence of their member, but are harmless alone
+		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
+			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
+				return 2*rankOf(effect) - 1
+			}
+		}
+		return 2 * rankOf(f.Kind)
+	}
+	slices.SortStableFunc(merged, func(a, b Finding) int {
+		return cmp.Or(rank(a)-rank(b), rankOf(a.Kind)-rankOf(b.Kind),
+			reports[id(b)]-reports[id(a)])
+	})
 	return merged
 }
 

@@ -35,7 +35,7 @@ func (o *Overview) Findings() []Finding {
 	}
 	for i := range o.Members {
 		m := &o.Members[i]
-		explained := slices.ContainsFunc(all, func(f Finding) bool { return f.Subject == m.Label() && rankOf(f.Kind) < rankOf("no_majority") })
+		explained := slices.ContainsFunc(all, func(f Finding) bool { return f.Subject == m.Label() && rankOf(f.Kind) < rankOf("member_fault") })
 		if m.Learner || m.votes() || explained {
 			continue
 		}
@@ -45,7 +45,11 @@ func (o *Overview) Findings() []Finding {
 		} else if m.Up() {
 			kind, evidence = "member_fault", ""
 		}
-		all.add(kind, m.Label(), repairAdvice([]*MemberOverview{m}), "%s %s%s", m.Label(), silence(m), evidence)
+		next := repairAdvice([]*MemberOverview{m})
+		if kind == "member_down" && !strings.Contains(m.Err, "refused") {
+			next = "check the machine and the link of " + m.Label()
+		}
+		all.add(kind, m.Label(), next, "%s %s%s", m.Label(), silence(m), evidence)
 	}
 	if links := o.brokenLinks(false); len(links) > 0 {
 		all.add("link", "", linkAdvice, "%s", strings.Join(links, "; "))
@@ -92,7 +96,7 @@ func (m *MemberOverview) Findings() []Finding {
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)
 	case m.Learner && (r == nil || m.Unacknowledged):
-		all.add("learner", name, "repair or remove it", "learner %s %s", name, silence(m))
+		all.add("learner", name, "", "learner %s %s", name, silence(m))
 	}
 	if r == nil {
 		return all

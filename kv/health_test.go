@@ -61,7 +61,7 @@ func TestHealth(t *testing.T) {
 		{[]string{"n1", "n2", "n3!"}, 0, "no leader: 2 of 3 voters respond, and an election is under way", "retry in a few seconds", -1, ""},
 		{[]string{"n1"}, 1, "1 of 1 voters, survives 0 failures", "with 2 more voters the cluster survives a failure", 0, ""},
 		{[]string{"n1", "n2"}, 1, "2 of 2 voters, survives 0 failures", "with 1 more voter", 0, ""},
-		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s; repair or remove it"},
+		{[]string{"n1", "n2?!", "n3", "n4"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "learner n2 has not responded for 2m5s"},
 	} {
 		t.Run(strings.Join(c.members, " "), func(t *testing.T) {
 			o := overviewOf(c.members...)

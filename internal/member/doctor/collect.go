@@ -110,6 +110,10 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	for i, response := range responses {
 		if m := &o.Members[i]; errs[i] != nil {
 			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
+			if m.Report != nil && kv.CodeOf(errs[i]) != kv.Unsupported {
+				silent := kv.MemberOverview{Member: m.Member, Connected: true, Err: errs[i].Error()}
+				all.Findings = append(all.Findings, silent.Findings()...)
+			}
 		} else {
 			d.hideKeys(ctx, response)
 			merge(&all, m, response, r.Since)

@@ -87,7 +87,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	defer group.Wait()
 	group.Go(func() { d.watchPauses(ctx) })
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
-		"own": own.run, "ports": d.portExamination(), "cluster": d.clusterExamination(), "data": d.dataExamination(),
+		"own": own.run, "ports": d.portExamination(), "cluster": lingering(d.clusterExamination()), "data": d.dataExamination(),
 	} {
 		group.Go(func() {
 			for ok := true; ok; ok = sleep(ctx, interval) {
@@ -139,7 +139,7 @@ type streaks map[[2]string]int
 
 // needed lists the kinds that also occur for a moment in a healthy cluster, for example at a start.
 var needed = map[string]int{
-	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "no_report": 2, "copy": 3, "slow_link": 3,
+	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3,
 	"watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
 }
 
@@ -171,6 +171,28 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 			return nil
 		}
 		return seen.confirmed(d.findingsOf(&o))
+	}
+}
+
+// lingering keeps the findings current that come and go while a link loses packets.
+func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
+	var recent []kv.Finding // Ended is the last measurement
+	return func(ctx context.Context) []kv.Finding {
+		found := examine(ctx)
+		recent = slices.DeleteFunc(recent, func(f kv.Finding) bool {
+			return now()-f.Ended > wiring.Linger.Milliseconds() || slices.ContainsFunc(found, same(f))
+		})
+		all := slices.Clone(found)
+		for _, f := range recent {
+			f.Ended = 0
+			all = append(all, f)
+		}
+		for _, f := range found {
+			if f.Ended = now(); f.Kind == "no_report" || f.Kind == "member_fault" || f.Kind == "link" {
+				recent = append(recent, f)
+			}
+		}
+		return all
 	}
 }
 

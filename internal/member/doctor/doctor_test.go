@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -60,4 +61,29 @@ func TestWrongClockOfTheAskedMember(t *testing.T) {
 	if notes := o.Health().Notes; len(notes) != 1 || !strings.HasPrefix(notes[0], "the clock of n1 is 400d ahead") {
 		t.Errorf("%q", notes)
 	}
+}
+
+func TestCausesPrecedeOnlyTheirOwnEffects(t *testing.T) {
+	for _, pair := range [][4]string{
+		{"no_majority", "", "pause", "n1"}, {"member_down", "n2", "pause", "n1"}, {"pause", "n2", "member_down", "n2"},
+		{"slow_link", "n3", "member_fault", "n3"},
+	} {
+		if got := kv.MergeFindings([]kv.Finding{{Kind: pair[2], Subject: pair[3]}, {Kind: pair[0], Subject: pair[1]}}); got[0].Kind != pair[0] {
+			t.Errorf("%q: %s is first", pair, got[0].Kind)
+		}
+	}
+}
+
+func TestIntermittentFaultRemainsCurrent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		found := []kv.Finding{{Kind: "link"}, {Kind: "disk_space"}}
+		examine := lingering(func(context.Context) []kv.Finding { return found })
+		for _, want := range []int{2, 1, 0} {
+			if got := examine(t.Context()); len(got) != want {
+				t.Errorf("%+v, want %d findings", got, want)
+			}
+			found = nil
+			time.Sleep(20 * time.Second)
+		}
+	})
 }
