@@ -158,6 +158,20 @@ func TestDeadMemberIsReplaced(t *testing.T) {
 	c.waitEntry(c.nodes[3].id, func(m kv.Member) bool { return m.Demoted })
 }
 
+func TestNewNameAtTheAddressOfADeadVoter(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 3, fastElections())
+	c.openAll()
+	c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
+	members := c.nodes[0].machine.Members()
+	old := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == c.nodes[1].id })]
+	c.close(1)
+	c.waitFor(func() error {
+		_, err := c.nodes[0].admitMember(t.Context(), joinRequest{kv.Member{ID: 9, Name: "new", PeerAddrs: old.PeerAddrs, Level: old.Level}})
+		return err
+	})
+}
+
 // TestAutopilotOff checks that the autopilot reports its next action but changes no votes while it is off. An
 // operator can then promote the member.
 func TestAutopilotOff(t *testing.T) {

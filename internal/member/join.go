@@ -76,7 +76,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 // admitMember adds a new member as a learner. If an existing member has the same address:
 //   - It is replaced if it was added but never started.
 //   - It is replaced if it is a learner with the same name, because it cannot be running any more.
-//   - It is removed if it is a dead learner. It would otherwise occupy the address for days.
+//   - It is removed if it is dead, because it would block its replacement. The leader refuses that without a remaining majority.
 //   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
@@ -96,7 +96,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		case !membership.SharesAddr(other, m):
 		case other.Name == "", other.Name == m.Name && other.Learner:
 			changes = append([]machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}}}, changes...)
-		case other.Learner && n.IsDead(other.ID):
+		case (other.Learner || other.Name != m.Name && !m.NeverVote && n.machine.Settings().Autopilot) && n.IsDead(other.ID):
 			changes = append([]machine.MemberChange{n.machine.AbsentRemoval(other.ID)}, changes...)
 		}
 	}
