@@ -69,6 +69,9 @@ class Applications(Case):
             def test(concord_client, text):
                 concord_client.put("real/k", text)
                 assert config.value == {"k": text}
+
+            def test_without_a_member():
+                pass
         """
         self.client.put("real/kept", "1")
         path = Path(self.file(None)).with_name("test_own.py")

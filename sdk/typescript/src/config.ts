@@ -38,10 +38,10 @@ export async function parseNested<T>(parse: (values: NestedValues) => T | Promis
     try {
       return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
     } catch (error) {
-      const mistyped = issuesOf(error).filter(({ code }) => /^invalid_(type|value|literal|enum|union)/.test(code));
-      const changed = mistyped.filter(({ name }) => readings.get(name)?.length === 2 && !second.has(name));
+      const hasSecond = (name: string) => readings.get(name)?.length === 2 && !second.has(name);
+      const changed = mistyped(error, hasSecond).filter((name) => name !== undefined);
       if (changed.length === 0) throw error;
-      for (const { name } of changed) second.add(name);
+      for (const name of changed) second.add(name);
     }
   }
 }
@@ -62,6 +62,18 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
     ...issuesOf({ issues: errors.flat() }, parent.concat(path)),
     ...unionErrors.flatMap((alternative) => issuesOf(alternative)),
   ]);
+}
+
+/** Returns the key whose other reading may solve each problem. Of a union, only the first alternative that can be solved counts. */
+function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: unknown[] = []): (string | undefined)[] {
+  const issues = (error as { issues?: Issue[] } | undefined)?.issues;
+  return (Array.isArray(issues) ? issues : []).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => {
+    const name = parent.concat(path).map(String).join('/');
+    if (/^invalid_(type|value|literal|enum|union)/.test(code) && hasSecond(name)) return [name];
+    const alternatives = errors.map((inner) => mistyped({ issues: inner }, hasSecond, parent.concat(path)))
+      .concat(unionErrors.map((inner) => mistyped(inner, hasSecond)));
+    return alternatives.find((names) => !names.includes(undefined)) ?? [undefined];
+  });
 }
 
 /** Returns the values that a text can mean. The text itself is first if a number may lack some of its digits. */

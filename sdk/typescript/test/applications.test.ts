@@ -16,7 +16,7 @@ test('a model receives the types of the file', async () => {
   const file = { debug: false, db: { port: 1, password: '1234', hosts: ['a'], limit: null, pattern: '[1]' } };
   withFile(file, 'apply', '--prefix', 'nested/', '--format', 'json');
   const db = z.object({ port: z.int(), password: z.string(), hosts: z.string().array(), limit: z.int().nullable(), pattern: z.string() });
-  const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db]) });
+  const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db, z.object({ port: z.string() })]) });
   const config = await client.config('nested/', (values) => model.parse(values), { nested: true });
   assert.deepEqual(config.value, file);
   await client.put('tolerant/on', 'False');

@@ -8,6 +8,7 @@ import pytest
 
 from ._blocking import Client
 from ._client import AsyncClient, TestMember
+from ._errors import SettingsError
 from ._settings import resolve
 from .testing import Member
 
@@ -18,6 +19,7 @@ def _member_of(test: object) -> Member:
     if test not in _running:
         with ExitStack() as stack:
             member, patch = stack.enter_context(Member()), stack.enter_context(pytest.MonkeyPatch.context())
+            pytest_unconfigure()  # ends the previous member
             for name in [name for name in os.environ if name.startswith("CONCORD_")]:
                 patch.delenv(name)
             patch.setenv("CONCORD_ENDPOINTS", member.endpoint)
@@ -26,17 +28,27 @@ def _member_of(test: object) -> Member:
     return _running[test][0]
 
 
+def _needs_member(item: pytest.Item) -> bool:
+    return "concord_member" in getattr(item, "fixturenames", ())
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Tests share fixtures, so a run that uses a temporary member must reach no real cluster until its end."""
+    if not session.config.option.collectonly and any(map(_needs_member, session.items)):
+        try:
+            _member_of(session.items[0])
+        except SettingsError as error:
+            raise pytest.UsageError(error) from None
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Start the member before the other fixtures of the test, which must not reach a real cluster either."""
-    if "concord_member" in getattr(item, "fixturenames", ()):
+    if _needs_member(item):  # before its other fixtures
         _member_of(item)
 
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    outcome = yield
-    if item in _running and not getattr(outcome, "excinfo", None):  # after Ctrl-C, the teardown is still to come
-        _running.pop(item)[1].close()
+def pytest_unconfigure() -> None:
+    while _running:
+        _running.popitem()[1][1].close()
 
 
 @pytest.fixture
