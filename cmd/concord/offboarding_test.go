@@ -139,10 +139,10 @@ func restoreOlderSchedule(t *testing.T, encrypted bool) {
 	n1.process.Kill()
 	s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	n1.start(append(n1.initArgs(), "--restore", dir, "--at", at, "--identity", "identity")).await("Started n1")
-	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", "--confirm")
-	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
+	n1.root(4, "other recipients", "backup", "schedule", "--confirm")
+	n1.root(4, "other recipients", "backup", "schedule", t.TempDir())
 	n1.root(0, "", "backup", "schedule", "--off")
-	n1.root(4, "recipients that this schedule lacks", "backup", "schedule", t.TempDir())
+	n1.root(4, "other recipients", "backup", "schedule", t.TempDir())
 	n1.root(0, "forever|all backups", "backup", "schedule", dir, "--no-encryption")
 }
 

@@ -39,6 +39,7 @@ rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["concord","concord-tls"]}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [concord-ca]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [concord, concord-formed]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -207,6 +208,7 @@ spec:
           envFrom:
             - configMapRef: {name: concord}
             - configMapRef: {name: concord-members, optional: true}
+            - configMapRef: {name: concord-formed, optional: true}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -26,7 +26,7 @@ func TestBackupValues(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("variables (-want +got):\n%s", diff)
 		}
-		names := []string{pod.Containers[0].EnvFrom[2].SecretRef.Name, pod.Volumes[0].Secret.SecretName, pod.ServiceAccountName}
+		names := []string{pod.Containers[0].EnvFrom[3].SecretRef.Name, pod.Volumes[0].Secret.SecretName, pod.ServiceAccountName}
 		if diff := cmp.Diff([]string{"s3", "ca", "writer"}, names); diff != "" {
 			t.Errorf("credentials, authority and service account (-want +got):\n%s", diff)
 		}

@@ -172,11 +172,11 @@ single() {
 	load http
 	scale_without_pod0 . kubectl scale statefulset/concord --replicas=3
 	voters 3
-	change --set replicas=0 --force-conflicts
+	kubectl scale statefulset/concord --replicas=0
 	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
 	kubectl delete pvc data-concord-0
-	helm rollback concord 1
-	await prints . kubectl logs concord-0
+	kubectl scale statefulset/concord --replicas=1
+	await prints 'has lost its data' kubectl logs concord-0
 	! kubectl wait --for=condition=Ready pod/concord-0 --timeout=15s || return 1
 	kubectl scale statefulset/concord --replicas=3
 	voters 3

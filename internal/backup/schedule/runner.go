@@ -215,7 +215,7 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	}
 	if c.Recipients == nil && r.wouldEndEncryption(ctx, old, &cfg) {
 		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
-			"earlier backups are encrypted for recipients that this schedule lacks; nothing was changed"),
+			"earlier backups are encrypted for other recipients than this schedule has; nothing was changed"),
 			"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
 	}
 	if next.Marker == "" && !destination.IsURL(next.Destination) {

@@ -5,17 +5,20 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -26,9 +29,9 @@ import (
 const versionName, formerName = "version", "former-tokens"
 
 type keysOptions struct {
-	dir                           string
-	secret, previous, tls, public string
-	version                       int
+	dir                                    string
+	secret, previous, tls, public, service string
+	version                                int
 }
 
 func newKeysCommand(std cmdutil.Streams) *cobra.Command {
@@ -45,6 +48,7 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&o.tls, "tls-name", "", "secret for the certificate authority")
 	flags.StringVar(&o.public, "ca-name", "", "config map that receives the certificate of the authority, for clients")
 	flags.StringVar(&o.previous, "previous-name", "", "secret whose root token the members revoke")
+	flags.StringVar(&o.service, "address", "", "wait until this service accepts connections, and then create the config map CLUSTER-formed")
 	flags.IntVar(&o.version, "keys-version", 1, "number of these keys; a pod never returns to a lower one")
 	flagvalue.OnZero(flags, flagvalue.Reject, "keys-version")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -62,7 +66,10 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cmp.Or(o.createSecret(cmd.Context(), api, secret), o.createAuthority(cmd.Context(), api, tls))
+		if err = cmp.Or(o.createSecret(cmd.Context(), api, secret), o.createAuthority(cmd.Context(), api, tls)); err != nil || o.service == "" {
+			return err
+		}
+		return o.recordFormation(cmd.Context(), api, args[0])
 	}
 	return cmd
 }
@@ -114,4 +121,28 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	}
 	old.Data = public.Data
 	return api.call(ctx, http.MethodPut, "configmaps/"+o.public, old, nil)
+}
+
+// formedVariable forbids a new cluster. The only pod cannot see whether pods that were scaled away have the data.
+const formedVariable = "POD_CLUSTER_FORMED"
+
+// recordFormation creates a config map that ends with the release, because the config map of the release owns it.
+func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
+	for end := time.Now().Add(time.Hour); ; {
+		conn, err := net.DialTimeout("tcp", o.service, 2*time.Second)
+		if err == nil {
+			_ = conn.Close() // nothing was sent
+			break
+		} else if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {
+			return err
+		}
+	}
+	var owner struct{ Metadata struct{ UID string } }
+	if err := api.call(ctx, http.MethodGet, "configmaps/"+name, nil, &owner); err != nil {
+		return err
+	}
+	owners := []map[string]string{{"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": owner.Metadata.UID}}
+	return api.create(ctx, "configmaps", name+"-formed", map[string]any{
+		"metadata": map[string]any{"name": name + "-formed", "ownerReferences": owners}, "data": map[string]string{formedVariable: "true"},
+	})
 }

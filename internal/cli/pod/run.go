@@ -187,7 +187,13 @@ func (s *supervisor) moreFlags(generation int64) (flags []string) {
 	if generation != 0 {
 		flags = append(flags, "--cluster="+s.set+suffix(generation), "--data-dir="+dataDir(generation))
 	}
-	if expect, _ := strconv.Atoi(os.Getenv(expectVariable)); generation != 0 || s.number >= expect {
+	expect, _ := strconv.Atoi(os.Getenv(expectVariable))
+	if s.number == 0 && os.Getenv(formedVariable) != "" && backup.ClusterOf(dataDir(generation)) == 0 {
+		expect = 0
+		fmt.Fprintf(s.std.Err, "concord pod: this pod has lost its data; start the other pods, or run 'concord pod restore'; "+
+			"for an empty cluster, delete the config map %s-formed and this pod\n", s.set)
+	}
+	if generation != 0 || s.number >= expect {
 		flags = append(flags, "--join-only")
 	}
 	if !exists(tlsDir+"/tls.crt") && exists(tlsDir+"/ca.key") {

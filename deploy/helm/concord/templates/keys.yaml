@@ -8,6 +8,9 @@
 {{- if and $own (eq .Values.mode "serve") -}}
 {{- $args := list "pod" "keys" $name (print "--ca-name=" $name "-ca") (print "--keys-version=" $version) }}
 {{- range $flag, $secret := $own }}{{ $args = append $args (print "--" $flag "=" $secret) }}{{ end }}
+{{- if eq (int .Values.replicas) 1 }}
+{{- $args = append $args (print "--address=" $name ":" (dig "port" 2379 (get .Values "service" | default dict))) }}
+{{- end }}
 {{- $pod := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- $hash := list $args $pod .Values.podSecurityContext .Values.image .Chart.Version | toJson | sha256sum | trunc 5 -}}
 # A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
@@ -26,6 +29,7 @@ rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: {{ values $own | sortAlpha | toJson }}}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [{{ $name }}-ca]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}, {{ $name }}-formed]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

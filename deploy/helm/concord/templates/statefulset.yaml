@@ -62,6 +62,7 @@ spec:
           envFrom:
             - configMapRef: {name: {{ $name }}}
             - configMapRef: {name: {{ $name }}-members, optional: true}
+            - configMapRef: {name: {{ $name }}-formed, optional: true}
             {{- with dig "s3" "secretName" "" (get .Values "backup" | default dict) }}
             - secretRef: {name: {{ quote . }}}
             {{- end }}
