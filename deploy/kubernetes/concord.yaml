@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-6f854
+  name: concord-keys-6501c
 spec:
   template:
     spec:

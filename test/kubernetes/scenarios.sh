@@ -180,7 +180,7 @@ single() {
 	! kubectl wait --for=condition=Ready pod/concord-0 --timeout=15s || return 1
 	kubectl scale statefulset/concord --replicas=3
 	voters 3
-	c pod shrink 1
+	await c pod shrink 1 # it refuses while a voter is slow
 	kubectl scale statefulset/concord --replicas=1
 	no_write_is_lost
 }

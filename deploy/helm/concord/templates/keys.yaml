@@ -12,7 +12,7 @@
 {{- $args = append $args (print "--address=" $name ":" (dig "port" 2379 (get .Values "service" | default dict))) }}
 {{- end }}
 {{- $pod := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-{{- $hash := list $args $pod .Values.podSecurityContext .Values.image .Chart.Version | toJson | sha256sum | trunc 5 -}}
+{{- $hash := list $args $pod .Values.podSecurityContext (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
 # A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
 apiVersion: v1
 kind: ServiceAccount

@@ -12,7 +12,8 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- range $key, $value := omit $service "labels" "annotations" "port" "nodePort" }}
+  type: {{ get $service "type" | default "ClusterIP" }}
+  {{- range $key, $value := omit $service "type" "labels" "annotations" "port" "nodePort" }}
   {{- with $value }}
   {{- dict $key . | toYaml | nindent 2 }}
   {{- end }}
