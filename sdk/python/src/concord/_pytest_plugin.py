@@ -1,7 +1,6 @@
 """The fixtures, which pytest finds through an entry point."""
 
 import os
-from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
