@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -184,11 +185,12 @@ func lingering(examine func(context.Context) []kv.Finding) func(context.Context)
 		})
 		all := slices.Clone(found)
 		for _, f := range recent {
-			f.Ended = 0
+			f.Ended, f.Problem = 0, f.Problem+" (not in the latest measurement)"
 			all = append(all, f)
 		}
 		for _, f := range found {
-			if f.Ended = now(); f.Kind == "no_report" || f.Kind == "member_fault" || f.Kind == "link" {
+			stopped := strings.Contains(f.Problem, "connection refused")
+			if f.Ended = now(); !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
 				recent = append(recent, f)
 			}
 		}
@@ -197,10 +199,17 @@ func lingering(examine func(context.Context) []kv.Finding) func(context.Context)
 }
 
 func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
-	if s := d.server.Load(); s != nil {
-		return append(o.Findings(), s.Cluster(o)...)
+	found := o.Findings()
+	for i, f := range found { // a member reports the faults of its disk itself
+		if f.Kind == "member_fault" && strings.HasSuffix(f.Problem, " the leader") {
+			found[i].Problem += ", and reports no fault of its disk"
+			found[i].Next = "check the link of " + f.Subject + " for lost packets and congestion"
+		}
 	}
-	return o.Findings()
+	if s := d.server.Load(); s != nil {
+		found = append(found, s.Cluster(o)...)
+	}
+	return found
 }
 
 // dataExamination uses at most 0.5 % of one CPU core.
