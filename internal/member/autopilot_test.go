@@ -158,11 +158,19 @@ func TestDeadMemberIsReplaced(t *testing.T) {
 	c.waitEntry(c.nodes[3].id, func(m kv.Member) bool { return m.Demoted })
 }
 
-func TestNewNameAtTheAddressOfADeadVoter(t *testing.T) {
+func TestNewNameAtTheAddressOfADeadVoter(t *testing.T) { joinAtOldAddress(t, false) }
+
+func TestNewNameAtTheAddressOfAStoppedLearner(t *testing.T) { joinAtOldAddress(t, true) }
+
+func joinAtOldAddress(t *testing.T, learner bool) {
 	t.Parallel()
 	c := newTestCluster(t, 3, fastElections())
 	c.openAll()
-	c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
+	if learner {
+		c.waitFor(func() error { return c.nodes[0].DemoteMember(t.Context(), c.nodes[1].id) })
+	} else {
+		c.changeSettings(0, func(s *Settings) { s.DeadAfter = time.Second })
+	}
 	members := c.nodes[0].machine.Members()
 	old := members[slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == c.nodes[1].id })]
 	c.close(1)

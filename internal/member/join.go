@@ -76,7 +76,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 // admitMember adds a new member as a learner. If an existing member has the same address:
 //   - It is replaced if it was added but never started.
 //   - It is replaced if it is a learner with the same name, because it cannot be running any more.
-//   - It is removed if it is dead, because it would block its replacement. The leader refuses that without a remaining majority.
+//   - It is removed if it is an absent learner or a dead voter, because it would block its replacement.
 //   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
@@ -88,7 +88,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if err != nil {
 		return membersResponse{}, err
 	}
-	changes := []machine.MemberChange{{Op: machine.AddMember, Member: m}}
+	changes, settings := []machine.MemberChange{{Op: machine.AddMember, Member: m}}, n.machine.Settings()
 	for _, other := range n.machine.Members() {
 		switch {
 		case other.ID == m.ID:
@@ -96,7 +96,8 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		case !membership.SharesAddr(other, m):
 		case other.Name == "", other.Name == m.Name && other.Learner:
 			changes = append([]machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}}}, changes...)
-		case (other.Learner || other.Name != m.Name && !m.NeverVote && n.machine.Settings().Autopilot) && n.IsDead(other.ID):
+		case other.Learner && n.IsAbsent(other.ID, n.cfg.ElectionTimeout),
+			other.Name != m.Name && !m.NeverVote && settings.Autopilot && n.IsAbsent(other.ID, settings.DeadAfter):
 			changes = append([]machine.MemberChange{n.machine.AbsentRemoval(other.ID)}, changes...)
 		}
 	}

@@ -76,10 +76,10 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	return m, nil
 }
 
-// IsDead reports whether the member has not responded to this member for the time DeadAfter.
-func (ms *Membership) IsDead(id kv.MemberID) bool {
+// IsAbsent reports whether the member has not responded to this member for some time.
+func (ms *Membership) IsAbsent(id kv.MemberID, d time.Duration) bool {
 	return slices.ContainsFunc(ms.host.Transport.Peers(), func(s transport.PeerStatus) bool {
-		return s.ID == uint64(id) && !s.Connected && s.Silent >= ms.host.Machine.Settings().DeadAfter
+		return s.ID == uint64(id) && !s.Connected && s.Silent >= d
 	})
 }
 

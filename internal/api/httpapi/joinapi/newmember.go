@@ -31,9 +31,9 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		if at >= 0 && m.Name != r.Name && m.Name != "" {
+		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner { // the cluster removes an absent learner
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
-				"to replace that member, add --name "+m.Name+"; otherwise "+otherAddr)
+				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
 		}
 	}
 	if len(r.PeerAddrs) == 0 {
