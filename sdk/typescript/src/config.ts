@@ -64,7 +64,7 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
   ]);
 }
 
-/** Returns the key whose other reading may solve each problem. Of a union, only the first alternative that can be solved counts. */
+/** Returns the key whose other reading may solve each problem. It refuses to choose between the alternatives of a union. */
 function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: unknown[] = []): (string | undefined)[] {
   const issues = (error as { issues?: Issue[] } | undefined)?.issues;
   return (Array.isArray(issues) ? issues : []).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => {
@@ -72,7 +72,11 @@ function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: 
     if (/^invalid_(type|value|literal|enum|union)/.test(code) && hasSecond(name)) return [name];
     const alternatives = errors.map((inner) => mistyped({ issues: inner }, hasSecond, parent.concat(path)))
       .concat(unionErrors.map((inner) => mistyped(inner, hasSecond)));
-    return alternatives.find((names) => !names.includes(undefined)) ?? [undefined];
+    const solvable = alternatives.filter((names) => !names.includes(undefined));
+    if (new Set(solvable.map((names) => JSON.stringify(names.sort()))).size > 1) {
+      throw new TypeError(`keys have no types, so ${JSON.stringify(name)} may fit several alternatives; use a discriminated union`);
+    }
+    return solvable[0] ?? [undefined];
   });
 }
 

@@ -16,9 +16,11 @@ test('a model receives the types of the file', async () => {
   const file = { debug: false, db: { port: 1, password: '1234', hosts: ['a'], limit: null, pattern: '[1]' } };
   withFile(file, 'apply', '--prefix', 'nested/', '--format', 'json');
   const db = z.object({ port: z.int(), password: z.string(), hosts: z.string().array(), limit: z.int().nullable(), pattern: z.string() });
-  const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db, z.object({ port: z.string() })]) });
+  const model = z.object({ debug: z.boolean(), db: z.union([z.string(), db]) });
   const config = await client.config('nested/', (values) => model.parse(values), { nested: true });
   assert.deepEqual(config.value, file);
+  const ambiguous = z.union([z.object({ port: z.string() }), db]);
+  await assert.rejects(client.config('nested/db/', (values) => ambiguous.parse(values), { nested: true }), /several alternatives/);
   await client.put('tolerant/on', 'False');
   await client.put('tolerant/ratio', '0.50');
   assert.deepEqual((await client.config('tolerant/', (values) => values, { nested: true })).value, { on: false, ratio: 0.5 });
