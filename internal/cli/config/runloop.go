@@ -153,7 +153,7 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	entries, snapshot, err := r.read(ctx)
 	if err != nil && kv.CodeOf(err) == kv.Unavailable { // cmdutil.ReportOutages reports it
 		return result
-	} else if err != nil && snapshot.Failed() {
+	} else if err != nil && (snapshot.Failed() || kv.CodeOf(err) == kv.PermissionDenied) {
 		return reload.Result{Problem: "the new configuration cannot be read yet; the program continues: " + err.Error()}
 	}
 	reject := func(reason string, err error, repeat bool) reload.Result {

@@ -50,6 +50,7 @@ type Loop struct {
 	pause                           time.Duration
 	problem                         string
 	unproven                        *keymirror.Snapshot
+	denied                          kv.Revision // see deniedState
 	accepted                        []keymirror.Read
 	revision, unprovenRevision      kv.Revision // for the report
 }
@@ -117,7 +118,11 @@ func (l *Loop) CheckReady(ctx context.Context) (err error) {
 // Record processes the result of an attempt. The caller makes the first attempt itself.
 func (l *Loop) Record(r Result) {
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) { // a repetition must not change the report
-		l.revision = r.Keys.Revision()
+		denied := deniedState(r.Keys)
+		if r.Reason == "" || denied == 0 || denied != l.denied {
+			l.revision = r.Keys.Revision()
+		}
+		l.denied = denied
 	}
 	l.attemptAt, l.changedAt = time.Time{}, time.Time{}
 	if r.Repeat {
@@ -152,6 +157,20 @@ func (l *Loop) Record(r Result) {
 	} else if !l.Settling() {
 		l.Prove()
 	}
+}
+
+// deniedState identifies the keys of a snapshot with a denied read, which is repeated without a change. It is 0 for others.
+func deniedState(s *keymirror.Snapshot) kv.Revision {
+	reads, sum := s.Record().Reads, kv.Revision(1)
+	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
+		return 0
+	}
+	for _, read := range reads {
+		for i := range read.Keys {
+			sum += 1<<32 + read.Keys[i].ModRevision
+		}
+	}
+	return sum
 }
 
 func spansOf(reads []keymirror.Read) (prefixes, keys []string) {

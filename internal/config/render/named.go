@@ -3,25 +3,35 @@ package render
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 )
 
-// namedRead matches a read of a constant name in the canonical text of a template.
-var namedRead = regexp.MustCompile(`\b(key|keyExists|keyOrDefault|ls|safeLs|tree|safeTree) ("(?:[^"\\]|\\.)*"|` + "`[^`]*`)")
+// constant matches a string in the canonical text of an action.
+var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 
-// ReadNamed reads the keys whose names are constants, including those that Render does not reach after an error.
+// maxNamed keeps the report of a template below its size limit.
+const maxNamed = 100
+
+// ReadNamed reads each constant as a key and as a folder, because Render does not reach the keys after an error.
 func (t *Template) ReadNamed(ctx context.Context, s *keymirror.Snapshot) {
-	e := &execution{ctx: ctx, template: t, snapshot: s}
+	var names []string
 	for _, part := range t.parsed.Templates() {
-		for _, found := range namedRead.FindAllStringSubmatch(part.Root.String(), -1) {
-			if name, err := strconv.Unquote(found[2]); err == nil && strings.HasPrefix(found[1], "key") {
-				_, _ = e.keyExists(name) // s records the result
-			} else if err == nil {
-				_, _ = e.list(allLevels, false)(name)
-			}
+		for _, action := range strings.Split(part.Root.String(), "}}") {
+			_, action, _ = strings.Cut(action, "{{")
+			names = append(names, constant.FindAllString(action, -1)...)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	e := &execution{ctx: ctx, template: t, snapshot: s}
+	for _, quoted := range names[:min(len(names), maxNamed)] {
+		if name, _ := strconv.Unquote(quoted); strings.Trim(name, "/") != "" {
+			_, _ = e.keyExists(name) // s records the results
+			_, _ = e.list(allLevels, false)(name)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	s := NewSnapshot(t.source)
 	err := t.review(s, read(s))
 	s.failed = s.failed || errors.Is(err, retry.ErrOtherCluster)
-	if err != nil && s.failed {
+	if err != nil && (s.failed || len(s.denied) > 0) {
 		t.cancelRepeat()
 		t.again = time.AfterFunc(failurePause, t.SetChanged)
 		return err
@@ -163,7 +163,7 @@ type Snapshot struct {
 	spans    map[span][]kv.KeyValue
 	denied   map[span]error
 	prefixes []string // of the spans
-	failed   bool     // a read has returned an error
+	failed   bool     // a read has returned another error than a denial
 }
 
 // NewSnapshot returns a snapshot for a caller that does not follow the keys.
@@ -177,7 +177,7 @@ func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
 
-// Failed reports whether a read has returned an error.
+// Failed reports whether a read has returned another error than a denial.
 func (s *Snapshot) Failed() bool { return s.failed }
 
 // FirstKey returns the start of the first successful read: a key that the caller is permitted to read.
@@ -210,8 +210,10 @@ func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 	r.Revision, r.Limit = s.revision, firstPage
 	for page, err := range pager.Pages(s.origin.Bind(ctx), s.source, r) {
 		if err != nil {
-			if s.failed = true; kv.CodeOf(err) == kv.PermissionDenied {
+			if kv.CodeOf(err) == kv.PermissionDenied {
 				s.denied[sp] = err
+			} else {
+				s.failed = true
 			}
 			return nil, err
 		}
