@@ -17,6 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
+	// first is the first attempt of this read. All attempts since then have begun after it, so each of their responses is valid.
+	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has
 	// committed an entry of its term. It contains only the last request of each follower.
@@ -24,7 +26,7 @@ type readRequest struct {
 }
 
 func (r *readRequest) start(id uint64) {
-	r.id, r.sent = id, false
+	r.id, r.sent, r.first = id, false, r.attempt+1
 }
 
 func (c *Core) failRead(err error) {
@@ -67,8 +69,9 @@ func (c *Core) checkRead() {
 
 func (c *Core) readIndexReceived(rs raft.ReadState) {
 	r, key := &c.reads, rs.RequestCtx
-	if len(key) != readKeyBytes || !r.sent || r.id == 0 ||
-		binary.LittleEndian.Uint64(key) != c.incarnation || binary.LittleEndian.Uint64(key[8:]) != r.attempt {
+	if len(key) != readKeyBytes || r.id == 0 || binary.LittleEndian.Uint64(key) != c.incarnation {
+		return
+	} else if attempt := binary.LittleEndian.Uint64(key[8:]); attempt < r.first || attempt > r.attempt {
 		return
 	}
 	c.out.Responses = append(c.out.Responses, Response{Kind: ResponseRead, ID: r.id, Index: rs.Index})

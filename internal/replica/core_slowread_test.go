@@ -1,0 +1,21 @@
+package replica
+
+import (
+	"encoding/binary"
+	"testing"
+
+	"go.etcd.io/raft/v3"
+)
+
+// A round trip can take longer than the pause between two attempts.
+func TestReadAcceptsEachOfItsOwnAttempts(t *testing.T) {
+	for attempt, want := range map[uint64]int{4: 0, 5: 1, 6: 1, 7: 0} {
+		c := &Core{reads: readRequest{attempt: 4}}
+		c.reads.start(1)
+		c.reads.attempt, c.reads.sent = 6, true
+		c.readIndexReceived(raft.ReadState{RequestCtx: binary.LittleEndian.AppendUint64(make([]byte, 8), attempt)})
+		if got := len(c.out.Responses); got != want {
+			t.Errorf("attempt %d: %d responses, want %d", attempt, got, want)
+		}
+	}
+}
