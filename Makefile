@@ -38,7 +38,7 @@ test-long: ## also run the long tests
 	go -C test/programs test -count=1 ./...
 
 race: ## run all tests except the simulator with the race detector
-	RACE_SKIP='^$$' .ci/run race commandrace
+	RACE_TAGS=long RACE_SKIP='^$$' .ci/run race commandrace
 
 lint: ## check formatting, go vet, staticcheck and the rules of this project
 	.ci/run fmt vet staticcheck
