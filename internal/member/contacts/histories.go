@@ -26,6 +26,8 @@ const (
 	neighbourRounds = 6 * slowRounds
 	// decisionRounds is how long a member passes the decision of an operator to its neighbours, in the same unit.
 	decisionRounds = 12 * slowRounds
+	// silentRounds is how many rounds in a row an abandoned member must miss. A busy machine can miss one.
+	silentRounds = 4
 )
 
 // HistoriesConfig configures [Histories].
@@ -78,6 +80,7 @@ type other struct {
 	// abandoned is true if the member counts only while it responds: since it last reported a leader, an operator has
 	// selected this history, or has discarded the data of a member of the other one.
 	abandoned bool
+	missed    int // rounds since its last card
 }
 
 // neighbour is the last card of another member of this history.
@@ -205,7 +208,7 @@ func (h *Histories) observe(own, c *Card) relation {
 			Member: uint64(c.Member), Name: c.Name, Addrs: c.Address.Addrs, Older: len(mine) > 0, Newer: len(theirs) > 0,
 			HadLeader: o.HadLeader || c.Leader,
 		}
-		o.last = now
+		o.last, o.missed = now, 0
 		if c.Leader {
 			o.led, o.abandoned, h.decided = now, false, time.Time{}
 		}
@@ -287,8 +290,11 @@ func (h *Histories) endRound(began time.Time) {
 		h.decided = time.Time{}
 	}
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool {
+		if o.last.Before(began) {
+			o.missed++
+		}
 		if o.abandoned {
-			return o.last.Before(began)
+			return o.missed >= silentRounds
 		}
 		return began.Sub(o.last) > otherExpiry && !(o.Older && o.HadLeader)
 	})

@@ -17,7 +17,9 @@ func TestDecisionOfNeighbourCoversOnlyEarlierContacts(t *testing.T) {
 	own := &Card{Member: 4, Members: members, Recoveries: recoveries}
 	silentRound := func() *Conflict {
 		h.observe(own, &Card{Member: 5, Members: members, Recoveries: recoveries, Decided: time.Minute})
-		h.endRound(time.Now().Add(time.Second))
+		for range silentRounds {
+			h.endRound(time.Now().Add(time.Second))
+		}
 		return h.Conflict()
 	}
 	if c := silentRound(); c != nil {
@@ -34,5 +36,17 @@ func TestRejoinedMemberIsListedOnce(t *testing.T) {
 	got := describeOthers([]memberfile.Other{{Member: 1, Name: "n2", Addrs: addrs}, {Member: 2, Name: "n2", Addrs: addrs}})
 	if strings.Count(got, "n2") != 1 {
 		t.Errorf("description %q, want n2 once", got)
+	}
+}
+
+func TestOneMissedRoundDoesNotEndConflict(t *testing.T) {
+	h := NewHistories(
+		HistoriesConfig{Member: 4, Keep: true, Interval: time.Hour, Save: func(memberfile.Branches) error { return nil }, Changed: func() {}},
+		memberfile.Branches{Keepable: true, Others: []memberfile.Other{{Member: 1, Older: true, HadLeader: true}}})
+	for round := 1; round <= silentRounds; round++ {
+		h.endRound(time.Now().Add(time.Second))
+		if ended := h.Conflict() == nil; ended != (round == silentRounds) {
+			t.Errorf("after %d silent rounds, the conflict has ended: %v", round, ended)
+		}
 	}
 }
