@@ -24,7 +24,8 @@ func (o *Overview) Findings() []Finding {
 	all, h := findings(o.details()), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader: // only the leader can judge the others
-		all.add("link", asked, "check the link of "+asked+", or ask another member",
+		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
+			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
 		return MergeFindings(all)
 	case h.Up <= h.Voters/2 && !o.Commits:

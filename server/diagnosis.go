@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/workloads"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
+	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,12 +28,25 @@ func (s *Server) attach() {
 	}
 }
 
-func (s *Server) findings() []kv.Finding {
-	found, c := s.limits.Findings(), conn.FirstToExpire(s.cfg.TLS, s.listeners)
-	if c == nil || s.member.Caps.Stats == nil || time.Until(c.NotAfter) > min(14*24*time.Hour, c.NotAfter.Sub(c.NotBefore)/10) {
-		return found
+func (s *Server) findings(member string) []kv.Finding {
+	found, now := s.limits.Findings(), time.Now()
+	presented, _ := conn.Certificates(s.cfg.TLS, s.listeners)
+	for _, e := range certs.Expiring(now, presented...) {
+		kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
+		if e.IsCA {
+			what = "certificate authority"
+		}
+		if now.After(e.NotAfter) {
+			kind, verb = "certificate_expired", "has expired"
+		}
+		if e.Own {
+			next = "replace it with 'concord cluster rotate-keys'"
+		} else if e.Spare {
+			kind, next = "certificate", "replace the certificates that it has signed, and remove it from the file"
+		}
+		problem := fmt.Sprintf("a %s %s on %s: %q, which %s has in %s",
+			what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
+		found = append(found, kv.NewFinding(kind, member, problem, next))
 	}
-	name := s.member.Caps.Stats.Figures().Name
-	problem := fmt.Sprintf("the certificate of %s for clients is valid only until %s", name, c.NotAfter.UTC().Format(time.RFC3339))
-	return append(found, kv.NewFinding("certificate", name, problem, "replace its file; the member needs no restart"))
+	return found
 }

@@ -1,9 +1,6 @@
 package server
 
 import (
-	"cmp"
-	"crypto/x509"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/concord-kv/concord/internal/api/etcdapi"
@@ -26,6 +23,7 @@ func (s *Server) newMetrics() *metrics.Metrics {
 func (s *Server) Metrics() prometheus.Gatherer { return s.metrics }
 
 func (s *Server) serverMetrics() metrics.Server {
+	_, expiry := conn.Certificates(s.cfg.TLS, s.listeners)
 	authRevision := uint64(1) // etcd's value without users
 	if auth := s.member.Caps.Auth; auth != nil {
 		authRevision = auth.Auth().Revision
@@ -37,7 +35,7 @@ func (s *Server) serverMetrics() metrics.Server {
 		EtcdVersion:  etcdapi.Version, Quota: s.cfg.Etcd.Quota,
 		Connections: s.limits.Usage().Connections, Received: received, Sent: sent,
 		Healthy: healthy, Unhealthy: unhealthy,
-		CertificateExpiry: cmp.Or(conn.FirstToExpire(s.cfg.TLS, s.listeners), new(x509.Certificate)).NotAfter,
+		CertificateExpiry: expiry,
 	}
 }
 

@@ -313,7 +313,7 @@ func TestAuthorityRotation(t *testing.T) {
 	defer load.Wait()
 	defer stop()
 	replace("ca.key", next.Key)
-	n1.root(0, "authority expires on", "cluster", "status")
+	s.until("authority expires on", "cluster", "status", "--profile", n1.home)
 	replace("ca.pem", next.Authorities)
 	n1.root(0, "Updated", "login", "--refresh")
 	if shown := s.run(0, "next authority", "", "profile", "show", n1.home); strings.Contains(shown, "prod authority") {

@@ -73,14 +73,7 @@ func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 		o.Since = cmp.Or(o.Since, day)
 	}
 	d, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.Diagnosis, error) {
-		d, err := c.Diagnose(ctx, o.DiagnosisRequest)
-		if err == nil && d.Serving {
-			for _, note := range cmdutil.AuthorityNotes(ctx, c) {
-				problem, next, _ := strings.Cut(note, "; ")
-				d.Findings = kv.MergeFindings(append(d.Findings, kv.NewFinding("certificate", "", problem, next)))
-			}
-		}
-		return d, err
+		return c.Diagnose(ctx, o.DiagnosisRequest)
 	})
 	switch {
 	case err != nil:

@@ -37,13 +37,7 @@ func newClusterStatusCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&upgrade, "upgrade", false, "always print the lines about an upgrade, for example for a rolling restart")
 	return env.Command(cmd, cmdutil.TableFormats, func(ctx context.Context, _ []string) error {
-		s, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (client.ClusterStatus, error) {
-			s, err := c.ClusterStatus(ctx)
-			if err == nil {
-				s.Health.Notes = append(s.Health.Notes, cmdutil.AuthorityNotes(ctx, c)...)
-			}
-			return s, err
-		})
+		s, err := cmdutil.Call(ctx, env, (*client.Client).ClusterStatus)
 		if err != nil {
 			return err
 		}

@@ -3,9 +3,7 @@ package cmdutil
 import (
 	"context"
 	"encoding/hex"
-	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -17,21 +15,6 @@ import (
 func Identity(ctx context.Context, c *client.Client) (id wire.Identity, err error) {
 	err = c.CallHTTP(ctx, wire.GetIdentity.Method, wire.GetIdentity.Path, nil, &id)
 	return id, err
-}
-
-// authorityWarning is the time before the expiry of an authority from which AuthorityNotes warns.
-const authorityWarning = 365 * 24 * time.Hour
-
-// AuthorityNotes returns a warning if the authority of the members expires soon. Other members, such as those
-// of an older version, cause no warning.
-func AuthorityNotes(ctx context.Context, c *client.Client) []string {
-	id, err := Identity(ctx, c)
-	ends := time.Unix(id.AuthorityExpires, 0)
-	if err != nil || id.AuthorityExpires == 0 || ends.Sub(time.UnixMilli(id.Time)) > authorityWarning {
-		return nil
-	}
-	return []string{fmt.Sprintf("the certificate authority expires on %s, and clients then cannot connect; "+
-		"replace it with 'concord cluster rotate-keys'", ends.UTC().Format(time.DateOnly))}
 }
 
 // Target returns the part of a join token or login code that describes the cluster with the identity id, and

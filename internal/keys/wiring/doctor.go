@@ -25,7 +25,7 @@ type Doctor interface {
 // Examinations are the functions of a server for a [Doctor].
 type Examinations struct {
 	// Own runs on each member, and the next two run on the leader. Data can be slow; no metric counts its reads.
-	Own     func() []kv.Finding
+	Own     func(member string) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)
 	Metrics func(io.Writer) error

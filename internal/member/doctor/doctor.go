@@ -130,7 +130,13 @@ func (d *Doctor) found(examination string) []kv.Finding {
 
 // AddReport adds the findings that the status shows. A process that does not run cannot measure its disk.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
-	if r.Findings = d.found("ports"); len(d.found("pauses")) > 0 {
+	r.Findings = slices.Clone(d.found("ports"))
+	for _, f := range d.found("own") {
+		if strings.HasPrefix(f.Kind, "certificate") {
+			r.Findings = append(r.Findings, f)
+		}
+	}
+	if len(d.found("pauses")) > 0 {
 		r.Wrong = slices.DeleteFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
 	}
 }

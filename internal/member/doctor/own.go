@@ -57,7 +57,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.checkState(r.Time)
 	}
 	if s := e.server.Load(); s != nil {
-		e.all = append(e.all, s.Own()...)
+		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
 }

@@ -4,40 +4,36 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"time"
+
+	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
-// FirstToExpire returns one of the certificates of cfg and of the listeners, or nil without TLS.
-func FirstToExpire(cfg *tls.Config, listeners []net.Listener) *x509.Certificate {
-	first := defaultCertificate(cfg)
-	for _, l := range listeners {
-		_, own := Unwrap(l, nil)
-		if c := defaultCertificate(own); first == nil || c != nil && c.NotAfter.Before(first.NotAfter) {
-			first = c
+// Certificates returns the default chains of cfg and of the listeners, and the first expiry of their leaves.
+func Certificates(cfg *tls.Config, listeners []net.Listener) (all []*x509.Certificate, expiry time.Time) {
+	add := func(cfg *tls.Config) {
+		chain := certs.ChainOf(defaultCertificate(cfg))
+		if all = append(all, chain...); len(chain) > 0 && (expiry.IsZero() || chain[0].NotAfter.Before(expiry)) {
+			expiry = chain[0].NotAfter
 		}
 	}
-	return first
+	add(cfg)
+	for _, l := range listeners {
+		_, own := Unwrap(l, nil)
+		add(own)
+	}
+	return all, expiry
 }
 
-func defaultCertificate(cfg *tls.Config) *x509.Certificate {
+func defaultCertificate(cfg *tls.Config) (certificate *tls.Certificate) {
 	if cfg == nil {
 		return nil
 	}
-	var certificate *tls.Certificate
 	if cfg.GetCertificate != nil {
 		certificate, _ = cfg.GetCertificate(&tls.ClientHelloInfo{})
 	}
 	if certificate == nil && len(cfg.Certificates) > 0 {
-		certificate = &cfg.Certificates[0]
+		return &cfg.Certificates[0]
 	}
-	if certificate == nil || len(certificate.Certificate) == 0 {
-		return nil
-	}
-	leaf := certificate.Leaf
-	if leaf == nil {
-		var err error
-		if leaf, err = x509.ParseCertificate(certificate.Certificate[0]); err != nil {
-			return nil
-		}
-	}
-	return leaf
+	return certificate
 }

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
@@ -66,8 +67,9 @@ var defaultSuites = []uint16{
 // credentials contains the content of all certificate files. It is replaced as a whole.
 type credentials struct {
 	cert, clientCert *tls.Certificate
-	issuer           *issuer        // replaces cert; nil without Files.Authority
-	roots            *x509.CertPool // nil means the system's authorities
+	issuer           *issuer             // replaces cert; nil without Files.Authority
+	roots            *x509.CertPool      // nil means the system's authorities
+	trusted          []*x509.Certificate // the content of roots
 	revoked          map[revokedKey]bool
 }
 
@@ -188,7 +190,7 @@ func (f *Files) load(log *slog.Logger) (*credentials, error) {
 	if l.clientCert == nil {
 		l.clientCert = l.cert
 	}
-	if l.roots, err = Authorities(f.CA); err != nil {
+	if l.roots, l.trusted, err = loadAuthorities(f.CA); err != nil {
 		return nil, err
 	}
 	l.revoked, err = loadRevoked(f.CRL)
@@ -229,18 +231,23 @@ func readPEM(path string) ([]byte, error) {
 // Authorities reads trusted certificates from a file. An empty path returns nil, which means the
 // system's authorities.
 func Authorities(path string) (*x509.CertPool, error) {
+	pool, _, err := loadAuthorities(path)
+	return pool, err
+}
+
+func loadAuthorities(path string) (*x509.CertPool, []*x509.Certificate, error) {
 	if path == "" {
-		return nil, nil
+		return nil, nil, nil
 	}
 	all, err := readCertificates(path)
 	if err != nil {
-		return nil, fmt.Errorf("load certificate authorities: %w", err)
+		return nil, nil, fmt.Errorf("load certificate authorities: %w", err)
 	}
 	pool := x509.NewCertPool()
 	for _, cert := range all {
 		pool.AddCert(cert)
 	}
-	return pool, nil
+	return pool, all, nil
 }
 
 func (f *Files) base() *tls.Config {
@@ -262,6 +269,7 @@ func (s *Source) Server(protocols ...string) (*tls.Config, error) {
 	if s.files.Cert == "" && s.files.Authority == "" {
 		return nil, errNoCertificate
 	}
+	served.Store(weak.Make(s), nil)
 	cfg := s.files.base()
 	cfg.NextProtos = protocols
 	// Handshakes use GetConfigForClient. GetCertificate provides the certificate to the metrics.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"weak"
 )
 
 // WithPublic returns a copy of cfg, a result of [Source.Server], that presents the certificate in the files cert and key to
@@ -18,6 +19,7 @@ func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Confi
 	if len(public.current.cert.Leaf.DNSNames) == 0 {
 		return nil, fmt.Errorf("the certificate %s has no DNS name among its subject alternative names, so no client can request it", cert)
 	}
+	served.Store(weak.Make(public), nil)
 	own := cfg.GetConfigForClient
 	cfg = cfg.Clone()
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
