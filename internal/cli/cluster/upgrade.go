@@ -24,6 +24,8 @@ type upgradeAdvice struct {
 	ProgramLevel uint32 `json:"program_level"`
 	// Reversible is true if a downgrade remains possible after all members run this version.
 	Reversible bool `json:"reversible"`
+
+	canRaise bool // all members support ProgramLevel
 }
 
 // A member has caught up if it lags by at most maxLagAge and by at most maxLagEntries. A small lag is
@@ -42,6 +44,7 @@ func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 		}
 	}
 	a.CanReplace = a.Reason == ""
+	a.canRaise = !slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.FeatureLevel < programLevel })
 	return a
 }
 
@@ -58,13 +61,16 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	if !s.Health.Serving {
 		return "the cluster has no leader"
 	}
+	ofLearner := ""
 	for i := range s.Members {
 		m := &s.Members[i]
 		if m.Learner && (m.Name == "" || m.Report == nil && !m.Connected) {
 			continue // has never started, or is absent, which can last for days
 		}
-		if problem := memberProblem(s, m); problem != "" {
+		if problem := memberProblem(s, m); problem != "" && !m.Learner {
 			return cmp.Or(m.Name, m.ID) + " " + problem
+		} else if problem != "" {
+			ofLearner = cmp.Or(ofLearner, m.Name+" "+problem)
 		}
 	}
 	if s.Health.Survives < (s.Health.Voters-1)/2 {
@@ -73,7 +79,7 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	if s.Health.Survives < 1 {
 		return "a cluster with fewer than three voters rejects requests while a voter restarts"
 	}
-	return ""
+	return ofLearner
 }
 
 // memberProblem returns the reason why the cluster cannot rely on m while another member is stopped, or "".
@@ -113,6 +119,8 @@ func (a *upgradeAdvice) print(out io.Writer) error {
 	if a.ProgramLevel < a.ClusterLevel {
 		undo = fmt.Sprintf("this program cannot run a member: it supports feature level %d, but the members have level %d",
 			a.ProgramLevel, a.ClusterLevel)
+	} else if a.canRaise && a.ProgramLevel > a.ClusterLevel {
+		undo += "; all members support a higher one, so 'concord cluster level --raise' can complete the upgrade"
 	}
 	_, err := fmt.Fprintf(out, "\nupgrade: %s\nupgrade: %s\n", replace, undo)
 	return err

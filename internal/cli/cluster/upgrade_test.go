@@ -38,6 +38,7 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"learner never started": {addLearner(""), ""},
 		"stopped learner":       {addLearner("n6"), ""},
 		"silent learner":        {func(s *status) { addLearner("n6")(s); s.Members[5].Connected = true }, "n6 does not respond"},
+		"voter before learner":  {func(s *status) { s.Members[0].Learner, s.Members[0].Term, s.Members[1].Report = true, 6, nil }, "n2 does not respond"},
 		"no leader":             {func(s *status) { s.Health.Serving = false }, "the cluster has no leader"},
 		"one of five is down":   {func(s *status) { s.Members[4].Report, s.Health.Survives = nil, 1 }, "n5 does not respond"},
 		"not connected":         {func(s *status) { s.Members[1].Connected = false }, "n2 is not connected to the leader"},
@@ -67,6 +68,7 @@ func TestUpgradeReversible(t *testing.T) {
 		{[]uint32{0, 0, 0}, 0, 2, "can be undone: the feature level remains 1"},
 		{[]uint32{2, 1, 2}, 1, 2, "can be undone: the feature level remains 1"},
 		{[]uint32{2, 2, 2}, 1, 1, "can be undone: the feature level remains 1"},
+		{[]uint32{2, 2, 2}, 1, 2, "level --raise"},
 		{[]uint32{2, 2, 2}, 2, 2, "can be undone: the feature level remains 2"},
 		{[]uint32{2, 2, 2}, 2, 1, "this program cannot run a member: it supports feature level 1, but the members have level 2"},
 	} {
