@@ -66,6 +66,7 @@ test('failing services and dead letters are on the first screen', async (t) => {
   await see(page, /Disabled by\s+token:test/);
   await click(page, 'Changes of a0', 'link');
   await see(page, 'one/maintenance');
+  await page.getByText('Routine changes').waitFor({ state: 'detached' });
 
   await page.route(/\/v1\/(services|queues)/, (route) => route.fulfill({ status: 503, json: { message: 'no leader' } }));
   await visit(page, '#/');

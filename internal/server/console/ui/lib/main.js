@@ -635,7 +635,7 @@ ${"  ".repeat(Math.min(t,40))}`;return e.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*
         ${c.some(({name:m})=>e[m])&&i`<a class="button" href=${L("history",l)}>Clear</a>`}
       </span>
     </form>
-    <${ro} name=${pe(e.prefix??"")??""} prefix /><${ro} name=${ri(e.author)} />`}var ni,ri,kl=y(()=>{_();I();P();ne();un();Z();Or();ni=[{name:"prefix",label:"Prefix",placeholder:"app/"},{name:"author",label:"Author",placeholder:"User or token"},{name:"since",label:"Since",placeholder:"1d12h or 2026-01-31 12:00"},{name:"until",label:"Until",placeholder:"Now"}],ri=(e="")=>pe(e)??C(e)});var _l={};Ze(_l,{View:()=>Ed});function Td(e){let t=be("read",e)?[]:De().filter(o=>ze(e,o.name));return t.length>0?t:[e]}function Ed({params:e}){let{prefix:t,author:o,tab:n="changes"}=e,r=/^\d{4}-/.test(e.at??"")&&!isNaN(Date.parse(e.at??""))?e.at:void 0,s=se(t??""),[c,a]=V();Kt(be("read",s)?[s]:De());let{since:l,until:m}=si(e),d={author:o,since:l.param&&x(l.param),until:m.param&&x(m.param)},u={...d,until:Wa(d.until),"hide-routine":!xe(),"only-deletions":n==="deleted"},p=[["changes","Changes"],["deleted","Deleted keys"],["compare","Compare"]].map(([w,O])=>({name:O,href:L("history",{...e,tab:w!=="changes"&&w}),current:w===n})),f=async w=>Te(L("history",{...e,at:w})),h=i`
+    <${ro} name=${pe(e.prefix??"")??""} prefix /><${ro} name=${ri(e.author)} />`}var ni,ri,kl=y(()=>{_();I();P();ne();un();Z();Or();ni=[{name:"prefix",label:"Prefix",placeholder:"app/"},{name:"author",label:"Author",placeholder:"User or token"},{name:"since",label:"Since",placeholder:"1d12h or 2026-01-31 12:00"},{name:"until",label:"Until",placeholder:"Now"}],ri=(e="")=>pe(e)??C(e)});var _l={};Ze(_l,{View:()=>Ed});function Td(e){let t=be("read",e)?[]:De().filter(o=>ze(e,o.name));return t.length>0?t:[e]}function Ed({params:e}){let{prefix:t,author:o,tab:n="changes"}=e,r=/^\d{4}-/.test(e.at??"")&&!isNaN(Date.parse(e.at??""))?e.at:void 0,s=se(t??""),[c,a]=V();Kt(be("read",s)?[s]:De());let{since:l,until:m}=si(e),d={author:o,since:l.param&&x(l.param),until:m.param&&x(m.param)},u={...d,until:Wa(d.until),"hide-routine":!xe()&&!e.all,"only-deletions":n==="deleted"},p=[["changes","Changes"],["deleted","Deleted keys"],["compare","Compare"]].map(([w,O])=>({name:O,href:L("history",{...e,tab:w!=="changes"&&w}),current:w===n})),f=async w=>Te(L("history",{...e,at:w})),h=i`
     <button onClick=${()=>a(rr,{title:"Compare with a past time",verb:"Compare",choose:f})}>
       <${B} name="history" />Choose a time
     </button>`,g=Td(s),$=()=>{if(n!=="compare"&&(l.problem||m.problem))return null;if(n!=="compare")return i`<${n==="deleted"?vl:gl} key=${t} scope=${s} filter=${u} />`;let w=g.map(O=>i`<${$l} key=${O.name} scope=${O} at=${r} />`);return r?i`<div class="stack">${w}</div>`:i`<${H} icon="history" title="What has changed since then?">
@@ -643,7 +643,9 @@ ${"  ".repeat(Math.min(t,40))}`;return e.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*
     <${_e} title="History" partial=${!be("read",s)} equivalent=${D}>
       <div class="tab-bar">
         <${wt} label="History" tabs=${p} />
-        <div class="actions"><${Zt} label="Routine changes" />${n==="compare"&&r&&h}</div>
+        <div class="actions">
+          ${!e.all&&i`<${Zt} label="Routine changes" />`}${n==="compare"&&r&&h}
+        </div>
       </div>
       <${wl} params=${e} onlyPrefix=${n==="compare"} />
       ${$()}${c}
@@ -658,7 +660,7 @@ ${"  ".repeat(Math.min(t,40))}`;return e.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*
     <button class="small" aria-label="${h?"Enable":"Disable"} ${f}"
       onClick=${()=>o(Od,{service:n,id:f,disabled:h})}>
       ${h?"Enable":"Disable"}
-    </button>`}],p=i`<a class="small" href=${L("history",{prefix:m})} aria-label="Changes of ${n}">Changes</a>`;return i`
+    </button>`}],p=i`<a class="small" href=${L("history",{prefix:m,all:"1"})} aria-label="Changes of ${n}">Changes</a>`;return i`
     <${Me} title=${n} note=${i`<${le} tone=${l}>${a} of ${r.length} up<//>`} actions=${p}>
       ${s&&i`<${M} tone="warn">Most instances have failed within seconds. Clients still receive the retained ones.<//>`}
       ${c.map(({key:f,reason:h})=>i`<${M} tone="warn">The key <code>${f}</code> is no valid instance: ${h}<//>`)}

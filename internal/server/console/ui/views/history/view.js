@@ -40,7 +40,7 @@ export function View({ params }) {
   const { since, until } = periodOf(params);
   const selection = { author, since: since.param && toBytes(since.param), until: until.param && toBytes(until.param) };
   const filter = {
-    ...selection, until: endOfSecond(selection.until), 'hide-routine': !showsInternal(), 'only-deletions': tab === 'deleted',
+    ...selection, until: endOfSecond(selection.until), 'hide-routine': !showsInternal() && !params.all, 'only-deletions': tab === 'deleted',
   };
   const tabs = [['changes', 'Changes'], ['deleted', 'Deleted keys'], ['compare', 'Compare']]
     .map(([id, name]) => ({ name, href: link('history', { ...params, tab: id !== 'changes' && id }), current: id === tab }));
@@ -66,7 +66,9 @@ export function View({ params }) {
     <${Page} title="History" partial=${!may('read', scope)} equivalent=${equivalent}>
       <div class="tab-bar">
         <${Tabs} label="History" tabs=${tabs} />
-        <div class="actions"><${InternalSwitch} label="Routine changes" />${tab === 'compare' && at && timeButton}</div>
+        <div class="actions">
+          ${!params.all && html`<${InternalSwitch} label="Routine changes" />`}${tab === 'compare' && at && timeButton}
+        </div>
       </div>
       <${FilterForm} params=${params} onlyPrefix=${tab === 'compare'} />
       ${content()}${dialog}

@@ -95,7 +95,7 @@ function ServiceCard({ service, state, open }) {
     { name: 'Tags', cell: (i) => html`<div class="badges">${labelsOf(i).map((label) => html`<${Badge}>${label}<//>`)}</div>` },
     { name: '', cell: button },
   ];
-  const history = html`<a class="small" href=${link('history', { prefix })} aria-label="Changes of ${name}">Changes</a>`;
+  const history = html`<a class="small" href=${link('history', { prefix, all: '1' })} aria-label="Changes of ${name}">Changes</a>`;
   return html`
     <${Card} title=${name} note=${html`<${Badge} tone=${tone}>${up} of ${instances.length} up<//>`} actions=${history}>
       ${massFailure && html`<${Notice} tone="warn">Most instances have failed within seconds. Clients still receive the retained ones.<//>`}
