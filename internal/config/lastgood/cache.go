@@ -207,9 +207,7 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	}
 	var cluster kv.ClusterID
 	if available && saved.Subject == c.options.Subject {
-		limited, cancel := context.WithTimeout(ctx, cmp.Or(c.options.Wait, DefaultWait))
-		defer cancel()
-		if cluster, err = saved.Repeat(limited, c.store); err != nil && !retry.Temporary(c.Review(nil, err)) {
+		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}
 		if cluster != saved.Cluster { // another cluster counts as an outage

@@ -108,7 +108,7 @@ func TestFallback(t *testing.T) {
 			f.open(Options{})
 		}, down, down, "were erased"},
 		"permitted again": {func(f *fixture) {
-			f.cache.Review(nil, kv.ErrPermissionDenied)
+			f.cache.Review(nil, kv.ErrInvalidAuthToken)
 			time.Sleep(time.Second)
 			f.save()
 			f.open(Options{})
@@ -211,4 +211,16 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("decode(%q) = %v, %v after flipping the bits %x", data, got, err, flip)
 		}
 	})
+}
+
+// A wrong value can make a template ask for a key that its token could never read.
+func TestDenialOfAnotherKeyIsNoRevocation(t *testing.T) {
+	f := newFixture(t)
+	cause := f.cache.Review(nil, kv.ErrPermissionDenied)
+	if err := f.cache.Fallback(t.Context(), cause, func(*keymirror.Snapshot) error { return nil }); err != nil {
+		t.Errorf("start: %v, and the message %q; want the values of the cache", err, f.log)
+	}
+	if !errors.Is(cause, kv.ErrPermissionDenied) {
+		t.Errorf("the cause is %v, want the denial", cause)
+	}
 }

@@ -19,8 +19,30 @@ type remote interface {
 	CredentialID() string
 }
 
+// unsavedDenial is a denial of keys that are not in the cache. It counts as a wrong configuration.
+type unsavedDenial struct{ error }
+
+func (e unsavedDenial) Unwrap() error { return e.error }
+
 func isDenial(err error) bool {
-	return err != nil && (kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated)
+	denied := err != nil && (kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated)
+	return denied && !errors.As(err, new(unsavedDenial))
+}
+
+// permitsSaved reports whether the cluster of the saved keys still permits reading all of them.
+func (c *Cache) permitsSaved() bool {
+	saved, err := readFile(c.options.Path)
+	if err != nil {
+		return false
+	}
+	cluster, err := c.repeat(context.Background(), saved)
+	return err == nil && cluster == saved.Cluster
+}
+
+func (c *Cache) repeat(ctx context.Context, saved *content) (kv.ClusterID, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.options.Wait, DefaultWait))
+	defer cancel()
+	return saved.Repeat(ctx, c.store)
 }
 
 func (c *Cache) credential() string {
@@ -36,6 +58,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	empty := s != nil && s.Revision() != 0 && !hasKeys(s.Record())
 	if c == nil || !isDenial(result) && !empty {
 		return result
+	} else if kv.CodeOf(result) == kv.PermissionDenied && c.permitsSaved() {
+		return unsavedDenial{result}
 	}
 	cluster := c.options.Cluster
 	r, isRemote := c.store.(remote)
