@@ -40,6 +40,7 @@ type changeProposal struct {
 	from, incarnation, id uint64
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
+	acceptedAt            int64
 }
 
 func (f *configuration) set(cs *raftpb.ConfState) {
@@ -239,7 +240,7 @@ func (c *Core) acceptChange(p *changeProposal) {
 		c.rejectChange(p, err)
 		return
 	}
-	c.conf.proposal = p
+	c.conf.proposal, p.acceptedAt = p, c.now
 }
 
 func (c *Core) changePending() bool {
@@ -263,10 +264,8 @@ func (c *Core) checkProposal(p *changeProposal) error {
 	return c.checkMajorityAfter(p.change)
 }
 
-// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
-// raft does not check this, and a check before the request misses concurrent changes.
-func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
-	voters, takesVote := slices.Clone(c.conf.state.GetVoters()), false
+func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote bool) {
+	voters = slices.Clone(c.conf.state.GetVoters())
 	for _, s := range cc.GetChanges() {
 		switch at := slices.Index(voters, s.GetNodeId()); {
 		case s.GetType() == raftpb.ConfChangeAddNode && at < 0:
@@ -275,6 +274,21 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 			voters, takesVote = slices.Delete(voters, at, at+1), true
 		}
 	}
+	return voters, takesVote
+}
+
+// isConfirmed reports whether a majority of the voters that remain after p has sent a message since its acceptance. A voter
+// that has just failed still counts as working.
+func (c *Core) isConfirmed(p *changeProposal) bool {
+	voters, takesVote := c.votersAfter(p.change)
+	heard := filter(voters, func(id uint64) bool { return id == c.id || c.contacts.last[id].time >= p.acceptedAt })
+	return !takesVote || c.options.UncheckedRemovals || len(heard) > len(voters)/2
+}
+
+// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
+// raft does not check this, and a check before the request misses concurrent changes.
+func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
+	voters, takesVote := c.votersAfter(cc)
 	// A change that does not make a bad state worse is allowed, because a repair can need several steps.
 	if !takesVote || len(filter(voters, c.stores)) > len(voters)/2 && c.margin(voters) >= min(0, c.margin(c.conf.state.GetVoters())) {
 		return nil
@@ -318,6 +332,12 @@ func (c *Core) proposeChange() {
 	}
 	if !c.isLeader() {
 		c.failPendingChange(ErrNotLeader)
+		return
+	}
+	if !c.isConfirmed(p) {
+		if c.now-p.acceptedAt > int64(c.options.ElectionTimeout) {
+			c.failPendingChange(ErrChangePending)
+		}
 		return
 	}
 	cc := &raftpb.ConfChangeV2{Changes: p.change.GetChanges()}

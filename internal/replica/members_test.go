@@ -215,3 +215,20 @@ func TestDamagedSnapshotIsSkipped(t *testing.T) {
 		c.checkCommands([]string{"a", "b", "c"})
 	})
 }
+
+func TestRemovalNeedsNewResponses(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := startCluster(t, 3, Options{})
+		defer c.stop()
+		leader := c.leader()
+		c.propose(leader, "before")
+		time.Sleep(3 * time.Second)
+		c.setIsolated(c.after(leader), true)
+		time.Sleep(10 * time.Millisecond)
+		removal := MemberChange{RemoveMember, c.after(c.after(leader)).id}
+		if _, err := leader.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{removal}}); err == nil {
+			t.Fatal("the only follower that responds has lost its vote")
+		}
+		c.propose(leader, "after")
+	})
+}
