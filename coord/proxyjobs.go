@@ -40,6 +40,20 @@ func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, erro
 	return j, err
 }
 
+// StopClaims makes the lease receive no job of the queue from now on, also through a call of [Proxy.Claim] that is still running.
+// A job that it has already received is not affected.
+func (p Proxy) StopClaims(ctx context.Context, name string) error {
+	q := NewQueue(p.Store, name)
+	if err := q.opts.check(name); err != nil {
+		return err
+	}
+	key := p.workerKey(q)
+	_, err := p.Store.Txn(ctx, kv.Txn{
+		Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}}, Success: []kv.Op{{Kind: kv.OpPut, Key: key, Lease: p.Lease}},
+	})
+	return err
+}
+
 // workerKey does not end with the plain lease ID, because it would then be the key of a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())

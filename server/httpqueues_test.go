@@ -153,3 +153,16 @@ func TestQueuePermissions(t *testing.T) {
 	denied("POST /v1/failed-jobs/app?entry="+entry, "")
 	onlyWriter("DELETE /v1/failed-jobs/app?entry="+entry, "")
 }
+
+// A worker stops while its claim is still on the way.
+func TestInterruptionOvertakesClaim(t *testing.T) {
+	_, m := startHTTP(t, 1)
+	b := m[0]
+	b.grant(2, "")
+	b.expect("POST /v1/queues/q", "", `{"data":""}`, 200, "")
+	for range 2 {
+		b.expect("PATCH /v1/queue-claims/q?lease=1&interrupted", requestID(1), "", 409, "LOCK_LOST")
+	}
+	b.expect("POST /v1/queue-claims/q?lease=1", "", "", 409, "LOCK_LOST")
+	b.expect("POST /v1/queue-claims/q?lease=2", "", "", 200, `"attempt":1`)
+}

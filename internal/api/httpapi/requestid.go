@@ -59,6 +59,14 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
+// Repeatable returns the store for a write that needs no request ID, and must not use up the ID.
+func (r *Request) Repeatable() Store {
+	if r.once == nil {
+		return r.Store
+	}
+	return r.once.Store
+}
+
 // UnlessDone is for a handler that has not written because of the state that it has read. An earlier copy of the request can
 // have caused this state. UnlessDone returns nil in that case, and otherwise refusal. key is any key that the caller may read
 // and write.

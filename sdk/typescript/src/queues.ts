@@ -74,11 +74,13 @@ export class Job extends Lock {
 
   async #report(request: Omit<Request, 'path'>): Promise<void> {
     const { keeper } = this;
-    keeper.undo = undefined;
+    // If the client closes meanwhile, it must store the result before it revokes the lease.
+    keeper.undo = keeper.withLease({ ...request, path: keeper.renewal.path, once: true });
     try {
-      await keeper.transport.send(keeper.withLease({ ...request, path: keeper.renewal.path, once: true }));
+      await keeper.transport.send(keeper.undo);
       [keeper.released, keeper.cleanup] = [true, []];
     } finally {
+      keeper.undo = undefined;
       await keeper.release();
     }
   }
@@ -142,8 +144,8 @@ export class Queue {
       await handler(job);
       if (!job.keeper.released) await job.done();
     } catch (error) {
-      this.#transport.warn(`${what} failed`, error);
       const stopped = signal?.aborted && (error === signal.reason || toError(error).name === 'AbortError');
+      this.#transport.warn(`${what} ${stopped ? 'was stopped' : 'failed'}`, error);
       if (stopped || job.keeper.released) await job.release();
       else await job.fail(error).catch(() => undefined); // the end of the lease counts the attempt
     }

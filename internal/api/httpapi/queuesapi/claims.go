@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -94,6 +95,12 @@ func finish(r *httpapi.Request, _ *wire.None) (wire.ChangedQueue, error) {
 
 func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) {
 	if r.Params.Flag("interrupted") {
+		if worker, _, err := workerOf(r); err == nil {
+			worker.Store = r.Repeatable()
+			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) { // a lease that has ended cannot claim either
+				return wire.ChangedQueue{}, err
+			}
+		}
 		return endJob(r, (*coord.Job).Interrupt)
 	}
 	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Protocol
 
-from ._errors import ClosedError, ConcordError, UnavailableError, is_orderly_stop
+from ._errors import ClosedError, ConcordError, LostError, UnavailableError, is_orderly_stop
 from ._keeper import Keeper, acquire, with_lease
 from ._keys import Fence, write_headers
 from ._locks import AsyncLock
@@ -62,10 +62,13 @@ class AsyncJob(AsyncLock, JobContent):
     async def _report(self, request: Request) -> None:
         keeper = self._keeper
         keeper.on_loss = None  # the request ends the lease, which a concurrent renewal can observe
-        keeper.undo = None
+        keeper.undo = with_lease(request, keeper)  # a stop must store the result before it revokes the lease
         try:
-            await keeper.transport.send(with_lease(request, keeper))
-            keeper.released, keeper.cleanup = True, []
+            await keeper.transport.send(keeper.undo)
+            keeper.released, keeper.cleanup, keeper.undo = True, [], None
+        except (LostError, UnavailableError):
+            keeper.undo = None
+            raise
         finally:
             await keeper.release()
 
