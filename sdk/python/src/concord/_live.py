@@ -3,7 +3,6 @@
 import asyncio
 import copy
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar
 
 from ._errors import ClosedError, ConcordError, unavailable
@@ -82,8 +81,10 @@ class AsyncLive(Resource, Generic[T]):
         """Continue in a forked process. The inherited value can be old, so wait briefly for the current one."""
         self._disconnected = unavailable("the value is from before the fork, and no member has responded since")
         self._follow(transport, Stream(transport, self._request))
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._received.wait(), PATIENCE)
+        try:
+            await asyncio.wait_for(self._received.wait(), 3 * PATIENCE)  # long enough to pass two paused members
+        except TimeoutError:
+            log.warning("%s: %s", self._what, self._disconnected)
 
     async def _move(self, transport: Transport) -> None:
         """Start again with another cluster. The value of the previous one is no substitute for an invalid state."""

@@ -31,13 +31,23 @@ def _needs_member(item: pytest.Item) -> bool:
     return "concord_member" in getattr(item, "fixturenames", ())
 
 
+def _start_early(test: object) -> None:
+    try:
+        _member_of(test)
+    except SettingsError as error:
+        raise pytest.UsageError(error) from None
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """If all tests use a temporary member, so does the code that runs at their import."""
+    if {"concord_member", "concord_client"} & set(early_config.getini("usefixtures")):
+        _start_early(None)
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Tests share fixtures, so a run that uses a temporary member must reach no real cluster until its end."""
     if not session.config.option.collectonly and any(map(_needs_member, session.items)):
-        try:
-            _member_of(session.items[0])
-        except SettingsError as error:
-            raise pytest.UsageError(error) from None
+        _start_early(session.items[0])
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
