@@ -194,6 +194,7 @@ type collector struct {
 	index map[string]int
 	// firstEmpty describes the first of the empty maps. A chart of Helm can have hundreds.
 	firstEmpty string
+	splitsMap  bool // the name of an earlier map has a slash
 }
 
 func (c *collector) warnOfEmptyMaps() {

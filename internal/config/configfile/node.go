@@ -96,6 +96,11 @@ func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 		}
 		return nil
 	case n.kind == mapNode:
+		if at != nil && at.parent != nil && strings.Contains(at.name, "/") && !out.splitsMap {
+			out.splitsMap = true
+			out.warn(n.line, "the name of the map %q has a slash, so a program that nests the keys finds several levels; a list keeps such names",
+				shorten(at.name))
+		}
 		return n.flattenMap(at, append(path, '/'), append(outline, '/'), out)
 	case n.kind == listNode:
 		var b strings.Builder

@@ -168,6 +168,7 @@ func TestWarnings(t *testing.T) {
 	}{
 		{YAML, "a:\n  b: {}\n", empty}, {JSON, "{\"a\":\n{\"b\": {}}}", empty}, {TOML, "x = 1\n[a.b]\n", empty}, {TOML, "[a]\nb = {}\n", empty},
 		{YAML, "a: 1\nb: #1e90ff\nc: 2\n", comment}, {YAML, "a: 1\nb: #1e90ff\n", comment},
+		{YAML, "a: {b/c: {d: 1}, e/f: {d: 1}}", `line 1: the name of the map "b/c"`}, {YAML, "a: {b/c: 1}", ""},
 		{Env, "a=1\nb= #1e90ff\n", comment}, {Env, "a=1\nb='x'#y\n", comment},
 		{Properties, "a=1\na=2\n", `line 2: this value of "a" replaces the value in line 1`}, {Properties, "a=1\na=1\nb=\\:\n", ""},
 		{Properties, "a=1\nb=C:\\dir\\sub\n", "line 2: the backslash before d is not stored"},
@@ -234,6 +235,7 @@ func TestRoundTrip(t *testing.T) {
 				t.Fatalf("%s, seed %d: %v\n%s", format, seed, err, sortedText(entries))
 			}
 			got, err := Parse(format, data)
+			got.Warnings = slices.DeleteFunc(got.Warnings, func(w string) bool { return strings.Contains(w, "a program that nests") })
 			if err != nil || sortedText(got.Entries) != sortedText(entries) || len(got.Warnings) > 0 {
 				t.Fatalf("%s, seed %d: %v, %q\ngot\n%s\nwant\n%s", format, seed, err, got.Warnings, sortedText(got.Entries), sortedText(entries))
 			}

@@ -41,6 +41,8 @@ class Applications(Case):
         config = self.client.config("nested/", Settings.model_validate, nested=True)
         self.assertEqual(config.value.model_dump(), file)
         self.assertEqual(self.client.config("nested/db/", nested=True).value["limit"], None)
+        self.client.put("slashes/routes//api/limit", "5")
+        self.assertRaisesRegex(ValueError, "empty level", self.client.config, "slashes/", nested=True)
         self.client.put("nested/db", "x")
         until(lambda: "also keys below" in str(config.error))
 
@@ -78,6 +80,8 @@ class Applications(Case):
         path.write_text(source)
         flags = ["-q", "--disable-plugin-autoload", "-p", "concord._pytest_plugin"]
         subprocess.run([sys.executable, "-m", "pytest", *flags, path], check=True, timeout=600)
+        path.with_name("conftest.py").write_text("import concord; concord.Client().delete_prefix('real/')")
+        subprocess.run([sys.executable, "-m", "pytest", *flags, "-o", "usefixtures=concord_member", path], check=True, timeout=600)
         self.assertIsNotNone(self.client.get("real/kept"))
 
     def test_equal_values_are_delivered(self) -> None:

@@ -110,6 +110,7 @@ function nest(values: [string, unknown][], parent = ''): NestedValues {
   for (const [name, value] of values) {
     const [first = '', rest] = name.split(/\/(.*)/s);
     if (rest === undefined) leaves.set(first, value);
+    else if (!first) throw new TypeError(`the key ${JSON.stringify(parent + name)} has an empty level; names cannot contain a slash`);
     else if (leaves.has(first)) throw new TypeError(`the key ${JSON.stringify(parent + first)} has a value and also keys below it`);
     else if (!maps.get(first)?.push([rest, value])) maps.set(first, [[rest, value]]);
   }

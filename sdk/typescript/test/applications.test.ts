@@ -24,6 +24,8 @@ test('a model receives the types of the file', async () => {
   await client.put('tolerant/on', 'False');
   await client.put('tolerant/ratio', '0.50');
   assert.deepEqual((await client.config('tolerant/', (values) => values, { nested: true })).value, { on: false, ratio: 0.5 });
+  await client.put('slashes/routes//api/limit', '5');
+  await assert.rejects(client.config('slashes/', (values) => values, { nested: true }), /empty level/);
   await client.put('nested/db', 'x');
   await until(() => config.error?.message.includes('also keys below'));
 });
@@ -69,4 +71,23 @@ test('the loss of a lock keeps the error of the action', async () => {
   const [client, own] = [open(), new Error('own')];
   const result = client.withLock('kept', () => client.close().then(() => Promise.reject(own)));
   await assert.rejects(result, (error) => error instanceof LostError && error.cause === own);
+});
+
+test('a stop at any moment counts no attempt', async () => {
+  await using client = open();
+  const [queue, attempts] = [client.queue('stopped'), new Set<number>()];
+  for (let round = 0; round < 40; round++) {
+    await queue.add('');
+    const worker = open();
+    const working = worker.queue('stopped').work((job) => {
+      attempts.add(job.attempt);
+      setImmediate(() => void worker.close());
+    });
+    setTimeout(() => void worker.close(), round);
+    await working;
+    await worker.close();
+  }
+  await queue.add('');
+  for (let job; (job = await queue.claim({ waitMs: 0 })); await job.done()) attempts.add(job.attempt);
+  assert.deepEqual([...attempts], [1]);
 });

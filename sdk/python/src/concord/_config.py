@@ -78,6 +78,8 @@ def _nest(values: dict[str, Any]) -> dict[str, Any]:
     root: dict[str, Any] = {}
     for name, value in values.items():
         *parents, last = name.split("/")
+        if "" in parents:
+            raise ValueError(f"the key {name!r} has an empty level; names cannot contain a slash")
         node, path = root, ""
         for parent in parents:
             if path + parent in values:
