@@ -38,7 +38,10 @@ export async function parseNested<T>(parse: (values: NestedValues) => T | Promis
     try {
       return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
     } catch (error) {
-      const hasSecond = (name: string) => readings.get(name)?.length === 2 && !second.has(name);
+      const lists = new Set(issuesOf(error)
+        .flatMap(({ name }) => [...name.matchAll(/\/\d+(?=\/|$)/g)].map((i) => name.slice(0, i.index))));
+      // A list with a wrong item is no text.
+      const hasSecond = (name: string) => readings.get(name)?.length === 2 && !second.has(name) && !lists.has(name);
       const changed = mistyped(error, hasSecond).filter((name) => name !== undefined);
       if (changed.length === 0) throw error;
       for (const name of changed) second.add(name);

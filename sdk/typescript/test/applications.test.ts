@@ -24,6 +24,9 @@ test('a model receives the types of the file', async () => {
   await client.put('tolerant/on', 'False');
   await client.put('tolerant/ratio', '0.50');
   assert.deepEqual((await client.config('tolerant/', (values) => values, { nested: true })).value, { on: false, ratio: 0.5 });
+  await client.put('items/a', '["x",1]');
+  const either = z.object({ a: z.union([z.string(), z.string().array()]) });
+  await assert.rejects(client.config('items/', (values) => either.parse(values), { nested: true }));
   await client.put('slashes/routes//api/limit', '5');
   await assert.rejects(client.config('slashes/', (values) => values, { nested: true }), /empty level/);
   await client.put('nested/db', 'x');

@@ -41,6 +41,7 @@ def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) ->
             return parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
             mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
+            mistyped -= {name for name, kind in rejected_keys(error, texts) if kind == "item"}  # a list with a wrong item is no text
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
                 raise
             second |= changed
