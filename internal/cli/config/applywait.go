@@ -157,12 +157,17 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
 	versions := p.Versions(written)
-	v := r.judge(versions, written)
+	v, known := r.judge(versions, written), time.Now()
 	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, pollReaders) {
 		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
 			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
+		} else if err == nil {
+			known = time.Now()
 		}
 		v = r.judge(versions, written)
+	}
+	if age := time.Since(known).Round(time.Second); age > time.Second {
+		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
 	}
 	for _, problem := range v.problems {
 		fmt.Fprintln(r.env.Err, problem)
