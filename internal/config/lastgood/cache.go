@@ -51,8 +51,11 @@ type Cache struct {
 	denied    time.Time // of the last denial
 	inUse     bool      // from a successful Fallback until the next Save
 	reported  string
-	savedWith string   // the credential of the last Save; the client replaces it only after a rejection
-	unsaved   *content // of the last Save, while its write is repeated
+	savedWith string           // the credential of the last Save; the client replaces it only after a rejection
+	unsaved   *content         // of the last Save, while its write is repeated
+	followed  []keymirror.Read // of the last Review
+	recheck   *time.Timer
+	closed    bool
 }
 
 // Open returns an error if the path cannot be a cache, for example because it is another file. It writes nothing.
@@ -139,14 +142,17 @@ func (c *Cache) repeatSave(next *content) {
 	}
 }
 
-// Close stops repeating a failed save.
+// Close ends the work in the background.
 func (c *Cache) Close() {
 	if c == nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unsaved = nil
+	c.unsaved, c.closed = nil, true
+	if c.recheck != nil {
+		c.recheck.Stop()
+	}
 }
 
 func sameReads(a, b []keymirror.Read) bool {

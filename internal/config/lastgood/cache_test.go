@@ -224,3 +224,16 @@ func TestDenialOfAnotherKeyIsNoRevocation(t *testing.T) {
 		t.Errorf("the cause is %v, want the denial", cause)
 	}
 }
+
+// A template stops at a missing key, and then follows none of its later keys.
+func TestRevocationOfKeysThatAreNotFollowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.err = kv.ErrPermissionDenied
+		f.cache.Review(keymirror.NewSnapshot(f), errInvalid)
+		time.Sleep(time.Minute)
+		if _, err := readFile(f.path); !errors.Is(err, errErased) {
+			t.Errorf("reading the cache: %v, want erased values", err)
+		}
+	})
+}

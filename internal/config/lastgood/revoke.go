@@ -55,6 +55,12 @@ func (c *Cache) credential() string {
 // Review must receive the result of each read and watch; s can be nil. It erases the values if their own cluster has rejected the
 // credential that has read them. If another cluster denies access or has none of the keys, it returns an outage instead.
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
+	if c != nil && s != nil {
+		c.mu.Lock()
+		c.followed = s.Record().Reads
+		c.mu.Unlock()
+		c.scheduleRecheck()
+	}
 	empty := s != nil && s.Revision() != 0 && !hasKeys(s.Record())
 	if c == nil || !isDenial(result) && !empty {
 		return result
@@ -86,6 +92,36 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 		c.erase()
 	}
 	return result
+}
+
+const recheckPause = 5 * time.Second
+
+func (c *Cache) scheduleRecheck() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.recheck == nil && !c.closed {
+		c.recheck = time.AfterFunc(recheckPause, c.recheckSaved)
+	}
+}
+
+// recheckSaved reads the saved keys that the last read has not reached, because no watch reports their revocation.
+func (c *Cache) recheckSaved() {
+	c.mu.Lock()
+	followed := c.followed
+	c.recheck = nil
+	saved, err := readFile(c.options.Path)
+	c.mu.Unlock()
+	if err != nil || saved.Subject != c.options.Subject {
+		return
+	}
+	saved.Reads = slices.DeleteFunc(saved.Reads, func(old keymirror.Read) bool {
+		return slices.ContainsFunc(followed, func(r keymirror.Read) bool { return r.Prefix == old.Prefix && bytes.Equal(r.Key, old.Key) })
+	})
+	if len(saved.Reads) > 0 {
+		_, err = c.repeat(context.Background(), saved)
+		_ = c.Review(nil, err) // the program continues
+		c.scheduleRecheck()
+	}
 }
 
 func hasKeys(r keymirror.Record) bool {
