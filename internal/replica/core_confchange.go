@@ -41,6 +41,9 @@ type changeProposal struct {
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
+	// probed is true if raft has received the empty entry of [Core.isConfirmed]. probe is the first index since the acceptance.
+	probed bool
+	probe  uint64
 }
 
 func (f *configuration) set(cs *raftpb.ConfState) {
@@ -240,7 +243,7 @@ func (c *Core) acceptChange(p *changeProposal) {
 		c.rejectChange(p, err)
 		return
 	}
-	c.conf.proposal, p.acceptedAt = p, c.now
+	c.conf.proposal, p.acceptedAt = p, c.runTime()
 }
 
 func (c *Core) changePending() bool {
@@ -277,12 +280,21 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed reports whether a majority of the voters that remain after p has sent a message since its acceptance. A voter
-// that has just failed still counts as working.
+// isConfirmed reports whether a majority of the voters after p has stored an entry that is newer than p. Only that reveals a
+// link or disk that has just failed. A voter that p adds to the cluster cannot have it.
 func (c *Core) isConfirmed(p *changeProposal) bool {
-	voters, takesVote := c.votersAfter(p.change)
-	heard := filter(voters, func(id uint64) bool { return id == c.id || c.contacts.last[id].time >= p.acceptedAt })
-	return !takesVote || c.options.UncheckedRemovals || len(heard) > len(voters)/2
+	voters, _ := c.votersAfter(p.change)
+	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
+		return true
+	}
+	p.probed = p.probed || c.node.Propose(nil) == nil
+	missing := 0
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if slices.Contains(voters, id) && pr.Match < p.probe {
+			missing++
+		}
+	})
+	return p.probe != 0 && len(voters)-missing > len(voters)/2
 }
 
 // checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
@@ -335,7 +347,7 @@ func (c *Core) proposeChange() {
 		return
 	}
 	if !c.isConfirmed(p) {
-		if c.now-p.acceptedAt > int64(c.options.ElectionTimeout) {
+		if !c.within(workLimit, p.acceptedAt) {
 			c.failPendingChange(ErrChangePending)
 		}
 		return

@@ -140,6 +140,9 @@ func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 		proposed := c.isLeader() && e.GetTerm() == c.state.Term // by this leader
 		if proposed {
 			c.termStart = min(c.termStart, e.GetIndex())
+			if p := c.conf.proposal; p != nil && p.probe == 0 {
+				p.probe = e.GetIndex()
+			}
 		}
 		switch {
 		case e.GetType() != raftpb.EntryNormal:

@@ -216,19 +216,31 @@ func TestDamagedSnapshotIsSkipped(t *testing.T) {
 	})
 }
 
-func TestRemovalNeedsNewResponses(t *testing.T) {
-	virtualTime(t, func(t *testing.T) {
-		c := startCluster(t, 3, Options{})
-		defer c.stop()
-		leader := c.leader()
-		c.propose(leader, "before")
-		time.Sleep(3 * time.Second)
-		c.setIsolated(c.after(leader), true)
-		time.Sleep(10 * time.Millisecond)
-		removal := MemberChange{RemoveMember, c.after(c.after(leader)).id}
-		if _, err := leader.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{removal}}); err == nil {
-			t.Fatal("the only follower that responds has lost its vote")
+func TestChangeRightAfterFailure(t *testing.T) {
+	for name, fail := range map[string]func(*testCluster, *testNode){
+		"link": func(c *testCluster, n *testNode) { c.setIsolated(n, true) },
+		"disk": func(_ *testCluster, n *testNode) { n.setDiskDelay(time.Minute) },
+	} {
+		for _, voters := range []int{1, 3} {
+			t.Run(fmt.Sprint(name, voters), func(t *testing.T) {
+				virtualTime(t, func(t *testing.T) {
+					c := startCluster(t, voters, Options{})
+					defer c.stop()
+					leader, change := c.leader(), MemberChange{AddVoter, 2}
+					if voters == 1 {
+						c.change(leader, "add", MemberChange{AddLearner, 2})
+						c.add(2).start(t)
+					} else {
+						change = MemberChange{RemoveMember, c.after(c.after(leader)).id}
+					}
+					time.Sleep(10 * time.Second)
+					fail(c, c.after(leader))
+					if _, err := leader.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{change}}); err == nil {
+						t.Fatal("the majority now needs the failed member")
+					}
+					c.propose(leader, "after")
+				})
+			})
 		}
-		c.propose(leader, "after")
-	})
+	}
 }
