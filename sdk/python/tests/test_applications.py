@@ -87,6 +87,19 @@ class Applications(Case):
         subprocess.run([sys.executable, "-m", "pytest", *flags, "-o", "usefixtures=concord_member", path], check=True, timeout=600)
         self.assertIsNotNone(self.client.get("real/kept"))
 
+    def test_signal_handler_during_the_first_call(self) -> None:
+        source = """if True:
+            import concord, concord._background as background
+            client, start = concord.Client(), background.start_thread
+            def interrupted(work):
+                background.start_thread = start
+                client.get("a")
+                start(work)
+            background.start_thread = interrupted
+            client.get("a")
+        """
+        subprocess.run([sys.executable, "-c", source], check=True, timeout=120)
+
     def test_equal_values_are_delivered(self) -> None:
         self.client.put("ordered/rules", '{"a": 1, "b": 2}')
         config = self.client.config("ordered/", lambda values: json.loads(values["rules"]))

@@ -17,7 +17,7 @@ T = TypeVar("T")
 _CLEANUP_SECONDS = 1
 """An interrupted call waits this long for its operation to end, because the program often exits next."""
 
-_lock = threading.Lock()
+_lock = threading.RLock()
 _loop: asyncio.AbstractEventLoop | None = None
 _tasks: set[asyncio.Task[Any]] = set()
 
@@ -35,7 +35,7 @@ def _serve(started: Callable[[asyncio.AbstractEventLoop | OSError], object]) -> 
 
 def _running_loop() -> asyncio.AbstractEventLoop:
     global _loop
-    if _loop:  # without the lock, because a signal handler can call the client
+    if _loop:
         return _loop
     with _lock:
         if _loop is None:
@@ -43,13 +43,13 @@ def _running_loop() -> asyncio.AbstractEventLoop:
             start_thread(lambda: _serve(started.put))
             if isinstance(loop := started.get(), OSError):
                 raise loop
-            _loop = loop
+            _loop = _loop or loop  # a signal handler can have started another one meanwhile
         return _loop
 
 
 def _forget_loop() -> None:
     global _lock, _loop
-    _lock, _loop = threading.Lock(), None
+    _lock, _loop = threading.RLock(), None
 
 
 if sys.platform != "win32":
