@@ -47,7 +47,9 @@ func (o *Overview) Findings() []Finding {
 			kind, evidence = "member_fault", ""
 		}
 		next := repairAdvice([]*MemberOverview{m})
-		if kind == "member_down" && !strings.Contains(m.Err, "refused") {
+		if kind == "member_down" && strings.Contains(m.Err, "x509: ") {
+			next = "check the peer certificate and the clock of " + m.Label()
+		} else if kind == "member_down" && !strings.Contains(m.Err, "refused") {
 			next = "check the machine and the link of " + m.Label()
 		}
 		all.add(kind, m.Label(), next, "%s %s%s", m.Label(), silence(m), evidence)
@@ -91,7 +93,7 @@ func (m *MemberOverview) Findings() []Finding {
 	var all findings
 	name, r := m.Label(), m.Report
 	switch {
-	case r == nil && m.Connected && m.Failure == "":
+	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
 		all.add("no_report", name, "check its load, its open files, and its link for lost packets",
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r != nil && r.Copy != nil:

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/wire"
@@ -32,21 +31,7 @@ func (s *Server) findings(member string) []kv.Finding {
 	found, now := s.limits.Findings(), time.Now()
 	presented, _ := conn.Certificates(s.cfg.TLS, s.listeners)
 	for _, e := range certs.Expiring(now, presented...) {
-		kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
-		if e.IsCA {
-			what = "certificate authority"
-		}
-		if now.After(e.NotAfter) {
-			kind, verb = "certificate_expired", "has expired"
-		}
-		if e.Own {
-			next = "replace it with 'concord cluster rotate-keys'"
-		} else if e.Spare {
-			kind, next = "certificate", "replace the certificates that it has signed, and remove it from the file"
-		}
-		problem := fmt.Sprintf("a %s %s on %s: %q, which %s has in %s",
-			what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
-		found = append(found, kv.NewFinding(kind, member, problem, next))
+		found = append(found, e.Finding(member, now))
 	}
 	return found
 }

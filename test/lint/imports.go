@@ -58,8 +58,9 @@ var mayImport = map[string]string{
 		"internal/setup/certs internal/setup/invitation",
 	"client":             anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/profile",
 	"internal/telemetry": helpers + "kv observe internal/telemetry/... internal/api/grpcwrap",
-	"internal/server":    anyStore + "observe api internal/api/... internal/server/... internal/state/auth internal/telemetry/metrics",
-	"server":             anyStore + "internal/api/... internal/server/... internal/telemetry/metrics",
+	"internal/server": anyStore + "observe api internal/api/... internal/server/... internal/setup/certs internal/state/auth " +
+		"internal/telemetry/metrics",
+	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics",
 
 	// Packages that connect both sides. Commands use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +

@@ -140,14 +140,15 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 		event(e.Time, e.Text)
 	}
 	for _, f := range r.History.Findings {
-		event(f.Began, "begins: "+f.Problem)
+		event(f.Began, "begins: "+cmp.Or(f.FirstProblem, f.Problem))
 		if f.Began -= offset; f.Ended != 0 {
 			event(f.Ended, "ends: "+f.Problem)
+			f.Next = cmp.Or(f.FirstNext, f.Next)
 			if f.Ended -= offset; f.Kind == "member_down" {
 				f.Next = "the events (--events) show whether it was stopped, or has lost its link"
 			}
 		}
-		all.Findings = append(all.Findings, f)
+		all.Findings = append(all.Findings, f.Finding)
 	}
 	for _, s := range r.History.Slow {
 		s.Time, s.Member = s.Time-offset, m.Label()
@@ -163,6 +164,7 @@ func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
 	for i := range r.History.Findings {
 		if f := &r.History.Findings[i]; f.Key != "" && view.AuthorizeRange([]byte(f.Key), kv.Prefix([]byte(f.Key))) != nil {
 			f.Key, f.Subject, f.Next = "", "", "repeat the command with a token that can read all keys"
+			f.FirstProblem, f.FirstNext = "", ""
 			f.Problem = "keys that you may not read have a problem of the kind " + f.Kind
 		}
 	}

@@ -87,3 +87,15 @@ func TestIntermittentFaultRemainsCurrent(t *testing.T) {
 		}
 	})
 }
+
+func TestRecordKeepsTheFirstMeasurement(t *testing.T) {
+	var r Record
+	var all kv.Diagnosis
+	r.setCurrent([]kv.Finding{kv.NewFinding("memory", "n1", "full", "delete keys")})
+	r.setCurrent([]kv.Finding{kv.NewFinding("memory", "n1", "almost repaired", "check the process")})
+	r.setCurrent(nil)
+	merge(&all, new(kv.MemberOverview), &Response{History: r.since(time.Hour)}, time.Hour)
+	if all.Events[0].Text != "begins: full" || all.Findings[0].Next != "delete keys" {
+		t.Errorf("%+v", all)
+	}
+}

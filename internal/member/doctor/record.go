@@ -24,8 +24,15 @@ const (
 type history struct {
 	Saved    int64             `json:"saved_ms"`
 	Events   []kv.ClusterEvent `json:"events"`
-	Findings []kv.Finding      `json:"findings"`
+	Findings []episode         `json:"findings"`
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
+}
+
+// episode is the latest measurement of a finding, with the texts of its first one. The last one can already show the repair.
+type episode struct {
+	kv.Finding
+	FirstProblem string `json:"first_problem,omitempty"`
+	FirstNext    string `json:"first_next,omitempty"`
 }
 
 // Record contains the past of one member. Only open, save and close wait for the disk.
@@ -82,24 +89,24 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	defer r.mu.Unlock()
 	all := r.history.Findings
 	for i, f := range all {
-		if f.Ended == 0 && !slices.ContainsFunc(current, same(f)) {
+		if f.Ended == 0 && !slices.ContainsFunc(current, same(f.Finding)) {
 			all[i].Ended, r.changed = now(), true
 		}
 	}
 	for _, f := range current {
 		f.Subject, f.Problem, f.Began = shorten(f.Subject), shorten(f.Problem), cmp.Or(f.Began, now())
 		room := false
-		if i := slices.IndexFunc(all, same(f)); i >= 0 {
+		if i := slices.IndexFunc(all, func(e episode) bool { return same(f)(e.Finding) }); i >= 0 {
 			all[i].Problem, all[i].Next = f.Problem, f.Next
 		} else if all, room = makeRoom(all, f.Kind); room {
-			all, r.changed = append(all, f), true
+			all, r.changed = append(all, episode{f, f.Problem, f.Next}), true
 		}
 	}
 	r.history.Findings = all
 }
 
 // makeRoom removes an ended finding if necessary. A flood of one kind displaces only its own kind.
-func makeRoom(all []kv.Finding, kind string) (_ []kv.Finding, ok bool) {
+func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
 		if f.Kind == kind {
@@ -109,7 +116,7 @@ func makeRoom(all []kv.Finding, kind string) (_ []kv.Finding, ok bool) {
 	if count < maxPerKind && len(all) < maxFindings {
 		return all, true
 	}
-	i := slices.IndexFunc(all, func(f kv.Finding) bool { return f.Ended != 0 && (f.Kind == kind || count < maxPerKind) })
+	i := slices.IndexFunc(all, func(f episode) bool { return f.Ended != 0 && (f.Kind == kind || count < maxPerKind) })
 	return slices.Delete(all, max(i, 0), i+1), i >= 0
 }
 
@@ -124,7 +131,7 @@ func (r *Record) since(d time.Duration) (h history) {
 	h.Saved = now()
 	h.Events = slices.DeleteFunc(slices.Clone(h.Events), func(e kv.ClusterEvent) bool { return e.Time < first })
 	h.Slow = slices.DeleteFunc(slices.Clone(h.Slow), func(s kv.SlowRequest) bool { return s.Time < first })
-	h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), func(f kv.Finding) bool { return f.Ended != 0 && f.Ended < first })
+	h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), func(f episode) bool { return f.Ended != 0 && f.Ended < first })
 	return h
 }
 

@@ -5,10 +5,13 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 	"weak"
+
+	"github.com/concord-kv/concord/kv"
 )
 
 // served contains the sources of the servers in this process.
@@ -84,4 +87,24 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	}
 	chain, _ := x509.ParseCertificates(slices.Concat(pair.Certificate...)) // handshakes report an invalid chain
 	return chain
+}
+
+// Finding returns the finding of a member. Each certificate has its own subject, so that none hides another.
+func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
+	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
+	if e.IsCA {
+		what = "certificate authority"
+	}
+	if now.After(e.NotAfter) {
+		kind, verb = "certificate_expired", "has expired"
+	}
+	subject := fmt.Sprintf("%s:%s:%s", member, e.Place, e.Subject.CommonName)
+	if e.Own {
+		subject, next = e.Subject.CommonName, "replace it with 'concord cluster rotate-keys'"
+	} else if e.Spare {
+		kind, next = "certificate", "replace the certificates that it has signed, and remove it from the file"
+	}
+	problem := fmt.Sprintf("a %s %s on %s: %q, which %s has in %s",
+		what, verb, e.NotAfter.UTC().Format(time.RFC3339), e.Subject.CommonName, member, e.Place)
+	return kv.NewFinding(kind, subject, problem, next)
 }

@@ -1,12 +1,15 @@
 package certs
 
 import (
+	"crypto/x509"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/concord-kv/concord/kv"
 )
 
 func TestExpiringChecksChainsAndAuthorities(t *testing.T) {
@@ -43,5 +46,12 @@ func TestExpiringChecksChainsAndAuthorities(t *testing.T) {
 		if got != test.want {
 			t.Errorf("%s: found %q, want %q", name, got, test.want)
 		}
+	}
+}
+
+func TestEachCertificateHasItsFinding(t *testing.T) {
+	a, b := Expiry{Certificate: new(x509.Certificate), Place: "a"}, Expiry{Certificate: new(x509.Certificate), Place: "b"}
+	if got := kv.MergeFindings([]kv.Finding{a.Finding("n1", time.Now()), b.Finding("n1", time.Now())}); len(got) != 2 {
+		t.Errorf("%+v", got)
 	}
 }
