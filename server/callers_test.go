@@ -279,3 +279,16 @@ func TestUserWithNameOfToken(t *testing.T) {
 	}
 	f.must(user.Revoke(ctx, own.ID))
 }
+
+func TestReportKeepsThePermittedPrefixes(t *testing.T) {
+	f := newTeamCluster(t)
+	team, r := f.clientWith(1, f.secret), kv.ConfigReader{ID: "a", Name: "web", Prefixes: []string{"out/"}}
+	if err := team.ReportReader(t.Context(), r); !errors.Is(err, kv.ErrPermissionDenied) {
+		t.Errorf("a report on other keys: %v, want a denial", err)
+	}
+	r.Prefixes = append(r.Prefixes, "in/")
+	f.must(nil, team.ReportReader(t.Context(), r))
+	if all, err := f.admin.Readers(t.Context(), ""); len(all) != 1 || !slices.Equal(all[0].Prefixes, []string{"in/"}) {
+		t.Errorf("readers: %+v, %v; want one of in/", all, err)
+	}
+}

@@ -60,6 +60,21 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
+// keepPermitted removes what the caller may not read, and fails if nothing remains. A program that has lost one permission must
+// stay visible to the authors of its other keys.
+func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
+	denial := h.authorize(ctx, r.Prefixes, r.Keys)
+	if denial == nil {
+		return nil
+	}
+	r.Prefixes = slices.DeleteFunc(slices.Clone(r.Prefixes), func(p string) bool { return h.authorize(ctx, []string{p}, nil) != nil })
+	r.Keys = slices.DeleteFunc(slices.Clone(r.Keys), func(key string) bool { return h.authorize(ctx, nil, []string{key}) != nil })
+	if len(r.Prefixes)+len(r.Keys) == 0 {
+		return denial
+	}
+	return nil
+}
+
 func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	r.Caller = h.user(ctx)
 	key := h.keyOf(ctx, r.ID)
@@ -75,9 +90,10 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	own, cancel := asMember(ctx)
 	defer cancel()
 	old, err := h.Store.Range(own, kv.Range{Key: key})
-	if err = cmp.Or(err, h.authorize(ctx, r.Prefixes, r.Keys)); err != nil {
+	if err = cmp.Or(err, h.keepPermitted(ctx, &r)); err != nil {
 		return err
 	}
+	value, _ = json.Marshal(r)
 	sum := sha256.Sum256(key)
 	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
 	if _, err = h.Store.KeepAlive(own, lease); errors.Is(err, kv.ErrLeaseNotFound) || err == nil && len(old.KVs) == 0 {
