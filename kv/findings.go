@@ -93,6 +93,9 @@ func (m *MemberOverview) Findings() []Finding {
 	var all findings
 	name, r := m.Label(), m.Report
 	switch {
+	case r == nil && strings.Contains(m.Err, "x509: certificate has expired"):
+		all.add("certificate_expired", name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
+			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
 		all.add("no_report", name, "check its load, its open files, and its link for lost packets",
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))

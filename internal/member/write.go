@@ -119,7 +119,16 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 }
 
 func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	n.doctor.SampleTxn(ctx, t)
+	res, err := n.executeTxn(ctx, c, t, size)
+	if err != nil {
+		n.doctor.SampleTxn(ctx, t, nil)
+	} else {
+		n.doctor.SampleTxn(ctx, t, &res)
+	}
+	return res, err
+}
+
+func (n *Node) executeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if t.ReadOnly() {
 		return n.readTxn(ctx, t)
 	}

@@ -30,7 +30,7 @@ const doctorHelp = `Print the problems of the cluster, the worst first, each wit
 The command works without a leader, and needs the role concord:telemetry.
 
 The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
-the cluster cannot write. With --events, --slow, --keys or --archive, problems do not
+no leader works. With --events, --slow, --keys or --archive, problems do not
 change the exit code.`
 
 type doctorOptions struct {

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -97,5 +98,27 @@ func TestRecordKeepsTheFirstMeasurement(t *testing.T) {
 	merge(&all, new(kv.MemberOverview), &Response{History: r.since(time.Hour)}, time.Hour)
 	if all.Events[0].Text != "begins: full" || all.Findings[0].Next != "delete keys" {
 		t.Errorf("%+v", all)
+	}
+}
+
+func TestSampleCountsTheBranchThatHasRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Sampler
+		time.AfterFunc(time.Second, func() {
+			s.SampleTxn(kv.WithCaller(t.Context(), kv.Caller{User: "web"}), &kv.Txn{
+				Compare: []kv.Compare{{Key: []byte("if")}},
+				Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("then")}}, Failure: []kv.Op{{Kind: kv.OpPut, Key: []byte("else")}},
+			}, new(kv.TxnResult))
+		})
+		if got := s.sample(); len(got) != 2 || got[0].Key != `"else"` || got[1].Key != `"if"` {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestExpiredCertificateOfAnotherMember(t *testing.T) {
+	m := kv.MemberOverview{Connected: true, Err: x509.CertificateInvalidError{Reason: x509.Expired}.Error()}
+	if got := m.Findings(); got[0].Kind != "certificate_expired" {
+		t.Errorf("%+v", got)
 	}
 }

@@ -41,18 +41,33 @@ func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyV
 	}
 }
 
-// SampleTxn counts the operations of a transaction.
-func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn) {
-	if active := s.active.Load(); active != nil {
-		for i := range t.Success {
-			switch op := &t.Success[i]; op.Kind {
-			case kv.OpRange:
-				s.SampleRange(ctx, op.Range, nil)
-			case kv.OpTxn:
-				s.SampleTxn(ctx, op.Txn)
-			default:
-				active.add(ctx, op.Kind, op.Key, nil, len(op.Value))
-			}
+// SampleTxn counts the comparisons of a transaction, and the branch that has run. res is nil if the request has failed.
+func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
+	active := s.active.Load()
+	if active == nil {
+		return
+	}
+	for i := range t.Compare {
+		active.add(ctx, kv.OpRange, t.Compare[i].Key, t.Compare[i].End, 0)
+	}
+	ops := t.Success
+	if res == nil && len(t.Compare) > 0 {
+		return
+	} else if res != nil && !res.Succeeded {
+		ops = t.Failure
+	}
+	for i := range ops {
+		var result kv.OpResult
+		if res != nil && i < len(res.Ops) {
+			result = res.Ops[i]
+		}
+		switch op := &ops[i]; op.Kind {
+		case kv.OpRange:
+			s.SampleRange(ctx, op.Range, cmp.Or(result.Range, new(kv.RangeResult)).KVs)
+		case kv.OpTxn:
+			s.SampleTxn(ctx, op.Txn, result.Txn)
+		default:
+			active.add(ctx, op.Kind, op.Key, nil, len(op.Value))
 		}
 	}
 }
