@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-6501c
+  name: concord-keys-6f3be
 spec:
   template:
     spec:
@@ -73,7 +73,7 @@ spec:
           image: "concord:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [concord]
-          args: ["pod","keys","concord","--ca-name=concord-ca","--keys-version=1","--secret-name=concord","--tls-name=concord-tls"]
+          args: ["pod","keys","concord","--ca-name=concord-ca","--keys-version=1","--secret-name=concord","--tls-name=concord-tls","--formed"]
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {cpu: 500m, memory: 128Mi}

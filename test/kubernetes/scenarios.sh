@@ -185,6 +185,20 @@ single() {
 	no_write_is_lost
 }
 
+templates() {
+	render() { helm template concord deploy/helm/concord --set "$image,replicas=$1" | kubectl apply -f -; }
+	render 3
+	voters 3
+	c put kept yes
+	render 0
+	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
+	kubectl delete pvc data-concord-0
+	render 1
+	await prints 'has lost its data' kubectl logs concord-0
+	render 3
+	await prints '^yes' c get kept
+}
+
 wrong_image() {
 	change --set image.repository=registry.example.com/typo
 	change
@@ -266,5 +280,5 @@ report() {
 if [ "${1:-}" = --one ]; then
 	run_one "$2"
 else
-	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick etcd_tls wrong_image}"
+	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick etcd_tls templates wrong_image}"
 fi

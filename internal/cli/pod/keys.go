@@ -32,6 +32,7 @@ type keysOptions struct {
 	dir                                    string
 	secret, previous, tls, public, service string
 	version                                int
+	formed                                 bool
 }
 
 func newKeysCommand(std cmdutil.Streams) *cobra.Command {
@@ -49,6 +50,7 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&o.public, "ca-name", "", "config map that receives the certificate of the authority, for clients")
 	flags.StringVar(&o.previous, "previous-name", "", "secret whose root token the members revoke")
 	flags.StringVar(&o.service, "address", "", "wait until this service accepts connections, and then create the config map CLUSTER-formed")
+	flags.BoolVar(&o.formed, "formed", false, "create the config map CLUSTER-formed at once")
 	flags.IntVar(&o.version, "keys-version", 1, "number of these keys; a pod never returns to a lower one")
 	flagvalue.OnZero(flags, flagvalue.Reject, "keys-version")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -66,7 +68,8 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err = cmp.Or(o.createSecret(cmd.Context(), api, secret), o.createAuthority(cmd.Context(), api, tls)); err != nil || o.service == "" {
+		err = cmp.Or(o.createSecret(cmd.Context(), api, secret), o.createAuthority(cmd.Context(), api, tls))
+		if err != nil || o.service == "" && !o.formed {
 			return err
 		}
 		return o.recordFormation(cmd.Context(), api, args[0])
@@ -123,12 +126,12 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	return api.call(ctx, http.MethodPut, "configmaps/"+o.public, old, nil)
 }
 
-// formedVariable forbids a new cluster. The only pod cannot see whether pods that were scaled away have the data.
+// formedVariable forbids a new cluster of one pod, which cannot see whether pods that were scaled away have the data.
 const formedVariable = "POD_CLUSTER_FORMED"
 
 // recordFormation creates a config map that ends with the release, because the config map of the release owns it.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
-	for end := time.Now().Add(time.Hour); ; {
+	for end := time.Now().Add(time.Hour); !o.formed; {
 		conn, err := net.DialTimeout("tcp", o.service, 2*time.Second)
 		if err == nil {
 			_ = conn.Close() // nothing was sent

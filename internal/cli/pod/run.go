@@ -188,10 +188,10 @@ func (s *supervisor) moreFlags(generation int64) (flags []string) {
 		flags = append(flags, "--cluster="+s.set+suffix(generation), "--data-dir="+dataDir(generation))
 	}
 	expect, _ := strconv.Atoi(os.Getenv(expectVariable))
-	if s.number == 0 && os.Getenv(formedVariable) != "" && backup.ClusterOf(dataDir(generation)) == 0 {
+	if s.number == 0 && expect == 1 && os.Getenv(formedVariable) != "" && backup.ClusterOf(dataDir(generation)) == 0 {
 		expect = 0
-		fmt.Fprintf(s.std.Err, "concord pod: this pod has lost its data; start the other pods, or run 'concord pod restore'; "+
-			"for an empty cluster, delete the config map %s-formed and this pod\n", s.set)
+		fmt.Fprintln(s.std.Err, "concord pod: this pod has lost its data; start the other pods, or run 'concord pod restore'; "+
+			"for an empty cluster, uninstall the release, delete its volumes, and install it again")
 	}
 	if generation != 0 || s.number >= expect {
 		flags = append(flags, "--join-only")

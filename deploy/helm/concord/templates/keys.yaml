@@ -10,6 +10,8 @@
 {{- range $flag, $secret := $own }}{{ $args = append $args (print "--" $flag "=" $secret) }}{{ end }}
 {{- if eq (int .Values.replicas) 1 }}
 {{- $args = append $args (print "--address=" $name ":" (dig "port" 2379 (get .Values "service" | default dict))) }}
+{{- else if int .Values.replicas }}
+{{- $args = append $args "--formed" }}
 {{- end }}
 {{- $pod := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- $hash := list $args $pod .Values.podSecurityContext (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
