@@ -2,6 +2,7 @@ package limits
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/gate"
@@ -98,6 +100,9 @@ func (l *Limits) Failed(c gate.Client, err error) {
 
 // failedCall is like Failed for a status of gRPC.
 func (l *Limits) failedCall(c gate.Client, err error) {
+	if status.Code(err) == codes.Canceled || errors.Is(err, context.Canceled) { // the usual end of a stream
+		return
+	}
 	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
 	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) { // the admission has counted these
 		l.Failed(c, cause)
