@@ -41,7 +41,7 @@ type changeProposal struct {
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
-	// probed is true if raft has received the empty entry of [Core.isConfirmed]. probe is the first index since the acceptance.
+	// The leader proposes an empty entry before the change, and sets probed. The new majority must store the log up to probe.
 	probed bool
 	probe  uint64
 }
@@ -281,7 +281,7 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 }
 
 // isConfirmed reports whether a majority of the voters after p has stored an entry that is newer than p. Only that reveals a
-// link or disk that has just failed. A voter that p adds to the cluster cannot have it.
+// link or disk that has just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {

@@ -17,7 +17,7 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// first is the first attempt of this read. All attempts since then have begun after it, so each of their responses is valid.
+	// first is the attempt number of the first ReadIndex request for this read. A response to it or to any retry is valid.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has

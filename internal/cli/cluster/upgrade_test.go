@@ -38,7 +38,6 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"learner never started": {addLearner(""), ""},
 		"stopped learner":       {addLearner("n6"), ""},
 		"silent learner":        {func(s *status) { addLearner("n6")(s); s.Members[5].Connected = true }, "n6 does not respond"},
-		"voter before learner":  {func(s *status) { s.Members[0].Learner, s.Members[0].Term, s.Members[1].Report = true, 6, nil }, "n2 does not respond"},
 		"no leader":             {func(s *status) { s.Health.Serving = false }, "the cluster has no leader"},
 		"one of five is down":   {func(s *status) { s.Members[4].Report, s.Health.Survives = nil, 1 }, "n5 does not respond"},
 		"not connected":         {func(s *status) { s.Members[1].Connected = false }, "n2 is not connected to the leader"},
@@ -49,6 +48,9 @@ func TestUpgradeCanReplace(t *testing.T) {
 		"different data":        {func(s *status) { s.Alarms = []client.ClusterAlarm{{Member: "2", Type: "CORRUPT"}} }, "n2 has the alarm CORRUPT"},
 		"not ready":             {func(s *status) { s.Members[1].Wrong = []client.MemberProblem{{Reason: "no leader is known"}} }, "n2 is not ready: no leader is known"},
 		"two voters":            {func(s *status) { *s = *healthyStatus(1, 1) }, "a cluster with fewer than three voters rejects requests while a voter restarts"},
+		"voter before learner": {func(s *status) {
+			s.Members[0].Learner, s.Members[0].Term, s.Members[1].Report = true, 6, nil
+		}, "n2 does not respond"},
 	} {
 		s := healthyStatus(1, 1, 1, 1, 1)
 		c.change(s)

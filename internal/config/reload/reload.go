@@ -184,7 +184,7 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads adds the keys of s to the reports, until newer values are accepted.
+// AlsoReads lists the program as a reader of the keys in s too, until it accepts the next change.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })

@@ -26,7 +26,7 @@ const (
 	neighbourRounds = 6 * slowRounds
 	// decisionRounds is how long a member passes the decision of an operator to its neighbours, in the same unit.
 	decisionRounds = 12 * slowRounds
-	// silentRounds is how many rounds in a row an abandoned member must miss. A busy machine can miss one.
+	// silentRounds is how many contacts in a row must fail before an old member counts as gone. One timeout proves nothing.
 	silentRounds = 4
 )
 

@@ -181,7 +181,7 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering keeps the findings current that come and go while a link loses packets.
+// lingering repeats each finding about a link for [wiring.Linger], because packet loss shows in only some measurements.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	var recent []kv.Finding // Ended is the last measurement
 	return func(ctx context.Context) []kv.Finding {

@@ -41,7 +41,7 @@ func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyV
 	}
 }
 
-// SampleTxn counts the comparisons of a transaction, and the branch that has run. res is nil if the request has failed.
+// SampleTxn adds the compared keys of t and the keys of its executed branch to a running sample. res is nil after an error.
 func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	active := s.active.Load()
 	if active == nil {

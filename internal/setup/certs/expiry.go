@@ -26,8 +26,8 @@ type Expiry struct {
 	Own, Spare bool
 }
 
-// Expiring checks the chains and authorities in the files of all servers of this process. The first to expire is first. It
-// checks the certificates of other only if the process has no such files.
+// Expiring returns the certificates in this process's TLS files that have expired or will soon, sorted by expiry. An embedded
+// server has no such files; Expiring then checks the certificates in other instead.
 func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	for key := range served.Range {
 		if s := key.(weak.Pointer[Source]).Value(); s == nil {
@@ -46,7 +46,7 @@ func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	return all
 }
 
-// due leaves room for the automatic renewal of short certificates. A new authority must first reach all clients.
+// due reports whether to warn of e now. The cluster's own authority gets a year, because all clients must learn the new one.
 func (e *Expiry) due(now time.Time) bool {
 	const day = 24 * time.Hour
 	left := e.NotAfter.Sub(now)

@@ -12,7 +12,8 @@ func TestOnlyAVoterBlocksItsAddress(t *testing.T) {
 	defer server.Close()
 	r := &wire.JoinRequest{Name: "new", PeerAddrs: []string{server.Listener.Addr().String()}}
 	for _, learner := range []bool{false, true} {
-		if err := checkPeerAddrs(t.Context(), r, []wire.Member{{Name: "old", PeerAddrs: r.PeerAddrs, Learner: learner}}); (err == nil) != learner {
+		err := checkPeerAddrs(t.Context(), r, []wire.Member{{Name: "old", PeerAddrs: r.PeerAddrs, Learner: learner}})
+		if (err == nil) != learner {
 			t.Errorf("learner: %v, error: %v", learner, err)
 		}
 	}
