@@ -110,6 +110,11 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	var res kv.TxnResult
 	if err == nil {
 		res, err = n.runTxn(ctx, c, &t, size)
+		if err != nil {
+			n.doctor.SampleTxn(ctx, &t, nil)
+		} else {
+			n.doctor.SampleTxn(ctx, &t, &res)
+		}
 	}
 	if c != nil {
 		c.Revision = int64(res.Revision)
@@ -119,16 +124,6 @@ func (n *Node) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 }
 
 func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
-	res, err := n.executeTxn(ctx, c, t, size)
-	if err != nil {
-		n.doctor.SampleTxn(ctx, t, nil)
-	} else {
-		n.doctor.SampleTxn(ctx, t, &res)
-	}
-	return res, err
-}
-
-func (n *Node) executeTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64) (kv.TxnResult, error) {
 	if t.ReadOnly() {
 		return n.readTxn(ctx, t)
 	}
