@@ -169,7 +169,8 @@ func (m *machine) await(ctx context.Context, state *setup.State, s *settings.Mem
 			return notReady(s, err)
 		}
 	}
-	for deadline := time.Now().Add(voteTimeout); running.getsVote(ctx) && time.Now().Before(deadline) && retry.Sleep(ctx, pollInterval); {
+	settled := time.Now().Add(voteTimeout)
+	for (running.getsVote(ctx) || running.awaitsLinks()) && time.Now().Before(settled) && retry.Sleep(ctx, pollInterval) {
 		_ = running.update(ctx) // after an error, the earlier status is reported
 	}
 	return report(ctx, running)
@@ -246,4 +247,11 @@ func (m *started) getsVote(ctx context.Context) bool {
 	}
 	voters := m.status.Health.Voters
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
+}
+
+// awaitsLinks reports whether all voters respond, but the leader has not confirmed that they all work together. Two learners
+// first test their link after their promotion.
+func (m *started) awaitsLinks() bool {
+	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
+	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/internal/setup"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
@@ -44,6 +45,20 @@ func TestSteps(t *testing.T) {
 			if got := fmt.Sprint(c.request.steps(setup.Layout{}, state)); !strings.Contains(got, c.want[phase]) {
 				t.Errorf("%s in phase %d: got %s, want %s", name, phase, got, c.want[phase])
 			}
+		}
+	}
+}
+
+func TestJoinWaitsForTheLinksOfNewVoters(t *testing.T) {
+	for _, c := range []struct {
+		survives       int
+		answered, want bool
+	}{{0, true, true}, {1, true, false}, {0, false, false}} {
+		var m started
+		m.status.Health.Voters, m.status.Health.Survives = 3, c.survives
+		m.status.Members = []client.MemberStatus{{Answered: true}, {Answered: true}, {Answered: c.answered}}
+		if got := m.awaitsLinks(); got != c.want {
+			t.Errorf("%+v: waits = %v", c, got)
 		}
 	}
 }
