@@ -1329,6 +1329,146 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: deleteReaders
+  /v1/login/jwt:
+    post:
+      summary: Exchange the JWT of a workload for a token, or extend that token.
+      description: Repeat the request with the token and a current JWT after a third of the TTL.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/JWTLogin'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ExternalLogin'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postLoginJwt
+      security: []
+  /v1/auth/can-jwt:
+    post:
+      summary: Explain whether a JWT can log in, and read or write keys.
+      description: Requires the role root or concord:auth.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/JWTQuestion'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/JWTResult'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postAuthCanJwt
+  /v1/sso-start:
+    post:
+      summary: Start a login with the authorization code flow. The member stores nothing.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/BrowserLoginStart'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/BrowserLogin'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postSsoStart
+      security: []
+  /v1/sso-finish:
+    post:
+      summary: Exchange the response of the issuer for a token.
+      description: 'With the header "Concord-Cookie: true", the token is only stored in the login cookie.'
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/BrowserLoginEnd'}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/ExternalLogin'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: postSsoFinish
+      security: []
+  /v1/auth/issuers:
+    get:
+      summary: List the trusted OpenID Connect issuers and their rules.
+      description: Requires the role root or concord:auth.
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Issuers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthIssuers
+  /v1/auth/issuers/{name}:
+    put:
+      summary: Add or replace an issuer, and read its keys. This needs the role root and feature level 4.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the issuer.}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/IssuerSettings'}, example: {"url": "https://gitlab.com", "audience": "concord-prod"}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Issuers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putAuthIssuersByName
+    delete:
+      summary: Delete an issuer with its rules, and end their logins. This needs the role root.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the issuer.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Issuers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteAuthIssuersByName
+  /v1/auth/issuer-rules/{name}:
+    put:
+      summary: Add or replace a rule. Only root can change a rule with the role root.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the rule.}
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: '#/components/schemas/RuleSettings'}, example: {"issuer": "gitlab", "claims": ["project_id=42"], "roles": ["deploy"]}}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Issuers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: putAuthIssuerRulesByName
+    delete:
+      summary: Delete a rule, and end its logins and their watches.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: The name of the rule.}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Issuers'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteAuthIssuerRulesByName
   /v1/login:
     post:
       summary: Check a password or a token, and store the token in a cookie.
@@ -2578,6 +2718,7 @@ components:
             - USER_EMPTY
             - INVALID_AUTH_TOKEN
             - AUTH_OLD_REVISION
+            - LOGIN_REFUSED
             - NO_PASSWORD_USER
             - AUTH_FAILED
             - AUTH_NOT_ENABLED
@@ -3106,7 +3247,7 @@ components:
       type: object
       required: [credential, action, reason, root]
       properties:
-        credential: {type: string, description: 'user:NAME or token:NAME.'}
+        credential: {type: string, description: 'user:NAME, token:NAME, rule:NAME, issuer:NAME, or an external identity.'}
         action: {type: string, enum: [revoke, delete, disable-password, keep, unknown]}
         reason: {type: string}
         root: {type: boolean, description: Whether it has the role root.}
@@ -3161,6 +3302,114 @@ components:
       required: [id]
       properties:
         id: {type: string}
+    JWTLogin:
+      type: object
+      required: [jwt]
+      properties:
+        jwt: {type: string}
+        token: {type: string, description: 'The token to extend. If it has ended, the response has a new one.'}
+    ExternalLogin:
+      type: object
+      required: [token, name, ttl_ms]
+      properties:
+        token: {type: string}
+        name: {type: string, description: The name of the caller in the history.}
+        ttl_ms: {type: integer, format: int64}
+    JWTQuestion:
+      type: object
+      required: [jwt, permission]
+      properties:
+        jwt: {type: string}
+        permission: {$ref: '#/components/schemas/Permission'}
+    JWTResult:
+      type: object
+      required: [allowed, because, rules, missing, revision, time_ms]
+      properties:
+        allowed: {type: boolean}
+        because: {type: string, enum: [authentication is off, role root, permissions, no permission, unknown user or token]}
+        rules: {type: array, items: {$ref: '#/components/schemas/Rule'}, description: The permissions that together allow the access.}
+        missing: {anyOf: [{$ref: '#/components/schemas/Permission'}, {type: "null"}], description: The first key without permission; null if the access is allowed.}
+        revision: {type: integer, format: int64, description: The revision of the store in this response.}
+        time_ms: {type: integer, format: int64, description: The cluster time of this revision.}
+        name: {type: string, description: 'The name of the caller, if the JWT is valid.'}
+        refused: {type: string, description: The error of a login with this JWT.}
+        details: {type: array, items: {type: string}, description: 'The result of each rule or, for an invalid JWT, the trusted issuers.'}
+    BrowserLoginStart:
+      type: object
+      required: [redirect_uri]
+      properties:
+        issuer: {type: string, description: 'Default: the only issuer for browsers.'}
+        redirect_uri: {type: string, description: The address to which the browser returns. It must be registered at the issuer.}
+    BrowserLogin:
+      type: object
+      required: [url, state, attempt]
+      properties:
+        url: {type: string, description: The address to open.}
+        state: {type: string, description: The parameter state with which the browser returns.}
+        attempt: {$ref: '#/components/schemas/LoginAttempt'}
+    LoginAttempt:
+      type: object
+      required: [issuer, redirect_uri, verifier]
+      properties:
+        issuer: {type: string}
+        redirect_uri: {type: string}
+        verifier: {type: string}
+    BrowserLoginEnd:
+      type: object
+      required: [attempt, query]
+      properties:
+        attempt: {$ref: '#/components/schemas/LoginAttempt'}
+        query: {type: string, description: The query of the address to which the browser has returned.}
+    Issuers:
+      type: object
+      required: [issuers, rules]
+      properties:
+        issuers: {type: array, items: {$ref: '#/components/schemas/Issuer'}}
+        rules: {type: array, items: {$ref: '#/components/schemas/IssuerRule'}}
+    Issuer:
+      type: object
+      required: [name, audience, keys]
+      properties:
+        name: {type: string}
+        url: {type: string, description: The claim iss of its JWTs. Omit it only with kubernetes.}
+        audience: {type: string, description: 'The claim aud must contain it. With browser, it is the client ID.'}
+        browser: {type: boolean, description: People log in with a browser. Members then accept no JWT directly.}
+        scopes: {type: string, description: 'Scopes in addition to openid and email, separated by spaces.'}
+        kubernetes: {type: boolean, description: The issuer is the Kubernetes cluster in which the members run.}
+        keys_url: {type: string, description: 'The address of the signing keys; default: from the discovery document.'}
+        ca: {type: string, description: Certificates in PEM that replace the authorities of the system.}
+        token_url: {type: string}
+        keys: {type: integer, description: The number of stored signing keys.}
+        problem: {type: string, description: The error of this member's last request for the keys.}
+    IssuerRule:
+      type: object
+      required: [name, issuer, claims, roles, logins]
+      properties:
+        name: {type: string}
+        issuer: {type: string}
+        claims: {type: array, items: {type: string}, description: 'Conditions of the form CLAIM=PATTERN, in which * stands for any text.'}
+        roles: {type: array, items: {type: string}}
+        ttl_ms: {type: integer, format: int64, description: 'The lifetime of a login; default: one hour, or eight with a browser.'}
+        logins: {type: integer}
+    IssuerSettings:
+      type: object
+      required: [audience]
+      properties:
+        url: {type: string, description: The claim iss of its JWTs. Omit it only with kubernetes.}
+        audience: {type: string, description: 'The claim aud must contain it. With browser, it is the client ID.'}
+        browser: {type: boolean, description: People log in with a browser. Members then accept no JWT directly.}
+        scopes: {type: string, description: 'Scopes in addition to openid and email, separated by spaces.'}
+        kubernetes: {type: boolean, description: The issuer is the Kubernetes cluster in which the members run.}
+        keys_url: {type: string, description: 'The address of the signing keys; default: from the discovery document.'}
+        ca: {type: string, description: Certificates in PEM that replace the authorities of the system.}
+    RuleSettings:
+      type: object
+      required: [issuer, claims, roles]
+      properties:
+        issuer: {type: string}
+        claims: {type: array, items: {type: string}, description: 'Conditions of the form CLAIM=PATTERN, in which * stands for any text.'}
+        roles: {type: array, items: {type: string}}
+        ttl_ms: {type: integer, format: int64, description: 'The lifetime of a login; default: one hour, or eight with a browser.'}
     Login:
       type: object
       description: Either user and password, or token.
@@ -3356,6 +3605,7 @@ components:
       properties:
         cluster: {type: string, description: The name of the cluster; may be empty.}
         passwords: {type: boolean, description: At least one user has a password.}
+        issuers: {type: array, items: {type: string}, description: The issuers for a login with a browser.}
     ListItem:
       type: object
       additionalProperties: false

@@ -65,6 +65,9 @@ type Config struct {
 	// If LoadToken is set, the client calls it after the cluster has rejected Token or denied a permission. If the result
 	// is another token, the client repeats the call or continues the watch with it, and uses it from then on.
 	LoadToken func() string
+	// JWTSource makes the client log in with the identity that its platform gives it, and renew the login in the background:
+	// "file:PATH" for Kubernetes, "env:VARIABLE" for GitLab CI, or "github:AUDIENCE" for GitHub Actions.
+	JWTSource string
 	// Author is the name that the history shows, as unverified, for the changes of this client; for example
 	// "deploy@build-1". [kv.WithAuthor] sets a name and a message for the calls with one context.
 	Author string
@@ -159,7 +162,7 @@ func New(cfg Config) (_ *Client, err error) {
 		}
 	}()
 	c.followProfile()
-	if c.session, err = newSession(&c.cfg); err != nil {
+	if c.session, err = newSession(c.ctx, &c.cfg); err != nil {
 		return nil, err
 	}
 	if err := c.configure(cfg.Endpoints); err != nil {
@@ -169,6 +172,9 @@ func New(cfg Config) (_ *Client, err error) {
 	if cfg.LearnMembers {
 		c.members = &memberFinder{client: c, changed: make(chan struct{}, 1)}
 		c.running.Go(func() { c.members.run(c.ctx) })
+	}
+	if cfg.JWTSource != "" {
+		c.running.Go(c.renewLogin)
 	}
 	c.running.Go(func() { c.watchStalls(c.ctx) })
 	return c, nil

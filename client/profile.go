@@ -34,7 +34,7 @@ func LoadProfile(name string) (cfg Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	cfg = Config{Endpoints: p.Endpoints, Profile: p.Path, Token: p.Token, User: p.User, LoadToken: p.TokenLoader()}
+	cfg = Config{Endpoints: p.Endpoints, Profile: p.Path, Token: p.Token, User: p.User, JWTSource: p.JWTSource, LoadToken: p.TokenLoader()}
 	cfg.LoadTLS, err = p.TLS()
 	return cfg, err
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"strings"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,15 +16,17 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/setup/jwtsource"
 	"github.com/concord-kv/concord/kv"
 )
 
-// session contains the credentials of a client: a configured token, or a user name and password
+// session contains the credentials of a client: a configured token, or a password or a JWT source
 // with the login token. It is shared by all endpoints. A nil session has no credentials.
 type session struct {
 	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
 	loadToken      func() string // can be nil
+	jwt            *jwtLogin     // nil without [Config.JWTSource]
 
 	// metadata contains the token for gRPC. It is nil before the first login, and empty
 	// if authentication is disabled.
@@ -34,10 +37,16 @@ type session struct {
 
 var _ credentials.PerRPCCredentials = (*session)(nil)
 
-func newSession(cfg *Config) (*session, error) {
+func newSession(ctx context.Context, cfg *Config) (*session, error) {
 	switch {
 	case cfg.Token != "" && cfg.User != "":
 		return nil, kv.Errorf(kv.InvalidArgument, "client: both Token and User are set; set only one of them")
+	case cfg.JWTSource != "" && cfg.Token+cfg.User != "":
+		return nil, kv.Errorf(kv.InvalidArgument, "client: JWTSource cannot be combined with Token or User")
+	case cfg.JWTSource != "":
+		source, err := jwtsource.Open(cfg.JWTSource)
+		jwt := &jwtLogin{ctx: ctx, source: source, remote: strings.HasPrefix(cfg.JWTSource, "github:"), ttls: make(chan time.Duration, 1)}
+		return &session{jwt: jwt, loginLock: make(chan struct{}, 1)}, err
 	case !utf8.ValidString(cfg.User) || !utf8.ValidString(cfg.Password):
 		return nil, kv.Errorf(kv.InvalidArgument, "client: the user name or the password is not valid UTF-8")
 	case cfg.User != "":
@@ -118,6 +127,9 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 	if s.metadata.Load() != had {
 		return nil
 	}
+	if s.jwt != nil {
+		return s.exchange(ctx, e, had, false)
+	}
 	req := &pb.AuthenticateRequest{Name: s.user, Password: s.password}
 	resp, sent, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.Authenticate, req))
 	switch {
@@ -125,15 +137,19 @@ func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string
 		s.setToken("")
 		return nil
 	case err != nil && sent && kv.CodeOf(err) == kv.Unavailable:
-		// The call that needs the login has not been sent.
-		failure := unavailable(nothingDone+"cannot log in at "+e.address+": "+wire.ForRead(err).Error(), errNotSent, classify(err))
-		e.notSentReason.Store(failure)
-		return failure
+		return e.loginFailure(err)
 	case err != nil:
 		return err
 	}
 	s.setToken(resp.Token)
 	return nil
+}
+
+// loginFailure returns a temporary error for a call that has not been sent, because its login has failed.
+func (e *endpoint) loginFailure(err error) error {
+	failure := unavailable(nothingDone+"cannot log in at "+e.address+": "+wire.ForRead(err).Error(), errNotSent, classify(err))
+	e.notSentReason.Store(failure)
+	return failure
 }
 
 // replaceToken calls [Config.LoadToken], and reports whether the session now has another token than the metadata had.
@@ -171,7 +187,7 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[str
 		return true, nil // the token is valid, but users changed during the check
 	case s.loadToken != nil && rejected && s.replaceToken(ctx, had):
 		return true, nil
-	case s.user == "":
+	case s.user == "" && s.jwt == nil:
 		return false, err
 	case errors.Is(err, kv.ErrAuthOldRevision), errors.Is(err, kv.ErrInvalidAuthToken),
 		errors.Is(err, kv.ErrUserEmpty) && len(*had) == 0: // authentication was enabled since the login
@@ -186,7 +202,9 @@ func (c *Client) CredentialID() string {
 	secret, salt, rounds := c.cfg.Password, "concord "+c.cfg.User, 100_000
 	if c.cfg.User == "" {
 		rounds = 1
-		if shown := c.session.current(); shown != nil {
+		if c.cfg.JWTSource != "" {
+			secret = jwtsource.Absolute(c.cfg.JWTSource)
+		} else if shown := c.session.current(); shown != nil {
 			secret = (*shown)[rpctypes.TokenFieldNameGRPC]
 		} else if t := c.cfg.tls(); t != nil && len(t.Certificates) > 0 && t.Certificates[0].Leaf != nil {
 			salt += t.Certificates[0].Leaf.Subject.String()

@@ -117,6 +117,8 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 		case again && logins < maxLogins:
 		case failed != nil && resumable(failed):
 			return nil
+		case errors.Is(failed, kv.ErrLoginRefused):
+			return failed
 		default:
 			return err
 		}

@@ -321,6 +321,7 @@ var (
 		Code: Unauthenticated, Err: ErrAuthFailed,
 		Message: "authentication failed, password was given for no password user",
 	}
+	ErrLoginRefused          = &Error{Code: Unauthenticated, Err: ErrAuthFailed, Message: "login refused"} // of an external identity
 	ErrAuthNotEnabled        = &Error{Code: FailedPrecondition, Message: "authentication is not enabled"}
 	ErrRootUserNotFound      = &Error{Code: FailedPrecondition, Message: "root user does not exist"}
 	ErrRootRoleNotGranted    = &Error{Code: FailedPrecondition, Message: "root user does not have root role"}

@@ -137,6 +137,9 @@ type AuthConfig struct {
 	// Required makes the server reject all calls except health and version until authentication is
 	// on. It also rejects calls that disable authentication. The member must support users.
 	Required bool
+	// IssuerSecretsDir can contain a file for the name of each OpenID Connect issuer: the client secret of an issuer for browsers, or
+	// else a bearer token for the request of its keys. The server reads a file at each use.
+	IssuerSecretsDir string
 }
 
 // Check returns an error if the token configuration is invalid. It reads the key files.

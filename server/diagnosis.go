@@ -33,5 +33,8 @@ func (s *Server) findings(member string) []kv.Finding {
 	for _, e := range certs.Expiring(now, presented...) {
 		found = append(found, e.Finding(member, now))
 	}
+	if s.oidc != nil {
+		found = append(found, s.oidc.Findings(member)...)
+	}
 	return found
 }

@@ -257,6 +257,16 @@ var pageRows = map[string]page{
 	"GET /v1/log-level": {need: profiles},
 	"PUT /v1/log-level": {need: cluster, body: invalidBody},
 
+	"POST /v1/login/jwt":                  {need: nothing, body: invalidBody},
+	"POST /v1/sso-start":                  {need: nothing, body: invalidBody},
+	"POST /v1/sso-finish":                 {need: nothing, body: invalidBody},
+	"POST /v1/auth/can-jwt":               {need: auth, body: invalidBody},
+	"GET /v1/auth/issuers":                {need: auth},
+	"PUT /v1/auth/issuers/{name}":         {need: auth, body: invalidBody},
+	"DELETE /v1/auth/issuers/{name}":      {need: root},
+	"PUT /v1/auth/issuer-rules/{name}":    {need: auth, body: invalidBody},
+	"DELETE /v1/auth/issuer-rules/{name}": {need: auth},
+
 	"POST /v1/auth/offboard":        {need: auth, body: invalidBody},
 	"GET /v1/auth/expired-tokens":   {need: auth},
 	"GET /v1/cluster/secret-keys":   {need: anyUser},

@@ -31,6 +31,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/adminapi"
 	"github.com/concord-kv/concord/internal/api/httpapi/authapi"
+	"github.com/concord-kv/concord/internal/api/oidc"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/server/conn"
 	"github.com/concord-kv/concord/internal/server/grpcwire"
@@ -52,6 +53,7 @@ type Server struct {
 	split     *conn.Splitter
 	limits    *limits.Limits
 	gate      *gate.Gate
+	oidc      *oidc.Service // nil if the member has no external identities
 	metrics   *metrics.Metrics
 	samples   *samples.Recorder
 	grpc      *grpc.Server
@@ -108,9 +110,10 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 		TLS: cfg.TLS, Handshake: cfg.Handshake, Limits: s.limits, Logger: cfg.Logger,
 		Internals: grpcwire.NewInternals(grpc.Version, cfg.Logger),
 	}, s.listeners[0].Addr())
+	s.oidc = newOIDC(m, cfg)
 	s.gate = gate.New(store, gate.Config{
 		Cluster: cluster, Capabilities: m.Caps, Limits: cfg.Limits, InFlightBytes: cfg.Clients.InFlightBytes, Quota: cfg.Etcd.Quota,
-		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits,
+		Tokens: tokens, AuthRequired: cfg.Auth.Required, CallerLimits: s.limits, OIDC: s.oidc,
 	})
 	s.metrics = s.newMetrics()
 	s.limits.User, s.limits.LimitQueues, s.limits.Report = s.gate.User, s.limitQueues, s.metrics.Events().Observer().Limit
@@ -143,6 +146,14 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 			"functions", found.Hidden)
 	}
 	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Wiring: found}
+}
+
+// newOIDC returns nil if a wrapper has taken the management of tokens away.
+func newOIDC(m pages.Member, cfg Config) *oidc.Service {
+	if m.Wiring.Access == nil || m.Caps.Auth == nil || m.Caps.AccessTokens == nil {
+		return nil
+	}
+	return oidc.New(m.Wiring.Access, cfg.Auth.IssuerSecretsDir, cfg.Logger)
 }
 
 func (s *Server) auditLogLevel(ctx context.Context, level string) {
@@ -192,9 +203,9 @@ func (s *Server) newHTTPServer() *http.Server {
 
 func (s *Server) loginPageRoute() httpapi.Route {
 	if !s.cfg.HTTP.Console {
-		return authapi.LoginPageRoute("", kv.Capabilities{})
+		return authapi.LoginPageRoute("", kv.Capabilities{}, nil)
 	}
-	return authapi.LoginPageRoute(s.cfg.HTTP.ConsoleName, s.member.Caps)
+	return authapi.LoginPageRoute(s.cfg.HTTP.ConsoleName, s.member.Caps, s.oidc)
 }
 
 func (s *Server) peerScheme() string {
@@ -329,6 +340,12 @@ func (s *Server) Run(ctx context.Context) error {
 		s.samples.Run(ctx)
 		return nil
 	})
+	if s.oidc != nil {
+		group.Go(func() error {
+			s.oidc.Run(ctx)
+			return nil
+		})
+	}
 	group.Go(serve(s.split.GRPC()))
 	if s.gateway != nil {
 		group.Go(serve(s.gateway.Listener()))

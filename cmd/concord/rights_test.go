@@ -72,7 +72,7 @@ func commandCases(etcd, consul string) []commandCase {
 		}},
 		{anyCaller, []string{"backup schedule", "quota ls", "schema ls"}},
 		{clusterAdmin, []string{"quota set q/ --max-keys 1", "quota rm nosuch", "schema rm nosuch/", "schema get nosuch/"}},
-		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm"}},
+		{rootOnly, []string{"backup schedule --off", "backup schedule --confirm", "issuer rm none", "issuer set i --audience a"}},
 		{anyAccessToken, []string{"token ls"}},
 		{canRead, []string{
 			"readers in/", "history in/key", "diff in/key --rev 1", "blame in/key", "undo --prefix in/ --rev 1 --dry-run",
@@ -88,7 +88,7 @@ func commandCases(etcd, consul string) []commandCase {
 			"cluster remove nosuch", "cluster move-leader nosuch", "cluster leave nosuch", "compact 1",
 		}},
 		{authAdmin, []string{
-			"audit", "auth offboard nobody",
+			"audit", "auth offboard nobody", "issuer ls", "issuer rule ls", "issuer rule rm none", "issuer rule set r --issuer none --claim a=b --role r",
 			"auth enable", "user add insider --no-password", "user get root", "user ls", "user del nobody", "user grant nobody none", "user revoke nobody none",
 			"role add inside", "role get root", "role ls", "role del none", "role grant none read k", "role revoke none k",
 			"token create --role nosuch", "token revoke nosuch", "token set nosuch --rate 1", "token suspend nosuch", "token resume nosuch",

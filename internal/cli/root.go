@@ -104,7 +104,8 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
 		{"Authentication and permissions:", constructors{
 			profiles.NewLoginCommand, profiles.NewProfileCommand,
-			auth.NewAuthCommand, auth.NewUserCommand, auth.NewRoleCommand, auth.NewTokenCommand, auth.NewCanCommand,
+			auth.NewAuthCommand, auth.NewUserCommand, auth.NewRoleCommand, auth.NewTokenCommand, auth.NewIssuerCommand,
+			auth.NewCanCommand,
 		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})

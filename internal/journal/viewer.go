@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -29,6 +30,7 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 		return true
 	}
 	return a.User == name || a.User == kv.TokenUser(kv.TokenID{}, name) || a.Name == name || strings.HasPrefix(a.Name, name+"@") ||
+		trust.Selects(name, a.User) && !strings.Contains(name, " (") ||
 		a.Interface == name && (name == kv.InterfaceCluster || name == kv.InterfaceEmbedded)
 }
 

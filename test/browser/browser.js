@@ -28,7 +28,7 @@ export async function startCluster(t, size, flags) {
  * Opens a page with new cookies. The test fails if a script throws an error or opens a message box, if the page
  * violates its Content Security Policy, or if it contacts another host.
  */
-export async function openPage(t, url, options = {}) {
+export async function openPage(t, url, { otherOrigins = [], ...options } = {}) {
   const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update'];
   launched ??= chromium.launch({ executablePath: findChromium(), args });
   const context = await (await launched).newContext({ viewport: { width: 1360, height: 800 }, ...options });
@@ -37,7 +37,8 @@ export async function openPage(t, url, options = {}) {
   context.on('weberror', (error) => faults.push(error.error().stack || String(error.error())));
   context.on('console', (message) => message.type() === 'error' && !message.text().startsWith('Failed to load') &&
     faults.push(message.text()));
-  context.on('request', (request) => new URL(request.url()).origin !== new URL(url).origin && faults.push(`request to ${request.url()}`));
+  const origins = [new URL(url).origin, ...otherOrigins];
+  context.on('request', (request) => !origins.includes(new URL(request.url()).origin) && faults.push(`request to ${request.url()}`));
   context.on('dialog', (dialog) => {
     if (dialog.type() !== 'beforeunload') faults.push(`message box ${dialog.message()}`);
     return dialog.accept();

@@ -78,6 +78,29 @@ quick() {
 	no_write_is_lost
 }
 
+# A pod keeps its lock during five TTLs of its login, in which the leader is replaced.
+identity() {
+	manual guides "Start a cluster"
+	manual guides "Log in with a service account"
+	await prints jobs/report kubectl logs worker
+	voters 3
+	c issuer rule set worker --issuer pods --claim "sub=system:serviceaccount:$namespace:worker" --role worker --ttl 12s
+	c cluster move-leader concord-1
+	local end=$((SECONDS + 60))
+	kubectl delete pod concord-1
+	voters 3
+	await eval "((SECONDS > $end))"
+	prints "oidc:pods:system:serviceaccount:$namespace:worker \(pod worker\)" c history "$(kubectl logs worker | grep -m1 '^jobs/')"
+	c get "$(kubectl logs worker | grep -m1 '^jobs/')"
+	prints '^0$' kubectl get pod worker -o 'jsonpath={.status.containerStatuses[0].restartCount}'
+	prints '12s +1$' c issuer rule ls
+	echo "result: the pod has kept its lock for 60 s, with a login of 12 s"
+	kubectl create token default --audience concord >other.jwt
+	prints 'rule worker: needs sub=' kubectl exec -i concord-0 -- concord can - read jobs/report <other.jwt
+	c issuer rule rm worker
+	await prints 'no rule matches' kubectl logs worker
+}
+
 operations() {
 	install
 	manual guides "Add members"
@@ -280,5 +303,5 @@ report() {
 if [ "${1:-}" = --one ]; then
 	run_one "$2"
 else
-	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick etcd_tls templates wrong_image}"
+	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick identity etcd_tls templates wrong_image}"
 fi

@@ -30,6 +30,7 @@ var mayImport = map[string]string{
 	"internal/storage":       helpers + "kv internal/storage/...",
 	"internal/cluster":       helpers,
 	"internal/state":         "kv",
+	"internal/state/auth":    "kv internal/layout/trust",
 	"internal/state/machine": "kv internal/layout/... internal/state/...",
 	"internal/replica":       helpers + "internal/cluster/transport internal/storage/...",
 	"internal/journal":       helpers + "kv internal/layout/... internal/state/... internal/storage/vfs",
@@ -51,12 +52,14 @@ var mayImport = map[string]string{
 	"service":                 anyStore + "service internal/registry/target",
 
 	// Above kv: the APIs, which do not import each other, their client and their server.
-	"internal/api": anyStore + "coord history service",
+	"internal/api":      anyStore + "coord history service",
+	"internal/api/gate": anyStore + "internal/api/oidc",
 	"internal/api/etcdapi": anyStore + "internal/api/etcdapi/... internal/api/extension internal/api/gate internal/api/grpcwrap " +
 		"internal/api/wire internal/backup/migrate/etcdfile internal/server/grpcwire/flat",
 	"internal/api/httpapi": anyStore + "coord history service internal/api/httpapi internal/api/wire " +
-		"internal/setup/certs internal/setup/invitation",
-	"client":             anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/profile",
+		"internal/api/oidc internal/setup/certs internal/setup/invitation",
+	"client": anyStore + "internal/api/extension internal/api/wire internal/setup/certs internal/setup/jwtsource " +
+		"internal/setup/profile",
 	"internal/telemetry": helpers + "kv observe internal/telemetry/... internal/api/grpcwrap",
 	"internal/server": anyStore + "observe api internal/api/... internal/server/... internal/setup/certs internal/state/auth " +
 		"internal/telemetry/metrics",

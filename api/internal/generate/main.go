@@ -61,7 +61,7 @@ func routes() []httpapi.Route {
 		servicesapi.Routes(servicesapi.Config{}), historyapi.Routes(nil, nil, kv.Limits{}),
 		adminapi.AccessRoutes(wiring.Member{}), adminapi.ReaderRoutes(nil),
 		authapi.Routes(authapi.Config{}), leasesapi.Routes(), []httpapi.Route{adminapi.SamplesRoute(nil), adminapi.DiagnosisRoute(nil)},
-		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{})},
+		joinapi.Routes(joinapi.Config{}), []httpapi.Route{authapi.LoginPageRoute("", kv.Capabilities{}, nil)},
 	)
 }
 

@@ -85,6 +85,8 @@ backup:
 
 # Existing service account of the pods, for example one with a role that can write to the bucket.
 serviceAccountName: ""
+# Members need the token of their service account for 'concord issuer set --kubernetes'. It needs no role.
+automountServiceAccountToken: false
 
 # Additional flags and environment variables of the members, for example ["--log-level=debug"].
 extraArgs: []

@@ -11,6 +11,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/concord-kv/concord/internal/api/oidc"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,6 +37,8 @@ type Config struct {
 	CallerLimits CallerLimits
 	// Tokens configures the tokens that [Gate.Login] returns.
 	Tokens Tokens
+	// OIDC verifies external identities. It can be nil.
+	OIDC *oidc.Service
 	// AuthRequired makes the gate reject all callers until authentication is enabled.
 	AuthRequired bool
 }

@@ -1,9 +1,13 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 
+	"github.com/concord-kv/concord/internal/api/oidc"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,6 +25,10 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return "", h, err
 		}
 		return password, h, nil
+	}
+	if g.isJWTLogin(ctx, password) {
+		l, err := g.Exchange(ctx, password, "")
+		return l.Token, l.Header, err
 	}
 	done, err := g.cfg.CallerLimits.StartLogin(ctx, from, user)
 	if err != nil {
@@ -40,6 +48,25 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return token, h, err
 		}
 	}
+}
+
+// isJWTLogin reports whether a password is a JWT of an issuer. The password of an existing user can have the same form.
+func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
+	if g.cfg.OIDC == nil || !trust.IsJWT(strings.TrimSpace(password)) {
+		return false
+	}
+	return len(password) > kv.MaxPassword || g.cfg.OIDC.NamesIssuer(ctx, strings.TrimSpace(password))
+}
+
+// Exchange returns a login for the JWT of a workload, or extends token. Failures delay no other login, because nobody can guess a
+// signature, and many pods can share an address.
+func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
+	if !g.auth.Auth().Enabled {
+		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {
+			return oidc.Login{}, cmp.Or(err, error(kv.ErrAuthNotEnabled))
+		}
+	}
+	return g.cfg.OIDC.Exchange(ctx, strings.TrimSpace(jwt), token)
 }
 
 // accessToken verifies an access token that a client sent as a password; the user name is ignored.

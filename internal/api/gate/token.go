@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -110,7 +111,8 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 // applied yet. This matters if another member has already enabled authentication. For a simple
 // token, mayBeNewer uses the applied index that was stored in the token at login.
 func (g *Gate) mayBeNewer(token string) bool {
-	if strings.HasPrefix(token, kv.TokenPrefix) || g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
+	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
+		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {
 		return true
 	}
 	_, after, _ := strings.Cut(token, ".")

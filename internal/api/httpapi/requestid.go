@@ -12,6 +12,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/layout/requestid"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -34,7 +35,7 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 			return id, Invalid("the header Idempotency-Key must have 1 to 255 bytes", "send a random text, such as a UUID")
 		}
 		id = kv.RequestID{Client: wire.HTTPClientID(user, r.Method+" "+r.URL.RequestURI()+" "+keys[0]), Seq: requestid.Fingerprint(nil)}
-		return id, r.Member.idempotencyKeys.admit(user, id.Client, keysPerUser)
+		return id, r.Member.idempotencyKeys.admit(trust.Account(user), id.Client, keysPerUser)
 	}
 	parts := requestIDPattern.FindStringSubmatch(cmp.Or(r.Header.Get(wire.RequestIDHeader), r.Params.Text(wire.RequestIDParam)))
 	if parts == nil {
@@ -43,7 +44,7 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	}
 	id.Client = wire.HTTPClientID(user, parts[1])
 	id.Seq, _ = strconv.ParseUint(parts[2], 10, 64) // the pattern has checked it
-	return id, r.Member.clients.admit(user, id.Client, clientsPerUser)
+	return id, r.Member.clients.admit(trust.Account(user), id.Client, clientsPerUser)
 }
 
 // Seed returns bytes that are equal for all copies of a request, and differ between requests. Without a request ID, it returns nil.

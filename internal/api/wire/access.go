@@ -45,7 +45,7 @@ type Offboarding struct {
 
 // OffboardingStep says what happens to one credential.
 type OffboardingStep struct {
-	Credential string `json:"credential" doc:"user:NAME or token:NAME."`
+	Credential string `json:"credential" doc:"user:NAME, token:NAME, rule:NAME, issuer:NAME, or an external identity."`
 	Action     string `json:"action" schema:"enum: [revoke, delete, disable-password, keep, unknown]"`
 	Reason     string `json:"reason"`
 	Root       bool   `json:"root" doc:"Whether it has the role root."`

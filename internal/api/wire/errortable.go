@@ -169,6 +169,10 @@ var errorTable = []errorRow{
 		httpAdvice: "log in again, or use another access token: this one is unknown, revoked or expired",
 	},
 	{err: kv.ErrAuthOldRevision, reason: "AUTH_OLD_REVISION", grpc: etcd(rpctypes.ErrGRPCAuthOldRevision)},
+	{
+		err: kv.ErrLoginRefused, reason: "LOGIN_REFUSED", grpc: like(rpctypes.ErrGRPCAuthFailed), sendMessage: true,
+		advice: "ask an administrator to compare the claims with the issuers and rules of the cluster",
+	},
 	{err: kv.ErrNoPasswordUser, reason: "NO_PASSWORD_USER", grpc: like(rpctypes.ErrGRPCAuthFailed), sendMessage: true},
 	{
 		err: kv.ErrAuthFailed, reason: "AUTH_FAILED", grpc: etcd(rpctypes.ErrGRPCAuthFailed),

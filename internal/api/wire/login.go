@@ -44,8 +44,9 @@ remains valid. Without a quorum, a login token remains valid until it expires.`,
 
 // LoginPage is the public description of a cluster.
 type LoginPage struct {
-	Cluster   string `json:"cluster" doc:"The name of the cluster; may be empty."`
-	Passwords bool   `json:"passwords" doc:"At least one user has a password."`
+	Cluster   string   `json:"cluster" doc:"The name of the cluster; may be empty."`
+	Passwords bool     `json:"passwords" doc:"At least one user has a password."`
+	Issuers   []string `json:"issuers,omitempty" doc:"The issuers for a login with a browser."`
 }
 
 // Login contains a user with a password, or a token.

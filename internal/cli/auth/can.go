@@ -10,6 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,12 +19,13 @@ func NewCanCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var flags cmdutil.RangeFlags
 	cmd := &cobra.Command{
-		Use: "can TOKEN|USER read|write|readwrite KEY", Short: "Check whether a user or access token can read or write keys",
+		Use: "can TOKEN|USER|JWT read|write|readwrite KEY", Short: "Check whether a user or access token can read or write keys",
 		Long: "Check whether a user or an access token can read or write a key, or several keys, and\n" +
 			"print the permission that allows it. If access is denied, the exit code is 6.\n\n" +
 			"A token is specified by its name, its ID or its secret. The secret is not sent, only\n" +
 			"its hash. Use - to read it from standard input. If a user and a token have the same\n" +
-			"name, write user:NAME or token:NAME. Every caller can check its own permissions.",
+			"name, write user:NAME or token:NAME. Every caller can check its own permissions.\n\n" +
+			"A JWT is sent to the member, which explains the result of each rule. This needs the role\nconcord:auth.",
 		Example: "  concord can alice read --prefix app/\n  concord can - write app/config < web.token",
 		Args:    cobra.RangeArgs(3, 4),
 	}
@@ -39,7 +41,11 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 	if len(key) == 0 {
 		return clierr.Usagef("invalid argument KEY: it is empty; --prefix '' selects all keys")
 	}
-	who, secret, err := tokenArgument(env.Streams, args[0])
+	who, err := readArgument(env.Streams, args[0])
+	if err != nil {
+		return err
+	}
+	who, secret, err := parseTokenArgument(who)
 	if err != nil {
 		return err
 	}
@@ -51,6 +57,9 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 		if p.Access, err = wire.ToAccess(args[1]); err != nil {
 			return err
 		}
+	}
+	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") { // also a truncated one
+		return runCanJWT(ctx, env, who, p)
 	}
 	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.AccessDecision, error) {
 		return c.CanByName(ctx, who, p)
@@ -65,6 +74,25 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 		return clierr.Exit(clierr.ExitDenied)
 	}
 	return nil
+}
+
+func runCanJWT(ctx context.Context, env *cmdutil.Env, jwt string, p kv.Permission) error {
+	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (client.JWTResult, error) { return c.CanJWT(ctx, jwt, p) })
+	if err != nil {
+		return err
+	}
+	decision, err := wire.ToDecision(&result.AccessResult)
+	if err != nil {
+		return err
+	}
+	lines := []string{result.Refused}
+	if result.Refused == "" {
+		lines = []string{accessText(&decision), "logs in as " + result.Name}
+	}
+	if err := env.PrintValue(result, strings.Join(append(lines, result.Details...), "\n  ")); err != nil || decision.Allowed {
+		return err
+	}
+	return clierr.Exit(clierr.ExitDenied)
 }
 
 func accessText(v *kv.AccessDecision) string {

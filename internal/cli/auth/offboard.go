@@ -20,7 +20,8 @@ import (
 const offboardHelp = `End the access of a person, a program or a machine. The command deletes the user NAME, revokes
 the token NAME and all tokens that NAME has created, also through others, and disables the
 passwords that NAME has set. NAME need not exist any more. Write user:NAME, token:NAME or
-machine:NAME to select only one of these.
+machine:NAME to select only one of these. For an external identity, NAME is its email address
+or oidc:ISSUER:SUBJECT. The command also deletes the rules of issuers that NAME has written.
 
 The command first lists the credentials, and asks for confirmation on a terminal. It keeps
 the tokens of current members, your own credential, and the last root credential. It lists
@@ -34,7 +35,7 @@ func newOffboardCommand(std cmdutil.Streams) *cobra.Command {
 		Example:     "  concord auth offboard dave --dry-run\n  concord auth offboard dave --keep web\n  concord auth offboard machine:n3",
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
-	cmd.Flags().StringArrayVar(&r.Keep, "keep", nil, "keep this user or token; can be repeated")
+	cmd.Flags().StringArrayVar(&r.Keep, "keep", nil, "keep this user, token or rule:NAME; can be repeated")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "change nothing and list the credentials")
 	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, args []string) error {

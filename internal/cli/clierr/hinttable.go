@@ -69,8 +69,10 @@ var hints = []hint{
 		is: kv.ErrInvalidAuthToken,
 		text: "The token is unknown, revoked or expired. 'concord token ls' lists the access tokens, " +
 			"'concord token create' creates one.",
-		profile: "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'.",
+		profile: "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'. " +
+			"If you have logged in with a browser, run 'concord login --sso'.",
 	},
+	{is: kv.ErrLoginRefused, text: "An administrator sees the conditions with 'concord issuer rule ls' or 'concord can - read KEY < JWT-FILE'."},
 	{is: kv.ErrAuthFailed, text: "Check the user name and the password. 'concord user passwd NAME' changes a password."},
 	{is: kv.ErrRootUserNotFound, text: "Run 'concord user add root' and 'concord user grant root root'."},
 	{is: kv.ErrRootRoleNotGranted, text: "Run 'concord user grant root root'."},

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/setup/jwtsource"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
@@ -48,9 +49,10 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	case c.tokenFile != "":
 		set(envvar.Token, "")
 		set(envvar.TokenFile, absolute(c.tokenFile))
-	case c.user != "" && !strings.Contains(c.user, ":"):
+	case c.user != "" && !strings.Contains(c.user, ":"), c.jwtSource != "":
 		set(envvar.Token, "")
 		set(envvar.TokenFile, "")
+		set(envvar.JWTSource, jwtsource.Absolute(c.jwtSource))
 		set(envvar.User, c.user)
 	}
 	return variables
@@ -94,7 +96,7 @@ func (env *Env) callerVariables(p *profile.Profile) []string {
 	if c := env.credentials; c.token != "" || strings.Contains(c.user, ":") {
 		caller.Login = &profile.Login{Withheld: true}
 	} else if env.changed(credentialFlags...) {
-		caller.Login = &profile.Login{User: c.user, TokenFile: absolute(c.tokenFile)}
+		caller.Login = &profile.Login{User: c.user, TokenFile: absolute(c.tokenFile), JWTSource: jwtsource.Absolute(c.jwtSource)}
 	}
 	if cert := absolute(env.clientTLS.cert); env.changed("tls-cert") {
 		caller.Cert = &cert

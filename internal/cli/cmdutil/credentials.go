@@ -17,13 +17,14 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/invitation"
+	"github.com/concord-kv/concord/internal/setup/jwtsource"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/sys/envvar"
 	"github.com/concord-kv/concord/internal/text/textfile"
 	"github.com/concord-kv/concord/kv"
 )
 
-type credentials struct{ user, token, tokenFile string }
+type credentials struct{ user, token, tokenFile, jwtSource string }
 
 // addCredentialFlags adds the flags that identify the caller. The flags do not use the environment
 // variables as default values, because the help prints default values and would reveal the secrets.
@@ -33,9 +34,12 @@ func (env *Env) addCredentialFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&env.credentials.token, "token", "",
 		"access token or login token (CONCORD_TOKEN), which other users of this machine can see; --token-file is safer")
 	flags.StringVar(&env.credentials.tokenFile, "token-file", "", "file with the token, which only its owner can read (CONCORD_TOKEN_FILE)")
+	flags.StringVar(&env.credentials.jwtSource, "jwt-source", "",
+		"log in with the JWT of a pod or a CI job: file:PATH, env:VARIABLE or github:AUDIENCE (CONCORD_JWT_SOURCE)")
 }
 
-// credentialVariables returns the first of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_USER.
+// credentialVariables returns the first of these variables that is set: CONCORD_TOKEN, CONCORD_TOKEN_FILE, CONCORD_JWT_SOURCE,
+// CONCORD_USER.
 func credentialVariables() credentials {
 	if token := os.Getenv(envvar.Token); token != "" {
 		return credentials{token: token}
@@ -43,23 +47,28 @@ func credentialVariables() credentials {
 	if file := os.Getenv(envvar.TokenFile); file != "" {
 		return credentials{tokenFile: file}
 	}
+	if source := os.Getenv(envvar.JWTSource); source != "" {
+		return credentials{jwtSource: source}
+	}
 	return credentials{user: os.Getenv(envvar.User)}
 }
 
-// resolve returns a user, as NAME or NAME:PASSWORD, or a token, or neither.
-func (c credentials) resolve() (user, token string, err error) {
+// resolve returns a user, as NAME or NAME:PASSWORD, or a token, or a JWT source, or nothing.
+func (c credentials) resolve() (user, token, jwtSource string, err error) {
 	switch {
 	case c.user != "" && c.token != "":
-		return "", "", clierr.Usagef("--user and --token cannot be combined")
+		return "", "", "", clierr.Usagef("--user and --token cannot be combined")
 	case c.tokenFile != "" && (c.user != "" || c.token != ""):
-		return "", "", clierr.Usagef("--token-file cannot be combined with --user or --token")
+		return "", "", "", clierr.Usagef("--token-file cannot be combined with --user or --token")
+	case c.jwtSource != "" && c.user+c.token+c.tokenFile != "":
+		return "", "", "", clierr.Usagef("--jwt-source cannot be combined with --user, --token or --token-file")
 	case c.tokenFile != "":
 		c.token, err = readTokenFile(c.tokenFile, OpenInput)
 	}
 	if strings.HasPrefix(c.token, kv.TokenPrefix) {
 		_, err = ParseAccessToken(c.token)
 	}
-	return c.user, c.token, err
+	return c.user, c.token, jwtsource.Absolute(c.jwtSource), err
 }
 
 // setCredentials sets the user or token in cfg, from the flags or else from the variables.
@@ -68,9 +77,9 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 	if given == (credentials{}) {
 		given = credentialVariables()
 	}
-	user, token, err := given.resolve()
+	user, token, jwtSource, err := given.resolve()
 	cfg.LoadToken = env.tokenLoader(given.tokenFile)
-	if cfg.Token = token; err == nil && user != "" {
+	if cfg.Token, cfg.JWTSource = token, jwtSource; err == nil && user != "" {
 		cfg.User, cfg.Password, err = env.ReadPassword(user, envvar.Password, "")
 	}
 	return err

@@ -67,7 +67,7 @@ func (env *Env) AddConnectionFlags(cmd *cobra.Command) {
 		"name or path of a profile of 'concord login' (CONCORD_PROFILE); default: the only profile, if no connection flag or variable is set")
 	env.addCredentialFlags(f)
 	env.clientTLS.addFlags(f)
-	RejectRepeated(f, "token-file", "tls-ca", "tls-cert", "tls-key", "profile")
+	RejectRepeated(f, "token-file", "jwt-source", "tls-ca", "tls-cert", "tls-key", "profile")
 	f.VisitAll(func(f *pflag.Flag) { SetFlagGroup(clientFlags, f) })
 	cmd.Flags().AddFlagSet(f)
 	env.flags, cmd.PreRun = f, env.selectProfile

@@ -17,11 +17,11 @@ import (
 
 // These flags and variables describe a connection. A command that has one of them uses a profile only if it is named.
 var (
-	credentialFlags     = []string{"user", "token", "token-file"}
+	credentialFlags     = []string{"user", "token", "token-file", "jwt-source"}
 	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
 	connectionFlags     = append([]string{"endpoints"}, securityFlags...)
 	connectionVariables = []string{
-		envvar.Endpoints, envvar.User, envvar.Token, envvar.TokenFile,
+		envvar.Endpoints, envvar.User, envvar.Token, envvar.TokenFile, envvar.JWTSource,
 		envvar.ClientTLSCA, envvar.ClientTLSCert, envvar.ClientTLSKey, envvar.ClientTLSServerName,
 	}
 )
@@ -142,7 +142,7 @@ func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password
 		p.ServerName = env.clientTLS.serverName
 	}
 	if env.changed(credentialFlags...) {
-		if p.User, p.Token, err = env.credentials.resolve(); err != nil {
+		if p.User, p.Token, p.JWTSource, err = env.credentials.resolve(); err != nil {
 			return nil, nil, err
 		}
 		if name, text, ok := strings.Cut(p.User, ":"); ok {
@@ -160,7 +160,7 @@ func (env *Env) ProfileOfFlags() (p *profile.Profile, password *string, err erro
 		return nil, nil, err
 	}
 	if !env.changed(credentialFlags...) {
-		if base.User, base.Token, err = credentialVariables().resolve(); err != nil {
+		if base.User, base.Token, base.JWTSource, err = credentialVariables().resolve(); err != nil {
 			return nil, nil, err
 		}
 		if name, text, ok := strings.Cut(base.User, ":"); ok {
@@ -184,7 +184,7 @@ func (env *Env) ProfileConfig(p *profile.Profile, password *string) (cfg client.
 	if cfg, err = env.baseConfig(p.Endpoints); err != nil {
 		return cfg, err
 	}
-	cfg.ClusterID, cfg.Token, cfg.User = p.ID(), p.Token, p.User
+	cfg.ClusterID, cfg.Token, cfg.User, cfg.JWTSource = p.ID(), p.Token, p.User, p.JWTSource
 	if password != nil {
 		cfg.Password = *password
 	} else if p.User != "" {

@@ -42,6 +42,9 @@ func newExportCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if p.JWTSource != "" {
+				return clierr.Usagef("the profile has no token to export, because it logs in with a JWT; give the program the JWT as its password")
+			}
 			if args[0] == "curl" {
 				p.Endpoints = []string{respondingEndpoint(cmd.Context(), p)}
 			}

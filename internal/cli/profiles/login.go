@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
@@ -35,10 +36,12 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			"The command reads a login code of 'concord token create --login' from a prompt or from\n" +
 			"standard input. --endpoints replaces the addresses in the code. With a flag for TLS or for\n" +
 			"credentials, the command needs no code, and saves the flags. It never saves a password.\n\n" +
+			"--sso opens a browser for a login at your company's identity provider. The first time, it\n" +
+			"needs --endpoints, and --tls-ca for a private authority; later it uses the profile.\n\n" +
 			"The profile has the name of the cluster, or the name or path in --profile. If it already\n" +
 			"has other valid credentials, the command asks before it replaces them; a script needs --yes.",
 		Example: "  concord login\n  concord login --profile staging --endpoints n1:2379 --tls-ca ca.pem --user alice\n" +
-			"  concord login --refresh",
+			"  concord login --sso --endpoints n1:2379 --tls-ca ca.pem\n  concord login --refresh",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return clierr.Usage(errors.New("'concord login' accepts no arguments, because other users of this machine can see them"),
@@ -51,30 +54,42 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	flagvalue.OnEmpty(cmd.Flags(), flagvalue.Warn, "token") // for a cluster without authentication
 	env.AddYesFlag(cmd.Flags())
 	refresh := cmd.Flags().Bool("refresh", false, "update the addresses, the authorities and the cluster ID of an existing profile")
+	var sso ssoOptions
+	sso.addFlags(cmd)
 	cmd.PreRun = nil // the profile may not exist yet
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(envvar.Profile))
 		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
+		if sso.enabled && slices.ContainsFunc([]string{"refresh", "user", "token", "token-file", "jwt-source"}, cmd.Flags().Changed) {
+			return clierr.Usagef("--sso cannot be combined with --refresh or with other credentials")
+		}
 		if *refresh {
 			return runRefresh(cmd.Context(), env, name, yes)
 		}
-		return runLogin(cmd.Context(), env, name, yes)
+		if sso.enabled {
+			return sso.run(cmd.Context(), env, name, yes)
+		}
+		if cmd.Flags().Changed("issuer") || cmd.Flags().Changed("sso-port") {
+			return clierr.Usagef("--issuer and --sso-port require --sso")
+		}
+		p, cfg, err := connection(env)
+		if err != nil {
+			return err
+		}
+		return saveLogin(cmd.Context(), env, p, cfg, name, yes)
 	}
 	return cmd
 }
 
-func runLogin(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
-	p, cfg, err := connection(env)
-	if err != nil {
-		return err
-	}
+// saveLogin completes p with the response of the cluster, and saves it.
+func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg client.Config, name string, yes bool) error {
 	c, err := client.New(cfg)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	if err := describe(ctx, c, p); err != nil {
-		return loginError(err, !env.HasSecurityFlags())
+		return loginError(err, !env.HasSecurityFlags() && !fromBrowser(p))
 	}
 	if p.Name = name; name == "" {
 		if p.Name = p.Cluster; profile.CheckName(p.Name) != nil {
@@ -176,7 +191,9 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err != nil || old.ID() == p.ID() {
+	// A restore changes the ID. It also ends the login of a browser, so --refresh cannot help.
+	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
+		old.Cluster == p.Cluster {
 		return old, err
 	}
 	return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "the profile %s belongs to another cluster; nothing was saved", p.Name),
@@ -187,6 +204,9 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 // token. A token that the cluster rejects is replaced without a question.
 func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
+		return nil
+	}
+	if fromBrowser(old) { // another login restores it
 		return nil
 	}
 	caller, valid := cmp.Or(summarize(old).Caller, "certificate "+old.Cert), true
@@ -210,7 +230,7 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 
 // describeToken asks the cluster of p about another token. If the cluster does not respond, the token counts as valid.
 func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
-	p.User, p.Token = "", token
+	p.User, p.Token, p.JWTSource = "", token, ""
 	cfg, err := env.ProfileConfig(&p, nil)
 	if err != nil {
 		return "", true
@@ -238,6 +258,10 @@ func callerName(ctx context.Context, c *client.Client, p *profile.Profile) strin
 	switch {
 	case p.User != "":
 		return p.User
+	case fromBrowser(p) || p.JWTSource != "":
+		var self wire.Self
+		_ = c.CallHTTP(ctx, wire.GetSelf.Method, wire.GetSelf.Path, nil, &self) // the profile is already saved
+		return cmp.Or(output.ReplaceUnprintable(self.Name), "an external identity")
 	case err != nil && p.Token != "":
 		return "the user of the login token, which expires"
 	case err != nil && p.Cert != "":

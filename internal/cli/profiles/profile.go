@@ -97,6 +97,8 @@ func summarize(p *profile.Profile) summary {
 		s.Caller = "login token"
 	} else if p.User != "" {
 		s.Caller = "user " + p.User
+	} else if p.JWTSource != "" {
+		s.Caller = "JWT source " + p.JWTSource
 	}
 	authorities, _ := certs.ParseCertificates(p.Authorities) // a profile may have none
 	for _, a := range authorities {

@@ -127,7 +127,7 @@ func (s *Member) serverConfig(p *memberProcess) (cfg server.Config, err error) {
 	}
 	cfg = server.Config{
 		Listeners: []net.Listener{s.clients}, TLS: p.secure, Logger: p.log, LogLevel: p.level, Limits: s.limits(),
-		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod()}, JoinKeys: s.joinKeys,
+		Auth: server.AuthConfig{Token: s.Auth.Token, Required: s.prod(), IssuerSecretsDir: s.Auth.IssuerSecretsDir}, JoinKeys: s.joinKeys,
 	}
 	s.Web.apply(&cfg, s.advertisedAddrs()...)
 	cfg.HTTP.ConsoleName = s.Cluster.Name

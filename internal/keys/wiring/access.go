@@ -8,6 +8,7 @@ import (
 
 // Access contains the functions for credentials and secret keys that package kv lacks. They check the rights of the caller.
 type Access interface {
+	Trust
 	// Offboard ends the credentials that who has or has created, except those in keep.
 	Offboard(ctx context.Context, who string, keep []string, dryRun bool) ([]OffboardingStep, error)
 	// ExpiredTokens returns the access tokens that have expired in the last week.

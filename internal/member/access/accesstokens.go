@@ -94,7 +94,7 @@ func (a *Access) Can(ctx context.Context, q kv.AccessQuery) (kv.AccessDecision, 
 	if err != nil {
 		return kv.AccessDecision{}, err
 	}
-	if q.User == "" && Expired(t, q.Token.Mark()) {
+	if q.User == "" && Expired(a.host.Machine, q.Token.Mark()) {
 		q.Token = kv.TokenID{} // no token has this ID
 	}
 	d := t.Explain(&q)

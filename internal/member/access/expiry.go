@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Expired reports whether the access token with a [kv.TokenID.Mark] has expired by the clock of this machine. After
-// downtime, the state machine deletes it only later.
-func Expired(t *auth.Tables, mark uint64) bool {
-	deadline := t.Deadline(mark)
-	return deadline != 0 && t.Enabled() && time.Now().UnixMilli() >= deadline
+// Expired reports whether the access token or external login with a [kv.TokenID.Mark] has expired by the clock of this
+// machine. After downtime, the state machine deletes it only later.
+func Expired(m *machine.Machine, mark uint64) bool {
+	deadline := m.WallDeadline(mark)
+	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline
 }
 
 // ignoredDowntime keeps the reported expiry constant although clocks differ.

@@ -63,7 +63,7 @@ func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, err
 			return kv.Caller{}, kv.ErrInvalidAuthToken
 		}
 	}
-	if Expired(a.host.Machine.AuthTables(), c.Token) {
+	if Expired(a.host.Machine, c.Token) {
 		return kv.Caller{}, kv.ErrInvalidAuthToken
 	}
 	if renew {

@@ -26,6 +26,9 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 		group.SetLimit(parallel)
 		changed := false
 		for _, s := range steps {
+			if round > 0 && s.Account != "" { // a program logs in again at once
+				continue
+			}
 			if round == 0 || s.Ends() {
 				all = append(all, wiring.OffboardingStep{Credential: s.Credential, Action: s.Action, Reason: s.Reason, Root: s.Root})
 			}
@@ -43,7 +46,7 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 
 func (a *Access) planOffboarding(ctx context.Context, o auth.Offboarding, dryRun bool) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
-		o.Caller = s
+		o.Caller, o.Logins = s, a.host.Machine.ExternalLogins()
 		return s.CheckRight(kv.ManageAuth)
 	})
 	if err != nil {
@@ -61,15 +64,19 @@ func (a *Access) planOffboarding(ctx context.Context, o auth.Offboarding, dryRun
 
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	change := auth.Change{Op: auth.SetPassword, Name: s.User} // an empty hash accepts no password
-	switch s.Action {
-	case auth.RevokeToken:
+	switch {
+	case s.Rule != "":
+		err = a.DeleteRule(ctx, s.Rule)
+	case s.Account != "":
+		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogout(dst, s.Account) })
+	case s.Action == auth.RevokeToken:
 		_, err = a.RevokeAccessToken(ctx, s.Token)
-	case auth.RemoveUser:
+	case s.Action == auth.Remove:
 		_, err = a.DeleteUser(ctx, s.User)
 	default:
 		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeAuth(dst, &change) })
 	}
-	if err == nil || errors.Is(err, kv.ErrTokenNotFound) || errors.Is(err, kv.ErrUserNotFound) {
+	if err == nil || kv.CodeOf(err) == kv.NotFound || errors.Is(err, kv.ErrUserNotFound) {
 		return nil
 	}
 	return kv.WithNextStep(fmt.Errorf("end %q: %w", s.Credential, err), "other credentials may have ended; repeat the request")

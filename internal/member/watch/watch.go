@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/member/access"
 	"github.com/concord-kv/concord/internal/state/mvcc"
 	"github.com/concord-kv/concord/internal/sys/stack"
@@ -197,11 +198,11 @@ func (w *Watch) checkRights() error {
 	if w.caller == nil {
 		return nil
 	}
-	if access.Expired(w.set.state.AuthTables(), w.caller.Token) {
+	if access.Expired(w.set.state, w.caller.Token) {
 		return kv.ErrInvalidAuthToken
 	}
 	rights := w.set.state.AuthChanged()
-	if rights == w.signals.rights {
+	if rights == w.signals.rights && !trust.IsExternal(w.caller) { // external logins change too often to wake all watches
 		return nil
 	}
 	w.signals.rights = rights // before the check, so that no change is missed

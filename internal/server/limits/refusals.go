@@ -82,6 +82,7 @@ var refusalTexts = []struct {
 	{kv.ErrInvalidAuthToken, "the token is unknown or revoked", "give the program a new token; 'concord audit --admin' shows revocations"},
 	{kv.ErrUserEmpty, "they have no credentials", "give the program a token"},
 	{kv.ErrAuthFailed, "the user name or the password is wrong", "correct the password of the program"},
+	{kv.ErrLoginRefused, "no issuer or rule accepts its JWT", "'concord can - read KEY < JWT-FILE' shows the cause"},
 	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
 	{kv.ErrTokenSuspended, "the token is suspended", "stop the program, or run 'concord token resume'"},
 	{kv.ErrSchemaViolation, "the values violate a schema", "'concord doctor --keys' shows the keys"},

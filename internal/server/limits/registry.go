@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/kv"
 )
@@ -186,7 +187,7 @@ func (l *Limits) recognize(c gate.Client) sender {
 // known returns a sender without a caller for a token that was not verified yet.
 func (l *Limits) known(c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
-		return l.named(auth.CallerName(c.Certificate, false))
+		return l.named(auth.CallerName(c.Certificate, true))
 	}
 	if c.Token == "" {
 		return l.anonymous(c.Origin)
@@ -209,7 +210,7 @@ func (l *Limits) lookUp(ctx context.Context, c gate.Client) sender {
 		return l.anonymous(c.Origin)
 	}
 	isAccessToken := strings.HasPrefix(c.Token, kv.TokenPrefix)
-	s := l.named(auth.CallerName(user.User, isAccessToken))
+	s := l.named(auth.CallerName(user.User, !isAccessToken && !trust.IsExternal(&user)))
 	if isAccessToken {
 		s.mark = user.Token
 	}

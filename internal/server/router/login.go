@@ -14,6 +14,10 @@ import (
 func (p *Router) authRoutes() []httpapi.Route {
 	return authapi.Routes(authapi.Config{
 		Capabilities: p.gate.Config().Capabilities, CookieName: p.cookieName, Revoke: p.gate.Logout,
+		OIDC: p.gate.Config().OIDC, Exchange: p.gate.Exchange,
+		Admit: func(r *httpapi.Request) (func(bool), error) {
+			return p.limits.StartLogin(r.Context(), httpOrigin(r.Request), r.RemoteAddr) // the user is not known yet
+		},
 		Login: func(r *httpapi.Request, user, password string) (string, error) {
 			token, _, err := p.gate.Login(r.Context(), httpOrigin(r.Request), user, password)
 			return token, err

@@ -22,10 +22,11 @@ type Caller struct {
 	Key  *string `json:"tls_key,omitempty"`
 }
 
-// Login is a user or a token. The zero value is an anonymous client.
+// Login is a user, a token or a JWT source. The zero value is an anonymous client.
 type Login struct {
 	User      string `json:"user,omitempty"`
 	TokenFile string `json:"token_file,omitempty"`
+	JWTSource string `json:"jwt_source,omitempty"`
 	// Withheld is true if the command line contained the token or the password.
 	Withheld bool `json:"withheld,omitempty"`
 }
@@ -65,7 +66,7 @@ func (p *Profile) InheritCaller() error {
 	if err == nil && c.Login == nil {
 		return nil
 	}
-	p.User, p.Token = "", ""
+	p.User, p.Token, p.JWTSource = "", "", ""
 	switch {
 	case err != nil:
 		return err
@@ -74,7 +75,7 @@ func (p *Profile) InheritCaller() error {
 			"the parent command has replaced the credentials of the profile, and passes on no token or password from its command line"),
 			"start the parent command with --token-file, or with --user NAME and CONCORD_PASSWORD")
 	case c.Login.TokenFile == "":
-		p.User = c.Login.User
+		p.User, p.JWTSource = c.Login.User, c.Login.JWTSource
 		return nil
 	}
 	data, err := readFile(c.Login.TokenFile)

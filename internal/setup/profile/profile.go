@@ -45,6 +45,7 @@ type Profile struct {
 	ServerName  string `json:"server_name,omitempty"`
 	Token       string `json:"token,omitempty"`
 	User        string `json:"user,omitempty"`
+	JWTSource   string `json:"jwt_source,omitempty"`
 	// Cert and Key are the paths of a client certificate and its key.
 	Cert string `json:"tls_cert,omitempty"`
 	Key  string `json:"tls_key,omitempty"`

@@ -1,12 +1,16 @@
 package auth
 
-import "strings"
+import (
+	"strings"
 
-// CallerName returns the name under which a caller is counted and is recorded as a creator. user is its [kv.Caller.User].
-// A user whose name contains a colon gets the prefix "user:", so that it differs from every access token and address.
-func CallerName(user string, isAccessToken bool) string {
-	if !isAccessToken && strings.Contains(user, ":") {
-		return "user:" + user
+	"github.com/concord-kv/concord/internal/layout/trust"
+)
+
+// CallerName returns the name under which a caller is counted and is recorded as a creator. name is its [kv.Caller.User].
+// A user whose name contains a colon gets the prefix "user:", so that it differs from every other kind of caller.
+func CallerName(name string, isUser bool) string {
+	if isUser && strings.Contains(name, ":") {
+		return "user:" + name
 	}
-	return user
+	return trust.Account(name)
 }

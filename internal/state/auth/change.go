@@ -193,7 +193,7 @@ func (t *Tables) changeRole(name string, change func([]kv.Permission) ([]kv.Perm
 	return t, nil
 }
 
-// updateGrants recomputes the permissions of all users and access tokens that have a changed
+// updateGrants recomputes the permissions of all users, access tokens and rules that have a changed
 // role. If the role was deleted, it also removes the role from them.
 func (t *Tables) updateGrants(role string, deleted bool) {
 	cache := grantsCache{}
@@ -215,6 +215,10 @@ func (t *Tables) updateGrants(role string, deleted bool) {
 		}
 	}
 	t.accessTokens = newAccessTokens(tokens)
+	t.editRules(func(r *rule) bool {
+		r.Roles = slices.DeleteFunc(slices.Clone(r.Roles), func(name string) bool { return deleted && name == role })
+		return true
+	})
 }
 
 // copyForRoleChange returns a copy of the user u, or nil if u does not have the role. If deleted is

@@ -131,7 +131,8 @@ func appendBool(dst []byte, b bool) []byte {
 func Decode(data []byte, noAccessTokens bool) (*Tables, *LoginTokens, error) {
 	r := reader{data: data, noAccessTokens: noAccessTokens}
 	t := r.tables()
-	tokens := r.loginTokens()
+	tokens := NewLoginTokens()
+	r.loginTokens(tokens)
 	if len(r.data) > 0 && r.err == nil {
 		r.err = errInvalidTables
 	}
@@ -308,8 +309,7 @@ func strictlySorted(names []string) bool {
 	return true
 }
 
-func (r *reader) loginTokens() *LoginTokens {
-	t := NewLoginTokens()
+func (r *reader) loginTokens(t *LoginTokens) {
 	last := uint64(0)
 	r.repeat(func() {
 		var token LoginToken
@@ -327,5 +327,4 @@ func (r *reader) loginTokens() *LoginTokens {
 		}
 		t.insert(&token)
 	})
-	return t
 }

@@ -18,6 +18,10 @@ func (t *Tables) Explain(q *kv.AccessQuery) kv.AccessDecision {
 			u, own = a.user, a.permissions
 		}
 	}
+	return t.explain(u, own, q)
+}
+
+func (t *Tables) explain(u *user, own []kv.Permission, q *kv.AccessQuery) kv.AccessDecision {
 	switch {
 	case !t.enabled:
 		return kv.AccessDecision{Allowed: true, Because: kv.ReasonAuthDisabled}

@@ -6,15 +6,18 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
-// lineage names the callers that have led to a token, or to the password of a user, oldest first: "user:NAME", "token:NAME"
-// and "machine:NAME". It is recorded from feature level 4, and outlives these callers. It is immutable.
+// lineage names the callers that have led to a token, or to the password of a user, oldest first: "user:NAME", "token:NAME",
+// "machine:NAME", and a [trust.Account] after its "issuer:NAME" and "rule:NAME". It is recorded from feature level 4,
+// outlives these callers, and is immutable.
 type lineage []string
 
 const (
 	userPrefix, tokenPrefix, machinePrefix = "user:", "token:", "machine:"
+	issuerPrefix, rulePrefix               = "issuer:", "rule:"
 	// unknownCaller stands for callers that are not recorded.
 	unknownCaller = "?"
 	// maxLineage limits the lineage of a token that replaces itself again and again. The middle is dropped.
@@ -85,6 +88,8 @@ func (s *Subject) lineage() lineage {
 	switch {
 	case s.accessToken != nil:
 		return tokenLineage(s.accessToken, s.tables.tokenFinder(), 0)
+	case s.external != nil:
+		return s.user.lineage.with(trust.Account(s.external.User))
 	case s.user != nil:
 		return s.user.ownLineage()
 	}

@@ -3,6 +3,7 @@ package auth
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -33,11 +34,16 @@ type LoginToken struct {
 	TTL, Deadline kv.Time
 	// WallDeadline is like [Tables.Deadline].
 	WallDeadline int64
+
+	rules ruleSet // of an external login
 }
 
 // LoginTokens is the set of login tokens. Only one goroutine may change it. Any
 // goroutine may read the result of [LoginTokens.Copy].
 type LoginTokens struct {
+	// External contains the logins with external identities. They have their own set, so that they displace no login of a user.
+	External *LoginTokens
+
 	// byMark contains all tokens, sorted by the first eight bytes of their IDs. IDs are
 	// SHA-256 hashes of random tokens, so these bytes are unique in practice.
 	byMark *btree.Map[uint64, *LoginToken]
@@ -50,6 +56,12 @@ type LoginTokens struct {
 
 // NewLoginTokens returns an empty set.
 func NewLoginTokens() *LoginTokens {
+	t := newLoginSet()
+	t.External = newLoginSet()
+	return t
+}
+
+func newLoginSet() *LoginTokens {
 	options := btree.Options{NoLocks: true}
 	return &LoginTokens{
 		byMark:     new(btree.Map[uint64, *LoginToken]),
@@ -67,7 +79,9 @@ func compareDeadlines(a, b *LoginToken) int {
 
 // Copy returns a read-only copy in O(1) time. Later changes of t do not affect it.
 // Only Len, Find, ByMark and Append may be called on the copy.
-func (t *LoginTokens) Copy() *LoginTokens { return &LoginTokens{byMark: t.byMark.Copy()} }
+func (t *LoginTokens) Copy() *LoginTokens {
+	return &LoginTokens{byMark: t.byMark.Copy(), External: &LoginTokens{byMark: t.External.byMark.Copy()}}
+}
 
 // Len returns the number of tokens, including expired ones that are not yet deleted.
 func (t *LoginTokens) Len() int { return t.byMark.Len() }
@@ -95,13 +109,7 @@ func (t *LoginTokens) ByMark(mark uint64) *LoginToken {
 // Put adds a token, or replaces the one with the same ID. It also deletes some of the
 // tokens that have expired at the time now.
 func (t *LoginTokens) Put(token LoginToken, now kv.Time) {
-	for range maxExpiredPerPut {
-		oldest, ok := t.byDeadline.Min()
-		if !ok || oldest.Deadline > now {
-			break
-		}
-		t.delete(oldest.ID.Mark())
-	}
+	t.Expire(now, maxExpiredPerPut)
 	t.delete(token.ID.Mark())
 	switch {
 	case t.countByUser[token.User] >= MaxLoginTokensPerUser:
@@ -110,6 +118,26 @@ func (t *LoginTokens) Put(token LoginToken, now kv.Time) {
 		t.deleteEarliest(t.userWithMostTokens())
 	}
 	t.insert(&token)
+}
+
+// Expire deletes at most limit tokens that have expired at the time now.
+func (t *LoginTokens) Expire(now kv.Time, limit int) {
+	for range limit {
+		oldest, ok := t.byDeadline.Min()
+		if !ok || oldest.Deadline > now {
+			break
+		}
+		t.delete(oldest.ID.Mark())
+	}
+}
+
+// NextExpiry returns the full second after the first deadline, so that one log entry deletes many tokens. It is
+// math.MaxInt64 without tokens.
+func (t *LoginTokens) NextExpiry() kv.Time {
+	if first, ok := t.byDeadline.Min(); ok {
+		return first.Deadline - first.Deadline%1000 + 1000
+	}
+	return math.MaxInt64
 }
 
 func (t *LoginTokens) insert(token *LoginToken) {

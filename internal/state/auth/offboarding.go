@@ -4,13 +4,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
 // The actions of a [Step].
 const (
 	RevokeToken     = "revoke"
-	RemoveUser      = "delete"
+	Remove          = "delete"
 	DisablePassword = "disable-password"
 	KeepCredential  = "keep"
 	UnknownOrigin   = "unknown"
@@ -18,9 +19,9 @@ const (
 
 // Step says what an offboarding does with one credential.
 type Step struct {
-	// Credential is "user:NAME" or "token:NAME". Either User or Token is set.
+	// Credential is an entry of a lineage. One of User, Rule, Account and Token is set.
 	Credential, Action, Reason string
-	User                       string
+	User, Rule, Account        string
 	Token                      kv.TokenID
 	Root                       bool
 }
@@ -32,11 +33,12 @@ type Offboarding struct {
 	// Members are the names of the current members.
 	Members []string
 	Caller  Subject
+	Logins  *LoginTokens // the external ones
 }
 
 // forms returns the entries of a lineage that a name or the ID of a token selects.
 func (t *Tables) forms(name string) []string {
-	if strings.HasPrefix(name, userPrefix) || strings.HasPrefix(name, machinePrefix) {
+	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, name[:strings.Index(name, ":")+1]) {
 		return []string{name}
 	}
 	label, isToken := strings.CutPrefix(name, tokenPrefix)
@@ -65,20 +67,22 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	for _, u := range t.users {
 		s := Step{Action: DisablePassword, User: u.name, Root: u.grants.root}
 		if u.name != kv.RootName && (u.noPassword || slices.Contains(who, userPrefix+u.name)) {
-			s.Action = RemoveUser
+			s.Action = Remove
 		} else if u.hash == "" {
 			continue
 		}
 		steps = append(steps, o.step(who, u.ownLineage(), s))
 	}
+	steps = append(steps, t.trustSteps(&o, who)...)
 	for _, name := range o.Keep {
 		if !keep(steps, t.forms(name), "you asked to keep it") {
-			return nil, kv.Errorf(kv.InvalidArgument, "cannot keep %q: no user or token has this name; nothing was changed", name)
+			return nil, kv.Errorf(kv.InvalidArgument, "cannot keep %q: no user, token or rule has this name; nothing was changed", name)
 		}
 	}
 	if own := o.Caller.lineage(); own != nil {
 		keep(steps, own[len(own)-1:], "this request uses it")
 	}
+	keep(steps, o.Caller.ruleNames(), "this request uses it")
 	t.keepLastRoot(steps)
 	steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Action == "" })
 	slices.SortFunc(steps, func(a, b Step) int { return strings.Compare(a.Credential, b.Credential) })
@@ -87,14 +91,14 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 
 // Ends reports whether the step changes its credential.
 func (s *Step) Ends() bool {
-	return s.Action == RevokeToken || s.Action == RemoveUser || s.Action == DisablePassword
+	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
 // step completes s. The action is empty for a credential of somebody else.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
-		if !slices.Contains(who, name) {
+		if !slices.Contains(who, name) && !trust.Selects(o.Who, name) {
 			continue
 		}
 		if s.Reason = "its own"; i < len(l)-1 {
@@ -103,6 +107,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		for _, later := range l[i+1:] { // whoever has invited a machine does not own all that is done there
 			if machine, ok := strings.CutPrefix(later, machinePrefix); ok && slices.Contains(o.Members, machine) {
 				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
+			} else if strings.HasPrefix(later, rulePrefix) && slices.Contains(slices.Concat(o.Keep, o.Caller.ruleNames()), later) {
+				s.Action, s.Reason = KeepCredential, "from "+later+", which remains"
 			}
 		}
 		return s
@@ -129,7 +135,7 @@ func (t *Tables) keepLastRoot(steps []Step) {
 	var last *Step
 	for i := range steps {
 		s := &steps[i]
-		if s.Root && (s.User == kv.RootName || s.User == "" && t.findAccessToken(s.Token).isPermanentRoot()) {
+		if s.Root && (s.User == kv.RootName || s.Token != kv.TokenID{} && t.findAccessToken(s.Token).isPermanentRoot()) {
 			if last = s; !s.Ends() {
 				return
 			}

@@ -41,6 +41,7 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 		next.revision = max(t.revision, e.Later.revision) + 1 // a JWT of the old cluster contains a revision
 		next.limitRoles(e.Later, &ended)
 		next.limitUsers(e.Later, &ended)
+		next.limitTrust(e.Later, &ended)
 		if e.Later.enabled && !t.enabled {
 			next.enabled = true
 			ended.add(true, "authentication: enabled")

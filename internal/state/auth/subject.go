@@ -15,6 +15,7 @@ type Subject struct {
 	// roles and permissions of the token.
 	user        *user
 	accessToken *accessToken // nil if the caller did not use an access token
+	external    *LoginToken  // nil without an external login
 	// revision is the auth revision at which the caller authenticated. It is 0
 	// for an anonymous caller, and for an access token that does not exist.
 	revision uint64
@@ -117,6 +118,7 @@ func (s *Subject) checkGrants(a kv.Access, key, end []byte) error {
 //   - The caller lost the permission for the keys.
 //   - The user was deleted or created again, or its password changed.
 //   - The caller's access token expired, or was revoked or suspended.
+//   - The caller's external login has ended.
 //
 // It continues after other changes of users and roles, and after a login token
 // expired or was revoked.
@@ -174,7 +176,8 @@ func (s *Subject) IsRoot() bool {
 // its own roles. Other users require [kv.ManageAuth].
 func (s *Subject) CheckReadUser(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
-	if err != nil && s.user != nil && s.accessToken == nil && s.user.name == name && !s.invalidToken && !s.credentialsChanged() {
+	if err != nil && s.user != nil && s.accessToken == nil && s.external == nil && s.user.name == name &&
+		!s.invalidToken && !s.credentialsChanged() {
 		return nil
 	}
 	return err

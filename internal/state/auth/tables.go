@@ -16,6 +16,7 @@ type Tables struct {
 	roles        []*role // sorted by name
 	accessTokens *accessTokens
 	expired      []ExpiredToken // oldest first
+	trusted
 }
 
 type user struct {

@@ -16,7 +16,7 @@ type accessControl struct {
 	caller     auth.Subject
 	callerMark uint64 // see [kv.Caller.Token]
 	tokens     *auth.LoginTokens
-	nextExpiry kv.Time // when the next access token expires
+	nextExpiry kv.Time // when the next access token or external login expires
 	// Written by that goroutine, read by any goroutine.
 	published atomic.Pointer[publishedAccess]
 }
@@ -26,7 +26,8 @@ type accessControl struct {
 type publishedAccess struct {
 	tables            *auth.Tables
 	tokens            *auth.LoginTokens
-	lastLoginDeadline kv.Time       // the latest deadline of all login tokens
+	lastLoginDeadline kv.Time // the latest deadline of all login tokens
+	nextExpiry        kv.Time
 	changed           chan struct{} // closed when tables are replaced
 }
 
@@ -35,13 +36,17 @@ func (a *publishedAccess) subject(c commandCaller, now kv.Time) auth.Subject {
 	if c.token == 0 {
 		return a.tables.Subject(c.name, c.revision)
 	}
+	if token := a.tokens.External.ByMark(c.token); token != nil {
+		return a.tables.ExternalSubject(c.name, token, now)
+	}
 	return a.tables.TokenSubject(auth.Credentials{Name: c.name, Revision: c.revision, Mark: c.token}, a.tokens.ByMark(c.token), now)
 }
 
 // set replaces the users, roles and tokens, and publishes them for other goroutines.
 func (a *accessControl) set(tables *auth.Tables, tokens *auth.LoginTokens) {
-	a.tokens, a.nextExpiry = tokens, tables.NextExpiry()
-	next, old := &publishedAccess{tables: tables, tokens: tokens.Copy(), lastLoginDeadline: tokens.LastDeadline()}, a.published.Load()
+	a.tokens, a.nextExpiry = tokens, min(tables.NextExpiry(), tokens.External.NextExpiry())
+	next := &publishedAccess{tables: tables, tokens: tokens.Copy(), lastLoginDeadline: tokens.LastDeadline(), nextExpiry: a.nextExpiry}
+	old := a.published.Load()
 	if old != nil && old.tables == tables {
 		next.changed = old.changed
 		a.published.Store(next)
@@ -72,7 +77,7 @@ func (m *Machine) Subject(c *kv.Caller) auth.Subject {
 // callerName returns the [auth.CallerName] for the current command.
 func (m *Machine) callerName() string {
 	_, isAccessToken := m.AuthTables().TokenLimits(m.access.callerMark)
-	return auth.CallerName(string(m.recorder.user), isAccessToken)
+	return auth.CallerName(string(m.recorder.user), !isAccessToken && !m.access.caller.IsExternal())
 }
 
 // authorizeCommand decodes the caller of the current command and stores its permissions
@@ -94,9 +99,11 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 		return nil
 	case kindUploadPiece, kindGrant, kindKeepAlive, kindRevoke:
 		return caller.CheckRight(kv.AnyUser)
+	case kindExternalLogin:
+		return kv.ErrPermissionDenied
 	case kindBackupSchedule:
 		return caller.CheckRight(kv.ScheduleBackups)
-	case kindAuth, kindLoginToken, kindAccessToken, kindMachineToken, kindTokenLimits:
+	case kindAuth, kindLoginToken, kindAccessToken, kindMachineToken, kindTokenLimits, kindTrust, kindExternalLogout:
 		return caller.CheckRight(kv.ManageAuth)
 	}
 	return caller.CheckRight(kv.ManageCluster)

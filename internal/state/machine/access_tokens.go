@@ -173,8 +173,10 @@ func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToke
 }
 
 // expireAccessTokens removes expired access tokens. It runs at the start of each entry,
-// so a lookup does not need to check the expiry time.
+// so a lookup does not need to check the expiry time. It also removes a part of the expired external logins.
 func (m *Machine) expireAccessTokens() {
+	const maxLogins = 1024
+	m.access.tokens.External.Expire(m.applied.time, maxLogins)
 	next, expired := m.AuthTables().ExpireAccessTokens(m.applied.time)
 	for i := range expired {
 		m.applied.hash.mix(hashBytes(expired[i][:]), uint64(m.applied.time))

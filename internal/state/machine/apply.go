@@ -92,6 +92,12 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 		return m.runSecretKeys(d)
 	case kindAuditNote:
 		return m.runAuditNote(d)
+	case kindTrust:
+		return m.runTrust(d)
+	case kindExternalLogin:
+		return m.runExternalLogin(d)
+	case kindExternalLogout:
+		return m.runExternalLogout(d)
 	case kindRetireKeys:
 		return m.runRetireKeys(d)
 	case kindTokenLimits:

@@ -38,7 +38,7 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 		return cmd
 	}
 	switch kind(cmd[0]) {
-	case kindUploadPiece, kindGrant, kindKeepAlive, kindLoginToken:
+	case kindUploadPiece, kindGrant, kindKeepAlive, kindLoginToken, kindExternalLogin:
 		return cmd
 	}
 	cmd[1] |= flagAuthor

@@ -69,6 +69,9 @@ const (
 	kindRetireKeys  // see ended_access.go
 	kindSecretKeys  // see secret_keys.go
 	kindAuditNote   // see audit_note.go
+	kindTrust       // see external_logins.go
+	kindExternalLogin
+	kindExternalLogout
 )
 
 // flagRequestID marks a transaction with a request ID. Other flags are in caller.go, author.go, trace.go and verdict.go.

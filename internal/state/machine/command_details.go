@@ -10,6 +10,7 @@ import (
 var kindNames = [256]string{
 	kindPut: "put", kindTxn: "txn", kindUploadTxn: "large txn", kindUploadPiece: "piece", kindTokenLimits: "token limits",
 	kindRetireKeys: "retire keys", kindSecretKeys: "secret keys", kindAuditNote: "audit note",
+	kindTrust: "issuer", kindExternalLogin: "external login", kindExternalLogout: "external logout",
 	kindGrant: "lease grant", kindKeepAlive: "lease keep-alive", kindRevoke: "lease revoke",
 	kindCompact: "compact", kindExpire: "expire", kindSettings: "settings", kindMembers: "member update",
 	kindQuota: "quota", kindSchema: "schema",

@@ -73,7 +73,7 @@ func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 // sufficient, because applying any log entry removes the expired tokens.
 func (m *Machine) Expiry(term kv.Term, now kv.Time, max int) (command []byte, more bool) {
 	leases, keys, more := m.Expired(now, max)
-	if len(leases)+len(keys) == 0 && now < m.AuthTables().NextExpiry() {
+	if len(leases)+len(keys) == 0 && now < m.access.published.Load().nextExpiry {
 		return nil, more
 	}
 	return EncodeExpire(nil, term, leases, keys), more
@@ -114,7 +114,7 @@ func (a *publishedAccess) timeCommandDue(last, now kv.Time) bool {
 // NextDeadline returns the cluster time at which the next lease, key or access token
 // can expire, or math.MaxInt64 if there is none. Any goroutine may call it.
 func (m *Machine) NextDeadline() kv.Time {
-	return min(m.nextKeyDeadline(), m.AuthTables().NextExpiry())
+	return min(m.nextKeyDeadline(), m.access.published.Load().nextExpiry)
 }
 
 func (m *Machine) nextKeyDeadline() kv.Time {

@@ -31,6 +31,7 @@ var kindLevels = [256]uint8{
 	kindQuota: Level3, kindSchema: Level3,
 	kindMachineToken: Level3, kindBackupSchedule: Level3,
 	kindRetireKeys: Level4, kindSecretKeys: Level4, kindAuditNote: Level4,
+	kindTrust: Level4, kindExternalLogin: Level4, kindExternalLogout: Level4,
 }
 
 // LevelError reports that a program does not support the cluster level.

@@ -77,6 +77,7 @@ func (m *Machine) changeLoginToken(op byte, token auth.LoginToken) error {
 	}
 	if op == loginTokenRevoke {
 		tokens.Delete(token.ID)
+		tokens.External.Delete(token.ID)
 	} else {
 		token.Deadline, token.WallDeadline = now+token.TTL, 0
 		if m.ClusterLevel() >= Level4 && m.recorder.wall != 0 {
@@ -122,6 +123,10 @@ func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok
 	access, now := m.access.published.Load(), kv.Time(m.clusterTime.Load())
 	if c, ok = access.tables.UseAccessToken(id, hour); ok {
 		return c, false, true
+	}
+	if token, ok := access.tokens.External.Find(id, now); ok {
+		s := access.tables.ExternalSubject([]byte(token.User), token, now)
+		return kv.Caller{User: token.User, Token: id.Mark()}, false, s.IsExternal()
 	}
 	token, ok := access.tokens.Find(id, now)
 	if !ok {

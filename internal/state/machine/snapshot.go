@@ -38,6 +38,7 @@ import (
 //	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //	quotas, schemas                                        optional since format version 7; see quotas.go and schemas.go
 //	ended    = deadlines of tokens, retired keys           optional since format version 8; see ended_access.go
+//	credentials, secret keys, trust                        optional since format version 8; see package auth and secret_keys.go
 //
 // A cluster writes the newest format that the programs of its level can read: version 5 at level 1, 6 at level 2,
 // 7 at level 3, and 8 at level 4.
@@ -71,6 +72,7 @@ const (
 	tagEnded
 	tagCredentials
 	tagSecretKeys
+	tagTrust
 )
 
 // stateSnapshot contains the state after one log entry. Any goroutine can encode it while
@@ -166,6 +168,8 @@ func (c *stateSnapshot) write(w io.Writer) error {
 		s.bytes(c.access.tables.AppendRecords(nil, c.access.tokens))
 		s.byte(tagSecretKeys)
 		s.raw(string(appendSecretKeys(nil, c.config.secrets)))
+		s.byte(tagTrust)
+		s.bytes(c.access.tables.AppendTrust(nil, c.access.tokens))
 	}
 	s.byte(tagKeys)
 	if s.err == nil {
@@ -289,6 +293,7 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 		{tagEnded, c.readEnded},
 		{tagCredentials, c.readCredentials},
 		{tagSecretKeys, c.readSecretKeys},
+		{tagTrust, c.readTrust},
 		{tagKeys, func(*sectionReader) {}},
 	} {
 		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||

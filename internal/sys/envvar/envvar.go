@@ -14,6 +14,7 @@ var (
 	Password            = define("CONCORD_PASSWORD")
 	Token               = define("CONCORD_TOKEN")
 	TokenFile           = define("CONCORD_TOKEN_FILE")
+	JWTSource           = define("CONCORD_JWT_SOURCE")
 	ClientTLSCA         = define("CONCORD_CLIENT_TLS_CA")
 	ClientTLSCert       = define("CONCORD_CLIENT_TLS_CERT")
 	ClientTLSKey        = define("CONCORD_CLIENT_TLS_KEY")

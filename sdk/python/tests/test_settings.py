@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 from unittest.mock import patch
 
-from support import ADDRESS, KEYS, LONG, Case, Relay, command
+from support import ADDRESS, KEYS, LONG, Case, Relay, command, until
 
 import concord
 
@@ -54,3 +54,25 @@ class Settings(Case):
             self.assertEqual(client.put(self.name, ""), watch.next(LONG).revision)
         with concord.Client(profile="test", user="root:wrong") as client:
             self.assertRaises(concord.AccessError, client.get, self.name)
+
+    def test_jwt_sources(self) -> None:
+        rule = ["issuer", "rule", "set", "web", "--issuer=test", "--claim=sub=web", "--role=root"]
+        command(*rule, "--ttl=3s")
+        file = self.token_file(os.environ["TEST_JWT"], "utf-16")
+        for source in ("github:concord", "env:TEST_JWT"):
+            with concord.Client(profile="test", jwt_source=source, timeout=LONG) as client:
+                self.assertIsNone(client.get(self.name))
+        with concord.Client(profile="test", jwt_source=f"file:{file}", timeout=LONG) as client:
+            client.get(self.name)
+            command("issuer", "rule", "set", "later", *rule[4:])
+            until(lambda: json.loads(command("issuer", "rule", "ls", "-ojson"))["rules"][0]["logins"])  # a renewal without a call
+            with client.watch(self.name) as watch:
+                command("issuer", "rule", "rm", "web")
+                self.assertEqual(client.put(self.name, ""), watch.next(LONG).revision)
+                command("issuer", "rule", "rm", "later")
+                self.assertRaisesRegex(concord.AccessError, "no rule matches", watch.next, LONG)
+        file.write_text("")
+        with concord.Client(profile="test", jwt_source=f"file:{file}", timeout=0.5) as client:
+            self.assertRaises(concord.UnavailableError, client.get, self.name)
+        for source in ("kubernetes", "env:MISSING", "file:/missing"):
+            self.assertRaises(concord.SettingsError, concord.Client, ADDRESS, jwt_source=source)

@@ -1068,6 +1068,151 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/login/jwt": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Exchange the JWT of a workload for a token, or extend that token.
+         * @description Repeat the request with the token and a current JWT after a third of the TTL.
+         */
+        post: operations["postLoginJwt"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/can-jwt": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Explain whether a JWT can log in, and read or write keys.
+         * @description Requires the role root or concord:auth.
+         */
+        post: operations["postAuthCanJwt"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sso-start": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Start a login with the authorization code flow. The member stores nothing. */
+        post: operations["postSsoStart"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sso-finish": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Exchange the response of the issuer for a token.
+         * @description With the header "Concord-Cookie: true", the token is only stored in the login cookie.
+         */
+        post: operations["postSsoFinish"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/issuers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the trusted OpenID Connect issuers and their rules.
+         * @description Requires the role root or concord:auth.
+         */
+        get: operations["getAuthIssuers"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/issuers/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Add or replace an issuer, and read its keys. This needs the role root and feature level 4.
+         * @description Requires the role root or concord:auth.
+         */
+        put: operations["putAuthIssuersByName"];
+        post?: never;
+        /**
+         * Delete an issuer with its rules, and end their logins. This needs the role root.
+         * @description Requires the role root or concord:auth.
+         */
+        delete: operations["deleteAuthIssuersByName"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/issuer-rules/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Add or replace a rule. Only root can change a rule with the role root.
+         * @description Requires the role root or concord:auth.
+         */
+        put: operations["putAuthIssuerRulesByName"];
+        post?: never;
+        /**
+         * Delete a rule, and end its logins and their watches.
+         * @description Requires the role root or concord:auth.
+         */
+        delete: operations["deleteAuthIssuerRulesByName"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/login": {
         parameters: {
             query?: never;
@@ -2420,6 +2565,7 @@ export interface components {
              * @example USER_EMPTY
              * @example INVALID_AUTH_TOKEN
              * @example AUTH_OLD_REVISION
+             * @example LOGIN_REFUSED
              * @example NO_PASSWORD_USER
              * @example AUTH_FAILED
              * @example AUTH_NOT_ENABLED
@@ -3148,7 +3294,7 @@ export interface components {
             credentials: components["schemas"]["OffboardingStep"][];
         };
         OffboardingStep: {
-            /** @description user:NAME or token:NAME. */
+            /** @description user:NAME, token:NAME, rule:NAME, issuer:NAME, or an external identity. */
             credential: string;
             /** @enum {string} */
             action: "revoke" | "delete" | "disable-password" | "keep" | "unknown";
@@ -3199,6 +3345,136 @@ export interface components {
         };
         ReaderID: {
             id: string;
+        };
+        JWTLogin: {
+            jwt: string;
+            /** @description The token to extend. If it has ended, the response has a new one. */
+            token?: string;
+        };
+        ExternalLogin: {
+            token: string;
+            /** @description The name of the caller in the history. */
+            name: string;
+            /** Format: int64 */
+            ttl_ms: number;
+        };
+        JWTQuestion: {
+            jwt: string;
+            permission: components["schemas"]["Permission"];
+        };
+        JWTResult: {
+            allowed: boolean;
+            /** @enum {string} */
+            because: "authentication is off" | "role root" | "permissions" | "no permission" | "unknown user or token";
+            /** @description The permissions that together allow the access. */
+            rules: components["schemas"]["Rule"][];
+            /** @description The first key without permission; null if the access is allowed. */
+            missing: components["schemas"]["Permission"] | null;
+            /**
+             * Format: int64
+             * @description The revision of the store in this response.
+             */
+            revision: number;
+            /**
+             * Format: int64
+             * @description The cluster time of this revision.
+             */
+            time_ms: number;
+            /** @description The name of the caller, if the JWT is valid. */
+            name?: string;
+            /** @description The error of a login with this JWT. */
+            refused?: string;
+            /** @description The result of each rule or, for an invalid JWT, the trusted issuers. */
+            details?: string[];
+        };
+        BrowserLoginStart: {
+            /** @description Default: the only issuer for browsers. */
+            issuer?: string;
+            /** @description The address to which the browser returns. It must be registered at the issuer. */
+            redirect_uri: string;
+        };
+        BrowserLogin: {
+            /** @description The address to open. */
+            url: string;
+            /** @description The parameter state with which the browser returns. */
+            state: string;
+            attempt: components["schemas"]["LoginAttempt"];
+        };
+        LoginAttempt: {
+            issuer: string;
+            redirect_uri: string;
+            verifier: string;
+        };
+        BrowserLoginEnd: {
+            attempt: components["schemas"]["LoginAttempt"];
+            /** @description The query of the address to which the browser has returned. */
+            query: string;
+        };
+        Issuers: {
+            issuers: components["schemas"]["Issuer"][];
+            rules: components["schemas"]["IssuerRule"][];
+        };
+        Issuer: {
+            name: string;
+            /** @description The claim iss of its JWTs. Omit it only with kubernetes. */
+            url?: string;
+            /** @description The claim aud must contain it. With browser, it is the client ID. */
+            audience: string;
+            /** @description People log in with a browser. Members then accept no JWT directly. */
+            browser?: boolean;
+            /** @description Scopes in addition to openid and email, separated by spaces. */
+            scopes?: string;
+            /** @description The issuer is the Kubernetes cluster in which the members run. */
+            kubernetes?: boolean;
+            /** @description The address of the signing keys; default: from the discovery document. */
+            keys_url?: string;
+            /** @description Certificates in PEM that replace the authorities of the system. */
+            ca?: string;
+            token_url?: string;
+            /** @description The number of stored signing keys. */
+            keys: number;
+            /** @description The error of this member's last request for the keys. */
+            problem?: string;
+        };
+        IssuerRule: {
+            name: string;
+            issuer: string;
+            /** @description Conditions of the form CLAIM=PATTERN, in which * stands for any text. */
+            claims: string[];
+            roles: string[];
+            /**
+             * Format: int64
+             * @description The lifetime of a login; default: one hour, or eight with a browser.
+             */
+            ttl_ms?: number;
+            logins: number;
+        };
+        IssuerSettings: {
+            /** @description The claim iss of its JWTs. Omit it only with kubernetes. */
+            url?: string;
+            /** @description The claim aud must contain it. With browser, it is the client ID. */
+            audience: string;
+            /** @description People log in with a browser. Members then accept no JWT directly. */
+            browser?: boolean;
+            /** @description Scopes in addition to openid and email, separated by spaces. */
+            scopes?: string;
+            /** @description The issuer is the Kubernetes cluster in which the members run. */
+            kubernetes?: boolean;
+            /** @description The address of the signing keys; default: from the discovery document. */
+            keys_url?: string;
+            /** @description Certificates in PEM that replace the authorities of the system. */
+            ca?: string;
+        };
+        RuleSettings: {
+            issuer: string;
+            /** @description Conditions of the form CLAIM=PATTERN, in which * stands for any text. */
+            claims: string[];
+            roles: string[];
+            /**
+             * Format: int64
+             * @description The lifetime of a login; default: one hour, or eight with a browser.
+             */
+            ttl_ms?: number;
         };
         /** @description Either user and password, or token. */
         Login: {
@@ -3471,6 +3747,8 @@ export interface components {
             cluster: string;
             /** @description At least one user has a password. */
             passwords: boolean;
+            /** @description The issuers for a login with a browser. */
+            issuers?: string[];
         };
         /** @description A key or, with delimiter, several keys with the same prefix. */
         ListItem: {
@@ -6097,6 +6375,257 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ReaderID"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postLoginJwt: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["JWTLogin"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ExternalLogin"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postAuthCanJwt: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["JWTQuestion"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["JWTResult"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postSsoStart: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BrowserLoginStart"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BrowserLogin"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    postSsoFinish: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BrowserLoginEnd"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ExternalLogin"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getAuthIssuers: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Issuers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putAuthIssuersByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The name of the issuer. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "url": "https://gitlab.com",
+                 *       "audience": "concord-prod"
+                 *     }
+                 */
+                "application/json": components["schemas"]["IssuerSettings"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Issuers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteAuthIssuersByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The name of the issuer. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Issuers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    putAuthIssuerRulesByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The name of the rule. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "issuer": "gitlab",
+                 *       "claims": [
+                 *         "project_id=42"
+                 *       ],
+                 *       "roles": [
+                 *         "deploy"
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["RuleSettings"];
+            };
+        };
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Issuers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteAuthIssuerRulesByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The name of the rule. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Issuers"];
                 };
             };
             default: components["responses"]["Error"];

@@ -16,6 +16,8 @@ export interface ConnectionOptions {
   token?: string | undefined;
   /** The client reads this file again when a member rejects the token. */
   tokenFile?: string | undefined;
+  /** The identity of a pod or a CI job: `file:PATH`, `env:VARIABLE` or `github:AUDIENCE`. The client renews its login. */
+  jwtSource?: string | undefined;
   user?: string | undefined;
   password?: string | undefined;
   /** The path of the certificates of the trusted authorities. */
@@ -39,12 +41,12 @@ export interface Settings extends ConnectionOptions {
 }
 
 type Profile = { version?: number; endpoints?: string[] } & Partial<
-  Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'user' | 'tls_cert' | 'tls_key', string>
+  Record<'cluster' | 'authorities' | 'server_name' | 'token' | 'jwt_source' | 'user' | 'tls_cert' | 'tls_key', string>
 >;
 
 interface Caller {
   profile: string;
-  login?: { user?: string; token_file?: string; withheld?: boolean };
+  login?: { user?: string; token_file?: string; jwt_source?: string; withheld?: boolean };
   tls_cert?: string;
   tls_key?: string;
 }
@@ -53,13 +55,14 @@ const variables = Object.entries({
   endpoints: 'CONCORD_ENDPOINTS',
   token: 'CONCORD_TOKEN',
   tokenFile: 'CONCORD_TOKEN_FILE',
+  jwtSource: 'CONCORD_JWT_SOURCE',
   user: 'CONCORD_USER',
   tlsCa: 'CONCORD_CLIENT_TLS_CA',
   tlsCert: 'CONCORD_CLIENT_TLS_CERT',
   tlsKey: 'CONCORD_CLIENT_TLS_KEY',
   tlsServerName: 'CONCORD_CLIENT_TLS_SERVER_NAME',
 });
-const noLogin = { token: '', tokenFile: '', user: '' };
+const noLogin = { token: '', tokenFile: '', jwtSource: '', user: '' };
 const maxFileBytes = 1 << 20;
 
 /** Combines the options with a profile, or else with the variables. */
@@ -70,12 +73,14 @@ export function resolve(options: ConnectionOptions): Settings {
   const given = defined(options);
   if (given.endpoints?.length === 0 || given.profile === '') throw new SettingsError('the endpoints or the name of the profile are empty');
   const logins = Object.keys(noLogin).filter((name) => name in given).length;
-  if (logins > 1) throw new SettingsError('specify only one of token, tokenFile and user');
+  if (logins > 1) throw new SettingsError('specify only one of token, tokenFile, jwtSource and user');
 
   const profile = given.profile ?? defaultProfile(given);
   const base = profile ? readProfile(profile, logins > 0) : Object.fromEntries(variables.map(([name, v]) => [name, process.env[v]]));
   const settings: Settings = { password: process.env.CONCORD_PASSWORD, ...base, ...(logins > 0 && noLogin), ...given };
   if (settings.token || settings.tokenFile) {
+    settings.user = settings.jwtSource = '';
+  } else if (settings.jwtSource) {
     settings.user = '';
   } else if (settings.user?.includes(':')) {
     [settings.user, settings.password] = settings.user.split(/:(.*)/s);
@@ -111,8 +116,7 @@ export function members({ endpoints, authorities, tlsCa, tlsCert, tlsServerName 
 export function readToken(settings: Settings): string {
   let token = settings.token?.trim() ?? '';
   if (settings.tokenFile && !token) {
-    const lines = readText(settings.tokenFile, { secret: true }).split(/[\r\n]/).map((line) => line.trim());
-    token = lines.find((line) => line && !line.startsWith('#')) ?? '';
+    token = firstLine(settings.tokenFile, { secret: true });
     if (!token) throw new SettingsError(`the token file ${settings.tokenFile} is empty`);
   }
   if (/[^ -~]/.test(token)) throw new SettingsError('the token contains an invalid character; copy it again');
@@ -171,7 +175,7 @@ function readProfile(name: string, ownLogin: boolean): Settings {
   const { endpoints, authorities, token, user, server_name: tlsServerName, tls_cert: tlsCert, tls_key: tlsKey } = profile;
   const source = { path: absolute(path), cluster: profile.cluster };
   const replaced = { ...rotatedKeys(dirname(source.path), token), ...parentCredentials(path, ownLogin) };
-  return { endpoints, authorities, token, user, tlsServerName, tlsCert, tlsKey, source, ...replaced };
+  return { endpoints, authorities, token, user, jwtSource: profile.jwt_source, tlsServerName, tlsCert, tlsKey, source, ...replaced };
 }
 
 /** Returns the keys with which `concord cluster rotate-keys` has replaced those in the profile of a member's machine. */
@@ -197,7 +201,7 @@ function parentCredentials(profile: string, ownLogin: boolean): Settings {
   if (caller.login.withheld) {
     throw new SettingsError('the parent command passes on no token or password from its command line; start it with --token-file');
   }
-  return { ...certificate, token: '', user: caller.login.user, tokenFile: caller.login.token_file };
+  return { ...certificate, token: '', user: caller.login.user, tokenFile: caller.login.token_file, jwtSource: caller.login.jwt_source };
 }
 
 function parseObject(text: string, what: string): unknown {
@@ -208,6 +212,10 @@ function parseObject(text: string, what: string): unknown {
     // The message of JSON.parse quotes the text, which can contain a token.
   }
   throw new SettingsError(`invalid ${what}: it is not a JSON object`);
+}
+
+export function firstLine(path: string, options: { secret: boolean }): string {
+  return readText(path, options).split(/[\r\n]/).map((line) => line.trim()).find((line) => line && !line.startsWith('#')) ?? '';
 }
 
 function readText(path: string, { secret = false } = {}): string {

@@ -3,10 +3,11 @@
 import { randomUUID } from 'node:crypto';
 import { AccessError, ClosedError, ConcordError, hasReason, isTemporary, toError, unavailable } from './errors.js';
 import { Connections, type Attempt } from './http.js';
+import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
 import { readToken, reloaded, type Settings } from './settings.js';
 import { Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
-import { delayMs, withQuery, type Request } from './wire.js';
+import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
 
 /** The time without data after which a member counts as paused. It grows if all members are that slow. */
 export const defaultPatienceMs = 2000;
@@ -29,12 +30,17 @@ export class Transport {
   readonly #calls = new Semaphore(maxCalls);
   // Members retain only the latest results of each client ID, so each sequence has one open request at most.
   readonly #sequences: { client: string; last: number }[] = [];
+  readonly #readJWT: ((patienceMs: number) => Promise<string>) | undefined;
+  readonly #logsIn: boolean;
+  #renewal: NodeJS.Timeout | undefined;
   #token: string;
   #login: Promise<void> | undefined;
 
   constructor(settings: Settings, readonly timeoutMs: number, readonly onError: (error: Error) => void) {
     this.#members = new Members(settings);
     this.#token = readToken(settings);
+    this.#readJWT = settings.jwtSource ? jwtSource(settings.jwtSource) : undefined;
+    this.#logsIn = Boolean(settings.user || settings.jwtSource);
     this.connections = new Connections(this.#members);
   }
 
@@ -42,6 +48,7 @@ export class Transport {
     this.closing.abort(new ClosedError('the client is closed'));
     await Promise.all([...this.resources].map((resource) => resource.close()));
     this.#closed.abort(this.closing.signal.reason);
+    clearTimeout(this.#renewal);
     for (const endpoint of this.#members.known) endpoint.closeIdle();
   }
 
@@ -97,14 +104,14 @@ export class Transport {
         await sleep(Math.min(20 * tries, patienceMs / 2, timeoutMs - elapsed()) * (0.5 + Math.random() / 2), signal);
         continue;
       }
-      if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#settings.user) {
+      if (outcomeUnknown && request?.once && lastToken !== this.#token && !this.#logsIn) {
         // Members store the result of a request ID for one token or user, so another token would repeat the write.
         throw unavailable('the token was replaced during the call; the write may or may not have happened', { outcomeUnknown });
       }
       const leastMs = Math.min(patienceMs, timeoutMs / Math.min(3, endpoints.length));
       const attempt = { endpoint, signal, token: '', patienceMs: Math.min(timeoutMs - elapsed(), Math.max(leastMs, elapsed() / 2)) };
       try {
-        if (this.#settings.user) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
+        if (this.#logsIn) await unlessAborted((this.#login ??= this.#logIn(attempt)), signal);
         attempt.token = lastToken = this.#token;
         const result = await run(attempt);
         this.lastSuccess = performance.now();
@@ -139,13 +146,9 @@ export class Transport {
   }
 
   async #logIn({ endpoint, patienceMs }: Attempt): Promise<void> {
-    const { user, password } = this.#settings;
-    const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
-    patienceMs = Math.max(patienceMs, defaultPatienceMs);
+    const attempt = { endpoint, patienceMs: Math.max(patienceMs, defaultPatienceMs), token: '', signal: this.#closed.signal };
     try {
-      const response = await this.connections.open(request, { endpoint, patienceMs, token: '', signal: this.#closed.signal });
-      await response.json(patienceMs);
-      this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
+      await (this.#readJWT ? this.#sendJWT(attempt) : this.#sendPassword(attempt));
     } catch (error) {
       if (hasReason(error, 'AUTH_NOT_ENABLED')) return;
       if (error instanceof ConcordError) error.outcomeUnknown = false; // the request of the caller was not sent
@@ -154,10 +157,38 @@ export class Transport {
     }
   }
 
+  async #sendPassword(attempt: Attempt): Promise<void> {
+    const { user, password } = this.#settings;
+    const request: Request = { method: 'POST', path: '/v1/login', body: { user, password }, headers: { 'Concord-Cookie': 'true' } };
+    const response = await this.connections.open(request, attempt);
+    await response.json(attempt.patienceMs);
+    this.#token = /^concord[^=]*=([^;]*)/m.exec(response.cookies.join('\n'))?.[1] ?? '';
+  }
+
+  /** Logs in, or extends the token of the attempt. An extended token remains the same, so streams continue. */
+  async #sendJWT(attempt: Attempt): Promise<void> {
+    const body = { jwt: await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs)), token: attempt.token };
+    const response = await this.connections.open({ method: 'POST', path: '/v1/login/jwt', body }, attempt);
+    const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>(attempt.patienceMs);
+    this.#token = token;
+    this.#renewAfter(ttlMs / 3, ttlMs);
+  }
+
+  #renewAfter(delay: number, ttlMs: number): void {
+    const { signal } = this.#closed;
+    clearTimeout(this.#renewal);
+    if (signal.aborted) return;
+    this.#renewal = setTimeout(() => {
+      // After a failure, a call reports the cause when the login has expired.
+      this.retry({ signal, timeoutMs: Math.min(ttlMs / 3, 15_000) }, (attempt) => this.#sendJWT(attempt))
+        .catch(() => this.#renewAfter(Math.min(ttlMs / 12, 60_000), ttlMs));
+    }, delay).unref();
+  }
+
   /** Reports whether the next attempt has another token. */
   #replaceToken(rejected: string, error: AccessError): boolean {
-    if (this.#settings.user) {
-      if (error.reason === 'AUTH_FAILED' || (error.code === 'permission_denied' && rejected)) return false;
+    if (this.#logsIn) {
+      if (['AUTH_FAILED', 'LOGIN_REFUSED'].includes(error.reason) || (error.code === 'permission_denied' && rejected)) return false;
       if (this.#token === rejected) [this.#token, this.#login] = ['', undefined];
       return true;
     }

@@ -4,8 +4,8 @@ import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
-import { AccessError, Client, SettingsError } from '../src/index.js';
-import { address, command, keys, open } from './support.js';
+import { AccessError, Client, SettingsError, UnavailableError } from '../src/index.js';
+import { address, command, keys, open, until } from './support.js';
 
 const rootToken = readFileSync(`${keys}/root.token`, 'utf8');
 
@@ -74,4 +74,21 @@ test('the login expires', async ({ name }) => {
   await sleep(3100);
   assert.equal(await client.put(name, ''), (await watch.next()).value?.revision);
   await assert.rejects(open({ user: 'root:wrong' }).get(name), AccessError);
+});
+
+test('JWT sources', async ({ name }) => {
+  const rule = (...args: string[]) => command('issuer', 'rule', ...args);
+  const flags = ['--issuer=test', '--claim=sub=web', '--role=root'];
+  await rule('set', 'web', ...flags, '--ttl=3s');
+  const sources = ['github:concord', 'env:TEST_JWT', `file:${tokenFile(process.env.TEST_JWT ?? '', 'utf16le')}`];
+  const clients = sources.map((jwtSource) => open({ profile: 'test', jwtSource }));
+  for (const client of clients) assert.equal(await client.get(name), undefined);
+  await rule('set', 'later', ...flags);
+  await until(async () => /^later .* 3$/m.test(await rule('ls'))); // renewals without a call
+  await rule('rm', 'web');
+  for (const client of clients) await client.put(name, '');
+  await rule('rm', 'later');
+  for (const client of clients) await assert.rejects(client.get(name), { reason: 'LOGIN_REFUSED' }).finally(() => client.close());
+  await assert.rejects(open({ profile: 'test', jwtSource: `file:${tokenFile('')}`, timeoutMs: 500 }).get(name), UnavailableError);
+  for (const jwtSource of ['kubernetes', 'env:MISSING', 'file:/missing']) assert.throws(() => open({ jwtSource }), SettingsError);
 });

@@ -1,4 +1,4 @@
-// Package authapi implements the routes of Concord's HTTP API for the login of a browser, and those
+// Package authapi implements the routes of Concord's HTTP API for logins and issuers, and those
 // that list users, roles and permissions. Package adminapi has the routes for access tokens.
 package authapi
 
@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/oidc"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,6 +22,13 @@ type Config struct {
 	Identify func(ctx context.Context, token string) (name string, err error)
 	// Revoke ends the validity of a login token.
 	Revoke func(ctx context.Context, token string) error
+
+	// OIDC is nil if the member has no external identities.
+	OIDC *oidc.Service
+	// Exchange is [oidc.Service.Exchange] with a check that authentication is on.
+	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
+	// Admit rejects a login after too many failures from its address. done records its result.
+	Admit func(*httpapi.Request) (done func(right bool), err error)
 }
 
 type api struct{ Config }
@@ -28,14 +36,14 @@ type api struct{ Config }
 // Routes returns the routes of this package.
 func Routes(cfg Config) []httpapi.Route {
 	a := &api{cfg}
-	return []httpapi.Route{
+	return append(a.issuerRoutes(),
 		httpapi.BindWriter(&wire.LogIn, a.logIn),
 		httpapi.BindWriter(&wire.LogOut, a.logOut),
 		httpapi.Bind(&wire.GetSelf, a.self),
 		httpapi.Bind(&wire.ListUsers, a.users),
 		httpapi.Bind(&wire.ListRoles, a.roles),
 		httpapi.BindRequest(&wire.ListReaders, a.readers),
-	}
+	)
 }
 
 func errUnsupported() error {

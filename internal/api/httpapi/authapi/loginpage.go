@@ -5,15 +5,20 @@ import (
 	"sync"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
+	"github.com/concord-kv/concord/internal/api/oidc"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
 )
 
-// LoginPageRoute returns the public route that describes the cluster with this name.
-func LoginPageRoute(cluster string, caps kv.Capabilities) httpapi.Route {
+// LoginPageRoute returns the public route that describes the cluster with this name. external can be nil.
+func LoginPageRoute(cluster string, caps kv.Capabilities, external *oidc.Service) httpapi.Route {
 	passwords := &passwordCache{caps: caps}
 	return httpapi.Bind(&wire.GetLoginPage, func(context.Context, *wire.None) (wire.LoginPage, error) {
-		return wire.LoginPage{Cluster: cluster, Passwords: passwords.exist()}, nil
+		page := wire.LoginPage{Cluster: cluster, Passwords: passwords.exist()}
+		if external != nil {
+			page.Issuers = external.BrowserIssuers()
+		}
+		return page, nil
 	})
 }
 

@@ -1,6 +1,7 @@
 import { html, render } from './lib/preact.js';
 import { followCluster } from './core/session.js';
+import { finishSSO } from './core/sso.js';
 import { App } from './shell/app.js';
 
-followCluster();
+finishSSO().then(followCluster);
 render(html`<${App} />`, document.body);

@@ -31,7 +31,7 @@ interface Status {
   backups?: { destination: string; verified_age_ms: number; upload_age_ms: number; problem: string };
 }
 interface Identity { name: string; authorities?: string }
-interface LoginPage { cluster: string; passwords: boolean }
+interface LoginPage { cluster: string; passwords: boolean; issuers?: string[] }
 interface Alarm { member: string; type: string }
 interface Member {
   id: string; name: string; learner: boolean; client_addrs: string[]; peer_addrs: string[];

@@ -47,8 +47,8 @@ class AsyncClient(Resource):
     Args:
         endpoints: The client addresses of the members, as ``HOST:PORT`` or ``https://HOST:PORT``.
         timeout: The time for which a request is repeated while no member completes it.
-        options: ``profile``; ``token``, ``token_file``, or ``user`` and ``password``; the paths ``tls_ca``, ``tls_cert``
-            and ``tls_key``; ``tls_server_name``.
+        options: ``profile``; ``token``, ``token_file``, ``jwt_source``, or ``user`` and ``password``; the paths ``tls_ca``,
+            ``tls_cert`` and ``tls_key``; ``tls_server_name``.
     """
 
     _test_member: ClassVar[TestMember | None] = None

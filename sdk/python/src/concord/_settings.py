@@ -24,6 +24,7 @@ class Options(TypedDict, total=False):
     profile: StrPath
     token: str
     token_file: StrPath
+    jwt_source: str
     user: str
     password: str
     tls_ca: StrPath
@@ -36,13 +37,14 @@ _VARIABLES = {
     "endpoints": "CONCORD_ENDPOINTS",
     "token": "CONCORD_TOKEN",
     "token_file": "CONCORD_TOKEN_FILE",
+    "jwt_source": "CONCORD_JWT_SOURCE",
     "user": "CONCORD_USER",
     "tls_ca": "CONCORD_CLIENT_TLS_CA",
     "tls_cert": "CONCORD_CLIENT_TLS_CERT",
     "tls_key": "CONCORD_CLIENT_TLS_KEY",
     "tls_server_name": "CONCORD_CLIENT_TLS_SERVER_NAME",
 }
-_NO_LOGIN = {"token": "", "token_file": "", "user": ""}
+_NO_LOGIN = {"token": "", "token_file": "", "jwt_source": "", "user": ""}
 _MAX_FILE_BYTES = 1 << 20
 
 
@@ -67,6 +69,7 @@ class Settings:
     endpoints: str = ""
     token: str = field(default="", repr=False)
     token_file: str = ""
+    jwt_source: str = ""
     user: str = field(default="", repr=False)  # can have the form NAME:PASSWORD
     password: str = field(default="", repr=False)
     authorities: str = ""
@@ -97,8 +100,7 @@ class Settings:
     def read_token(self) -> str:
         token = self.token.strip()
         if self.token_file and not token:
-            lines = map(str.strip, _read_text(self.token_file, secret=True).splitlines())
-            token = next((line for line in lines if line and not line.startswith("#")), "")
+            token = first_line(self.token_file, secret=True)
             if not token:
                 raise SettingsError(f"the token file {self.token_file} is empty")
         if not (token.isascii() and token.isprintable()):
@@ -133,14 +135,17 @@ def resolve(endpoints: str | Sequence[str] | None, options: Options) -> Settings
         raise SettingsError("the endpoints or the name of the profile are empty")
     logins = given.keys() & _NO_LOGIN.keys()
     if len(logins) > 1:
-        raise SettingsError("specify only one of token, token_file and user")
+        raise SettingsError("specify only one of token, token_file, jwt_source and user")
     if profile := given.pop("profile", "") or _default_profile(given):
         base = _read_profile(profile, own_login=bool(logins))
     else:
         base = {name: os.environ.get(variable, "") for name, variable in _VARIABLES.items()}
     values = {"password": os.environ.get("CONCORD_PASSWORD", ""), **base, **(_NO_LOGIN if logins else {}), **given}
     if values["token"] or values["token_file"]:
-        values["user"] = ""
+        values["user"] = values["jwt_source"] = ""
+    elif source := values["jwt_source"]:
+        kind, _, path = source.partition(":")
+        values.update(user="", jwt_source=f"file:{Path(path).absolute()}" if kind == "file" and path else source)
     elif ":" in values["user"]:
         values["user"], values["password"] = values["user"].split(":", 1)
     elif values["user"] and not values["password"]:
@@ -187,7 +192,7 @@ def _read_profile(name: str, *, own_login: bool) -> dict[str, str]:
         profile = json.loads(_read_text(path, secret=True))
         if profile["version"] != 1 or not profile["endpoints"]:
             raise ValueError("it needs the version 1 and at least one endpoint")
-        values = {key: profile.get(key) or "" for key in ("cluster", "token", "user", "authorities", "tls_cert", "tls_key")}
+        values = {key: profile.get(key) or "" for key in ("cluster", "token", "jwt_source", "user", "authorities", "tls_cert", "tls_key")}
         values.update(endpoints=",".join(profile["endpoints"]), tls_server_name=profile.get("server_name", ""), token_file="")
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise SettingsError(f"invalid profile {path}: {error}") from None
@@ -221,6 +226,11 @@ def _parent_credentials(profile: Path, *, own_login: bool) -> dict[str, str]:
             raise SettingsError("the parent command passes on no token or password from its command line; start it with --token-file")
         values |= {key: caller["login"].get(key, "") for key in _NO_LOGIN}
     return values
+
+
+def first_line(path: StrPath, *, secret: bool) -> str:
+    lines = map(str.strip, _read_text(path, secret=secret).splitlines())
+    return next((line for line in lines if line and not line.startswith("#")), "")
 
 
 def _read_text(path: StrPath, *, secret: bool = False) -> str:

@@ -13,12 +13,13 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Self, TypeVar
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 import h11
 
 from ._connection import Connection
 from ._errors import AccessError, ClosedError, ConcordError, SettingsError, from_json, is_temporary, unavailable
+from ._jwt import JWTSource
 from ._members import Members
 from ._resource import Resource, close_after
 from ._settings import Endpoint, Settings
@@ -65,7 +66,10 @@ class Transport:
         self._tls = settings.read_tls() if any(endpoint.tls for endpoint in settings.members()) else None
         self._tls_read_at, self._tls_settings = now(), settings
         self._token = settings.read_token()
-        self._needs_login = bool(settings.user)
+        self._jwt = JWTSource(settings.jwt_source) if settings.jwt_source else None
+        self._renewal: asyncio.TimerHandle | None = None
+        self._renewing: asyncio.Task[None] | None = None
+        self._logs_in = self._needs_login = bool(settings.user or self._jwt)
         self._login_lock = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
         self._idle: dict[Endpoint, list[Connection]] = {}
@@ -92,6 +96,9 @@ class Transport:
             await asyncio.gather(*(resource.close() for resource in self.resources))
         finally:
             self._closed = True
+            for renewal in (self._renewal, self._renewing):
+                if renewal:
+                    renewal.cancel()
             self._members.close()
             _close_all(self._connections)
         await asyncio.sleep(0)  # the loop closes the sockets
@@ -145,7 +152,7 @@ class Transport:
                 tried.clear()
                 await asyncio.sleep(min(0.02 * tries, patience / 2, left) * random.uniform(0.5, 1))
                 continue
-            if unknown and request and request.once and token != self._token and not self._settings.user:
+            if unknown and request and request.once and token != self._token and not self._logs_in:
                 # Members store the result of a request ID for one token or user, so another token would repeat the write.
                 raise unavailable("the token was replaced during the call; the write may or may not have happened", outcome_unknown=True)
             token = self._token
@@ -245,13 +252,11 @@ class Transport:
                 return self._token
             if self._members.failures[endpoint] > failures:
                 raise unavailable("the login of another call has failed")
-            credentials = {"user": self._settings.user, "password": self._settings.password}
-            request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
             try:
-                async with self.exchange(endpoint, request, max(patience, PATIENCE)) as (connection, response):
-                    await self._read_json(connection, response, patience)
-                cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
-                self._token = next(cookies, "").partition(";")[0].partition("=")[2]
+                if self._jwt:
+                    await self._send_jwt(self._jwt, endpoint, patience)
+                else:
+                    await self._send_password(endpoint, patience)
             except ConcordError as error:
                 if error.reason != "AUTH_NOT_ENABLED":
                     error.outcome_unknown = False  # the request of the caller was not sent
@@ -259,13 +264,47 @@ class Transport:
             self._needs_login = False
             return self._token
 
+    async def _send_password(self, endpoint: Endpoint, patience: float) -> None:
+        credentials = {"user": self._settings.user, "password": self._settings.password}
+        request = Request("POST", "/v1/login", body=credentials, headers={"Concord-Cookie": "true"})
+        async with self.exchange(endpoint, request, max(patience, PATIENCE)) as (connection, response):
+            await self._read_json(connection, response, patience)
+        cookies = (value.decode() for name, value in response.headers if name == b"set-cookie" and value.startswith(b"concord"))
+        self._token = next(cookies, "").partition(";")[0].partition("=")[2]
+
+    async def _send_jwt(self, source: JWTSource, endpoint: Endpoint, patience: float) -> None:
+        """Log in, or extend the token. An extended token remains the same, so streams continue."""
+        request = Request("POST", "/v1/login/jwt", body={"jwt": await source.read(max(patience, PATIENCE)), "token": self._token})
+        async with self.exchange(endpoint, request, patience) as (connection, response):
+            login = await self._read_json(connection, response, patience)
+        self._token, ttl = login["token"], login["ttl_ms"] / 1000
+        self._renew_after(ttl / 3, source, ttl)
+
+    def _renew_after(self, seconds: float, source: JWTSource, ttl: float) -> None:
+        owner = ref(self)  # the timer must not retain a client that was never closed
+
+        def start() -> None:
+            if (transport := owner()) and not transport._closed:
+                transport._renewing = asyncio.ensure_future(transport._renew(source, ttl))
+
+        if self._renewal:
+            self._renewal.cancel()
+        self._renewal = asyncio.get_running_loop().call_later(seconds, start)
+
+    async def _renew(self, source: JWTSource, ttl: float) -> None:
+        try:
+            await self.retry(partial(self._send_jwt, source), timeout=min(ttl / 3, 15))
+        except ConcordError as error:
+            log.debug("the login is not renewed: %s", error)  # a call after its expiry raises the cause
+            self._renew_after(min(ttl / 12, 60), source, ttl)
+
     def _replace_token(self, rejected: str, error: AccessError) -> bool:
         """Report whether the next attempt has another token."""
-        if not self._settings.user:
+        if not self._logs_in:
             with suppress(SettingsError):
                 self._token = self._settings.reloaded().read_token()
             return self._token != rejected
-        if error.reason == "AUTH_FAILED" or (error.code == "permission_denied" and rejected):
+        if error.reason in ("AUTH_FAILED", "LOGIN_REFUSED") or (error.code == "permission_denied" and rejected):
             return False
         if self._token == rejected:
             self._token, self._needs_login = "", True

@@ -11,6 +11,9 @@ import { Brand } from './brand.js';
 import { LoginDialog } from './login.js';
 import { views } from './views.js';
 
+/** Returns the email address of an external identity, or else the whole name. @param {string} name */
+const shortName = (name) => /^oidc:\S+ <(\S+)>$/.exec(name)?.[1] ?? name;
+
 function Health() {
   const [cluster, error] = [useStore(status), useStore(outage)];
   if (!cluster) return null;
@@ -32,7 +35,7 @@ export function Sidebar() {
         <${Health} />
         <div class="side-user">
           ${caller?.auth_enabled
-            ? html`<a class="grow cut" href=${link('permissions', { tab: 'self' })} title=${caller.name}>${caller.name}</a>`
+            ? html`<a class="grow cut" href=${link('permissions', { tab: 'self' })} title=${caller.name}>${shortName(caller.name)}</a>`
             : html`<a class="grow no-auth" href=${link('permissions')}><${Icon} name="warn" />No login</a>`}
           <a class="icon-button" href=${urlOf('openapi.yaml')} aria-label="HTTP API" title="HTTP API"><${Icon} name="code" /></a>
           <button class="icon-button" aria-label=${otherMode} title=${otherMode} onClick=${toggleTheme}><${Icon} name="theme" /></button>

@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/setup/jwtsource"
+	"github.com/concord-kv/concord/kv"
+)
+
+// jwtLogin is the part of a session for [Config.JWTSource].
+type jwtLogin struct {
+	ctx     context.Context // of the client
+	source  jwtsource.Source
+	remote  bool // the source is GitHub
+	reading singleflight.Group
+	// The result of the last read. Only the function in reading uses these fields.
+	jwt    string
+	err    error
+	readAt time.Time
+	// ttls receives the TTL of a new login.
+	ttls chan time.Duration
+}
+
+// read returns the current JWT. Calls share a response of GitHub for a second, so that their retries do not flood it.
+func (j *jwtLogin) read(ctx context.Context) (string, error) {
+	done := j.reading.DoChan("", func() (any, error) {
+		if !j.remote || time.Since(j.readAt) > time.Second {
+			j.jwt, j.err = j.source(j.ctx)
+			j.readAt = time.Now()
+		}
+		return j.jwt, j.err
+	})
+	select {
+	case result := <-done:
+		return result.Val.(string), result.Err
+	case <-ctx.Done():
+		return "", errors.New("the JWT source has not responded in time")
+	}
+}
+
+// exchange sends the current JWT to e, and extends or replaces the token in had. Only a refusal of the JWT and an old member are
+// permanent errors, so that no caller takes an outage for the loss of its access.
+func (s *session) exchange(ctx context.Context, e *endpoint, had *map[string]string, extend bool) error {
+	var request wire.JWTLogin
+	var login wire.ExternalLogin
+	if extend {
+		request.Token = (*had)[rpctypes.TokenFieldNameGRPC]
+	}
+	var err error
+	if request.JWT, err = s.jwt.read(ctx); err == nil {
+		body, _ := json.Marshal(request) // the type is valid
+		if body, _, err = e.callHTTP(context.WithValue(ctx, anonymousKey{}, true), http.MethodPost, wire.ExchangeJWT.Path, body); err == nil {
+			err = json.Unmarshal(body, &login)
+		}
+		err = sinceVersion(err, "0.4.0")
+	}
+	switch {
+	case errors.Is(err, kv.ErrAuthNotEnabled):
+		s.setToken("")
+		return nil
+	case errors.Is(err, kv.ErrLoginRefused), errors.Is(err, kv.ErrRequestTooLarge), kv.CodeOf(err) == kv.Unsupported && had == nil:
+		return err
+	case err != nil:
+		return e.loginFailure(err)
+	case login.Token != request.Token:
+		s.metadata.CompareAndSwap(had, &map[string]string{rpctypes.TokenFieldNameGRPC: login.Token})
+	}
+	select {
+	case s.jwt.ttls <- time.Duration(login.TTLMillis) * time.Millisecond:
+	default:
+	}
+	return nil
+}
+
+// renewLogin extends the token after each third of its TTL, until the client is closed. The token remains the same, so streams
+// and request IDs stay valid. If all renewals fail, the next call after the expiry logs in, and reports the cause.
+func (c *Client) renewLogin() {
+	var ttl time.Duration
+	for due := (<-chan time.Time)(nil); ; {
+		select {
+		case <-c.ctx.Done():
+			return
+		case ttl = <-c.session.jwt.ttls:
+			due = time.After(ttl / 3)
+		case <-due:
+			for e := range c.responsiveFirst(c.ctx) {
+				ctx, cancel := context.WithTimeout(c.ctx, min(max(ttl/6, time.Second), 15*time.Second))
+				err := c.session.exchange(ctx, e, c.session.current(), true)
+				cancel()
+				if kv.CodeOf(err) != kv.Unavailable {
+					break
+				}
+			}
+			due = time.After(min(ttl/12, time.Minute)) // a success replaces this time
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// A member sends an issuer at most this many codes per second, and at once.
+const redemptionRate, redemptionBurst = 10, 50
+
+// Attempt is one login with the authorization code flow. Only the client stores it, so any member can finish the login.
+type Attempt struct {
+	Issuer, RedirectURI string
+	// Verifier is the secret of PKCE (RFC 7636).
+	Verifier string
+}
+
+// derive returns the state or the nonce. Both depend on the secret, so the response to another attempt does not fit.
+func (a *Attempt) derive(purpose string) string {
+	mac := hmac.New(sha256.New, []byte(a.Verifier))
+	fmt.Fprintf(mac, "%q %q %q", purpose, a.Issuer, a.RedirectURI)
+	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+}
+
+// BrowserIssuers returns the names of the issuers for people.
+func (s *Service) BrowserIssuers() (names []string) {
+	for _, i := range s.store.Issuers() {
+		if i.Browser {
+			names = append(names, i.Name)
+		}
+	}
+	return names
+}
+
+// configure finds the issuer of an attempt. Without a name, it selects the only one.
+func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *oauth2.Config, error) {
+	issuers = slices.DeleteFunc(issuers, func(i trust.Issuer) bool { return !i.Browser || a.Issuer != "" && a.Issuer != i.Name })
+	if len(issuers) != 1 {
+		if names := s.BrowserIssuers(); names != nil {
+			return trust.Issuer{}, nil, kv.Errorf(kv.InvalidArgument, "select one of these issuers: %s", strings.Join(names, ", "))
+		}
+		return trust.Issuer{}, nil, kv.Errorf(kv.FailedPrecondition, "the cluster has no issuer for a login with a browser")
+	}
+	i := issuers[0]
+	a.Issuer = i.Name
+	return i, &oauth2.Config{
+		ClientID: i.Audience, RedirectURL: a.RedirectURI, Endpoint: oauth2.Endpoint{AuthURL: i.AuthURL, TokenURL: i.TokenURL},
+		Scopes: append([]string{gooidc.ScopeOpenID, "email"}, strings.Fields(i.Scopes)...),
+	}, nil
+}
+
+// Start completes a new attempt. It returns the address for the browser, and the state with which the browser returns.
+func (s *Service) Start(ctx context.Context, a *Attempt) (address, state string, err error) {
+	issuers, _, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
+	if err != nil {
+		return "", "", err
+	}
+	_, config, err := s.configure(a, issuers)
+	if err != nil {
+		return "", "", err
+	}
+	a.Verifier = oauth2.GenerateVerifier()
+	state = a.derive("state")
+	return config.AuthCodeURL(state, oauth2.S256ChallengeOption(a.Verifier), gooidc.Nonce(a.derive("nonce"))), state, nil
+}
+
+// Finish returns a login for the query with which the browser has returned.
+func (s *Service) Finish(ctx context.Context, a Attempt, query string) (none Login, _ error) {
+	issuers, rules, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
+	if err != nil {
+		return none, err
+	}
+	i, config, err := s.configure(&a, issuers)
+	response, _ := url.ParseQuery(strings.TrimPrefix(query, "?")) // damaged parameters count as missing
+	switch {
+	case err != nil:
+		return none, err
+	case response.Get("state") != a.derive("state"):
+		return none, refuse("the response has the state of another login")
+	case response.Has("iss") && response.Get("iss") != i.URL: // RFC 9207
+		return none, refuse("the response is from another issuer")
+	case response.Get("code") == "":
+		return none, issuerError(response.Get("error"), response.Get("error_description"))
+	}
+	text, err := s.redeem(ctx, i, config, response.Get("code"), a.Verifier)
+	if err != nil {
+		return none, err
+	}
+	id, err := s.verify(ctx, []trust.Issuer{i}, text)
+	switch {
+	case err != nil:
+		return none, err
+	case id.claims.first("nonce") != a.derive("nonce"):
+		return none, refuse("the JWT has the nonce of another login")
+	case cmp.Or(id.claims.first("azp"), i.Audience) != i.Audience:
+		return none, refuse("the JWT was issued to another client")
+	}
+	return s.logIn(ctx, id, rules, "")
+}
+
+// redeem exchanges a code for an ID token.
+func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Config, code, verifier string) (string, error) {
+	s.mu.Lock()
+	permitted := s.contactOf(i).redemptions.Allow()
+	s.mu.Unlock()
+	if !permitted {
+		return "", kv.Errorf(kv.Unavailable, "too many logins with a browser; try again")
+	}
+	client, secret, err := s.clientFor(&i)
+	if config.ClientSecret = secret; secret == "" {
+		config.Endpoint.AuthStyle = oauth2.AuthStyleInParams
+	}
+	var token *oauth2.Token
+	if err == nil {
+		token, err = config.Exchange(gooidc.ClientContext(ctx, client), code, oauth2.VerifierOption(verifier))
+	}
+	if e, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		if status := e.Response.StatusCode; e.ErrorCode != "" && status < http.StatusTooManyRequests {
+			return "", issuerError(e.ErrorCode, e.ErrorDescription)
+		}
+		err = fmt.Errorf("status %d", e.Response.StatusCode) // the body can repeat the secret
+	}
+	if err != nil {
+		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
+		return "", kv.Errorf(kv.Unavailable, "the issuer %s is unreachable; the log of the member has the cause", i.Name)
+	}
+	text, _ := token.Extra("id_token").(string)
+	if text == "" {
+		return "", refuse("the response of the issuer has no ID token")
+	}
+	return text, nil
+}
+
+// issuerError converts an error of RFC 6749, sections 4.1.2.1 and 5.2.
+func issuerError(code, description string) error {
+	text := fmt.Sprintf("the issuer reports %.50q: %.300q", code, description)
+	switch code {
+	case "server_error", "temporarily_unavailable":
+		return kv.Errorf(kv.Unavailable, "%s", text)
+	case "invalid_client":
+		text += "; check the client secret in the directory issuer-secrets-dir of each member"
+	}
+	return refuse("%s", text)
+}

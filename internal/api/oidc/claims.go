@@ -1,0 +1,175 @@
+package oidc
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// claims is the payload of a JWT, or an object in it.
+type claims map[string]any
+
+func parseClaims(payload []byte) (c claims, err error) {
+	d := json.NewDecoder(bytes.NewReader(payload))
+	d.UseNumber() // an ID can exceed the precision of a float
+	err = d.Decode(&c)
+	if _, stated := c["email_verified"]; stated && c.first("email_verified") != "true" { // anybody could have entered the address
+		delete(c, "email")
+	}
+	return c, err
+}
+
+// values returns the text of a claim, or the texts in a list. A dot also separates the name of an object from that of its field.
+func (c claims) values(name string) (texts []string) {
+	list, isList := c[name].([]any)
+	if !isList {
+		list = []any{c[name]}
+	}
+	for _, v := range list {
+		switch v.(type) {
+		case string, bool, json.Number:
+			if v != "" {
+				texts = append(texts, fmt.Sprint(v))
+			}
+		}
+	}
+	for at := range name {
+		if name[at] != '.' {
+			continue
+		}
+		if inner, ok := c[name[:at]].(map[string]any); ok { // it takes precedence over a claim that only imitates its path
+			return claims(inner).values(name[at+1:])
+		}
+	}
+	return texts
+}
+
+func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
+
+// name returns the name of the caller, with the pod of Kubernetes, the run of GitHub Actions or the job of GitLab CI.
+func (c claims) name(issuer, subject string) string {
+	for _, instance := range [...][2]string{{"pod", "kubernetes.io.pod.name"}, {"run", "run_id"}, {"job", "job_id"}} {
+		if value := c.first(instance[1]); value != "" {
+			return trust.Name(issuer, subject, c.first("email"), instance[0], value)
+		}
+	}
+	return trust.Name(issuer, subject, c.first("email"), "", "")
+}
+
+// fails reports whether no value of the claim in a condition matches its pattern. A missing claim therefore always fails.
+func (c claims) fails(condition string) bool {
+	name, pattern, _ := strings.Cut(condition, "=")
+	return !slices.ContainsFunc(c.values(name), func(value string) bool { return matches(pattern, value) })
+}
+
+// matches compares a whole value with a pattern, in which * stands for any text.
+func matches(pattern, value string) bool {
+	literal, pattern, more := strings.Cut(pattern, "*")
+	value, ok := strings.CutPrefix(value, literal)
+	for ok && more {
+		if literal, pattern, more = strings.Cut(pattern, "*"); !more {
+			return strings.HasSuffix(value, literal)
+		}
+		_, value, ok = strings.Cut(value, literal)
+	}
+	return ok && value == ""
+}
+
+// describe says what the JWT contains for the claim in a condition.
+func (c claims) describe(condition string) string {
+	name, _, _ := strings.Cut(condition, "=")
+	switch values := c.values(name); {
+	case values != nil:
+		return fmt.Sprintf("%s is %.300q", name, strings.Join(values, ", "))
+	case c.first("_claim_names."+name) != "":
+		return name + " is missing, because the issuer omits a list that is too long"
+	case name == "email":
+		return "email is missing or not verified"
+	}
+	return name + " is missing"
+}
+
+// match returns the serials of the rules that match, and the shortest of their TTLs.
+func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Duration) {
+	ttl = trust.MaxTTL
+	for _, r := range rules {
+		if r.Issuer == id.issuer.Name && !slices.ContainsFunc(r.Claims, id.claims.fails) {
+			serials, ttl = append(serials, r.Serial), min(ttl, r.TTL)
+		}
+	}
+	return serials, ttl
+}
+
+// noRule tells a caller those of its own claims that the rules examine. An administrator never sees the JWT of a browser.
+func (id *identity) noRule(rules []*trust.Rule) error {
+	const maxParts = 8
+	parts := []string{"no rule matches " + id.name}
+	var described []string
+	for _, r := range rules {
+		for _, condition := range r.Claims {
+			if name, _, _ := strings.Cut(condition, "="); r.Issuer == id.issuer.Name && len(parts) < maxParts && !slices.Contains(described, name) {
+				parts, described = append(parts, id.claims.describe(name)), append(described, name)
+			}
+		}
+	}
+	return refuse("%s", strings.Join(parts, "; "))
+}
+
+func (id *identity) explain(rules []*trust.Rule) (lines []string) {
+	if id.issuer.Browser {
+		lines = append(lines, "issuer "+id.issuer.Name+": accepts this JWT only at the end of a login with a browser")
+	}
+	for _, r := range rules {
+		if r.Issuer != id.issuer.Name {
+			continue
+		}
+		result := "matches, and grants " + cmp.Or(strings.Join(r.Roles, ", "), "no role")
+		if at := slices.IndexFunc(r.Claims, id.claims.fails); at >= 0 {
+			result = "needs " + r.Claims[at] + ", but " + id.claims.describe(r.Claims[at])
+		}
+		lines = append(lines, "rule "+r.Name+": "+result)
+	}
+	return lines
+}
+
+// ownerClaims lists issuers that sign for everybody, with the claims that only one customer can have. Names are not among them,
+// because others can register a name that has become free.
+var ownerClaims = map[string][]string{
+	"https://token.actions.githubusercontent.com": {"repository_id", "repository_owner_id", "enterprise_id"},
+	"https://gitlab.com":                          {"project_id", "namespace_id"},
+	"https://accounts.google.com":                 {"hd", "sub", "email"},
+}
+
+// checkConditions returns an error unless the conditions exclude somebody.
+func checkConditions(conditions []string, issuer *trust.Issuer) error {
+	owners, selects := ownerClaims[issuer.URL], false
+	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") { // the JWT of a person has no project
+		owners = []string{"sub", "email", "groups_direct"}
+	}
+	for _, condition := range conditions {
+		name, pattern, _ := strings.Cut(condition, "=")
+		if name == "" || pattern == "" || strings.ContainsAny(name[len(name)-1:], " !<>~") || strings.ContainsAny(pattern[:1], ` ="'~`) {
+			return kv.Errorf(kv.InvalidArgument, "invalid condition %q: write CLAIM=PATTERN, without quotes or other operators", condition)
+		}
+		if owners != nil {
+			selects = selects || slices.Contains(owners, name) && !strings.Contains(pattern, "*")
+		} else {
+			selects = selects || name != "iss" && name != "aud" && strings.Trim(pattern, "*") != ""
+		}
+	}
+	switch {
+	case selects:
+		return nil
+	case owners != nil:
+		return kv.Errorf(kv.InvalidArgument, "everybody can get a JWT from %s, so a rule needs an exact value for one of these claims: %s",
+			issuer.URL, strings.Join(owners, ", "))
+	}
+	return kv.Errorf(kv.InvalidArgument, "the conditions can match every JWT of the issuer; add one for a subject, a group or a namespace")
+}

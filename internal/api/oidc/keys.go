@@ -1,0 +1,212 @@
+package oidc
+
+import (
+	"context"
+	"crypto/rsa"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"golang.org/x/time/rate"
+
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// A member requests the keys of an issuer after refreshInterval, after a failure every retryInterval, and for JWTs with an
+	// unknown key at most once per minInterval.
+	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
+	// recoveryTime is the time that workloads get for a new JWT after an outage of the issuer.
+	recoveryTime = 2 * time.Minute
+
+	maxKeys, minRSABits = 100, 2048
+)
+
+// contact is what this member knows about an issuer. Service.mu guards its fields.
+type contact struct {
+	issuer trust.Issuer
+	keys   []jose.JSONWebKey // issuer.Keys, decoded
+	// next has not sent its request yet, or is nil. last is the newest fetch.
+	next, last          *fetch
+	fetchedAt, failedAt time.Time
+	problem             error // of the last finished fetch
+	current             bool  // the cluster has stored the result of that fetch
+	redemptions         *rate.Limiter
+}
+
+// fetch is one request for keys. keys is set before done is closed, and is nil after a failure.
+type fetch struct {
+	done chan struct{}
+	keys []jose.JSONWebKey
+}
+
+// wait reports whether the keys have arrived.
+func (f *fetch) wait(ctx context.Context) bool {
+	select {
+	case <-f.done:
+		return f.keys != nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// contactOf needs s.mu.
+func (s *Service) contactOf(i trust.Issuer) *contact {
+	c := s.contacts[i.Name]
+	if c == nil || !c.issuer.SameAs(i) {
+		c = &contact{redemptions: rate.NewLimiter(redemptionRate, redemptionBurst)}
+		s.contacts[i.Name] = c
+	}
+	if c.issuer != i {
+		c.issuer = i
+		c.keys, _, _ = parseKeys([]byte(i.Keys)) // without keys, each login requests new ones
+	}
+	return c
+}
+
+func (s *Service) storedKeys(i trust.Issuer) []jose.JSONWebKey {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.contactOf(i).keys
+}
+
+// nextFetch returns a fetch whose request starts after this call. It therefore finds each key that has signed a JWT by now.
+func (s *Service) nextFetch(i trust.Issuer) *fetch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.contactOf(i)
+	if c.next != nil {
+		return c.next
+	}
+	f, previous, pause := &fetch{done: make(chan struct{})}, c.last, time.Until(c.fetchedAt.Add(minInterval))
+	if s.ctx.Err() != nil {
+		close(f.done)
+		return f
+	}
+	c.next, c.last = f, f
+	s.running.Go(func() {
+		defer close(f.done)
+		if retry.Sleep(s.ctx, pause) && previous != nil {
+			previous.wait(s.ctx)
+		}
+		f.keys = s.refresh(c)
+	})
+	return f
+}
+
+// refresh requests the keys, and stores them in the cluster if they have changed.
+func (s *Service) refresh(c *contact) []jose.JSONWebKey {
+	s.mu.Lock()
+	c.next, c.fetchedAt = nil, time.Now()
+	old := c.issuer
+	s.mu.Unlock()
+	issuers := s.store.Issuers() // with the current version
+	at := slices.IndexFunc(issuers, old.SameAs)
+	if at < 0 {
+		return nil
+	}
+	i := issuers[at]
+	keys, err := s.readKeys(s.ctx, &i)
+	var notStored error
+	if err == nil && i.Keys != issuers[at].Keys {
+		ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
+		defer cancel()
+		notStored = s.store.SetKeys(ctx, i) // fails if another member was faster
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && c.problem == nil && s.ctx.Err() == nil {
+		s.log.Warn("cannot read the keys of an issuer; logins use the stored keys", "issuer", i.Name, "error", err)
+	}
+	if c.problem, c.current = err, err == nil && notStored == nil; err != nil {
+		c.failedAt = time.Now()
+	}
+	return keys
+}
+
+// recentlyFailed reports whether an issuer is unreachable, or was so within recoveryTime.
+func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
+	s.mu.Lock()
+	failedAt := s.contactOf(i).failedAt
+	s.mu.Unlock()
+	return time.Since(failedAt) < recoveryTime || !s.nextFetch(i).wait(ctx)
+}
+
+// Run keeps the stored keys current until ctx ends. The cluster thus has a new key before its use, and drops a withdrawn one.
+func (s *Service) Run(ctx context.Context) {
+	for pause := minInterval; retry.Sleep(ctx, pause); pause = retryInterval {
+		issuers := s.store.Issuers()
+		s.mu.Lock()
+		maps.DeleteFunc(s.contacts, func(_ string, c *contact) bool { return !slices.ContainsFunc(issuers, c.issuer.SameAs) })
+		due := slices.DeleteFunc(issuers, func(i trust.Issuer) bool {
+			c := s.contactOf(i)
+			return c.current && time.Since(c.fetchedAt) < refreshInterval-2*retryInterval
+		})
+		s.mu.Unlock()
+		for _, i := range due {
+			s.nextFetch(i)
+		}
+	}
+	s.mu.Lock() // no fetch starts afterwards
+	s.stop()
+	s.mu.Unlock()
+	s.running.Wait()
+}
+
+// Status returns the number of stored keys of an issuer, and the error of this member's last request for them.
+func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.contactOf(i)
+	return len(c.keys), c.problem
+}
+
+// Findings returns a finding for each issuer that this member cannot reach.
+func (s *Service) Findings(member string) (found []kv.Finding) {
+	for _, i := range s.store.Issuers() {
+		if _, problem := s.Status(i); problem != nil {
+			found = append(found, kv.Finding{
+				Kind: "issuer", Subject: i.Name + " at " + member,
+				Problem: fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
+				Next:    "check the issuer and the way to it; until then, logins use the stored keys",
+			})
+		}
+	}
+	return found
+}
+
+// parseKeys returns the public signing keys in a JSON Web Key Set, and a set with only these, in a fixed order. It ignores
+// keys of unknown types, as RFC 7517 advises in section 5.
+func parseKeys(data []byte) (keys []jose.JSONWebKey, stored string, err error) {
+	var set struct{ Keys []json.RawMessage }
+	if json.Unmarshal(data, &set) != nil {
+		return nil, "", errors.New("the response is not a JSON Web Key Set")
+	}
+	var texts []string
+	for _, raw := range set.Keys {
+		var k jose.JSONWebKey
+		if k.UnmarshalJSON(raw) != nil || !k.IsPublic() || k.Use != "" && k.Use != "sig" {
+			continue
+		}
+		if r, ok := k.Key.(*rsa.PublicKey); ok && r.N.BitLen() < minRSABits {
+			continue
+		}
+		k = jose.JSONWebKey{Key: k.Key, KeyID: k.KeyID, Algorithm: k.Algorithm}
+		if text, err := k.MarshalJSON(); err == nil {
+			keys, texts = append(keys, k), append(texts, string(text))
+		}
+	}
+	slices.Sort(texts)
+	if stored = `{"keys":[` + strings.Join(texts, ",") + "]}"; len(keys) == 0 || len(keys) > maxKeys || len(stored) > trust.MaxKeyBytes {
+		return nil, "", fmt.Errorf("the response has %d usable signing keys, but must have 1 to %d, with at most %d KiB; RSA needs %d bits",
+			len(keys), maxKeys, trust.MaxKeyBytes>>10, minRSABits)
+	}
+	return keys, stored, nil
+}

@@ -1,0 +1,182 @@
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/text/textfile"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// requestTimeout is below the default timeout of a command, so that the caller learns the cause.
+	requestTimeout   = 4 * time.Second
+	maxResponseBytes = 256 << 10
+
+	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount/"
+)
+
+// SetIssuer reads the endpoints and the keys of an issuer, and stores it. Later requests go only to the stored addresses.
+func (s *Service) SetIssuer(ctx context.Context, name string, settings trust.IssuerSettings) error {
+	return s.store.SetIssuer(ctx, func() (trust.Issuer, error) {
+		i := trust.Issuer{Name: name, IssuerSettings: settings}
+		switch err := i.Check(); {
+		case err != nil:
+			return i, err
+		case i.Kubernetes == (i.URL != ""), i.Kubernetes && (i.Browser || i.KeysURL+i.CA != ""):
+			return i, kv.Errorf(kv.InvalidArgument, "specify either the URL of the issuer, or only Kubernetes and an audience")
+		}
+		err := s.discover(ctx, &i)
+		if err == nil {
+			_, err = s.readKeys(ctx, &i)
+		}
+		if err != nil {
+			return i, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot use the issuer: %v; nothing was changed", err),
+				"check the URL, the certificate authority, and that the members can connect to the issuer")
+		}
+		return i, nil
+	})
+}
+
+// discover completes the addresses of an issuer.
+func (s *Service) discover(ctx context.Context, i *trust.Issuer) error {
+	if i.KeysURL != "" && !i.Browser {
+		return nil
+	}
+	base := strings.TrimSuffix(i.URL, "/")
+	if i.Kubernetes {
+		base = kubernetesAPI()
+	}
+	data, err := s.get(ctx, i, base+"/.well-known/openid-configuration")
+	if err != nil {
+		return err
+	}
+	var found gooidc.ProviderConfig
+	switch {
+	case json.Unmarshal(data, &found) != nil || found.IssuerURL == "":
+		return errors.New("the response is not an OpenID Connect discovery document")
+	case i.Kubernetes:
+		i.URL = found.IssuerURL
+		return nil
+	case found.IssuerURL != i.URL:
+		return fmt.Errorf("it calls itself %.200q, and the URL must be exactly that", found.IssuerURL)
+	}
+	// A remote issuer must not direct the member to a service of its own machine.
+	local := strings.HasPrefix(i.URL, "http://")
+	if i.KeysURL == "" {
+		i.KeysURL, err = found.JWKSURL, checkURL(found.JWKSURL, local)
+	}
+	if i.Browser {
+		i.AuthURL, i.TokenURL = found.AuthURL, found.TokenURL
+		err = cmp.Or(err, checkURL(i.AuthURL, local), checkURL(i.TokenURL, local))
+	}
+	return err
+}
+
+func kubernetesAPI() string {
+	return "https://" + net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
+}
+
+// checkURL accepts https, and with local also http to this machine.
+func checkURL(text string, local bool) error {
+	u, err := url.Parse(text)
+	switch {
+	case err != nil || u.User != nil:
+		return errors.New("an address is invalid, or contains a user name")
+	case u.Scheme == "https" && u.Hostname() != "":
+		return nil
+	case u.Scheme == "http" && local && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()):
+		return nil
+	}
+	return fmt.Errorf("the address %.200q must start with https://", text)
+}
+
+// readKeys requests the keys of an issuer, and sets i.Keys.
+func (s *Service) readKeys(ctx context.Context, i *trust.Issuer) (keys []jose.JSONWebKey, err error) {
+	data, err := s.get(ctx, i, cmp.Or(i.KeysURL, kubernetesAPI()+"/openid/v1/jwks"))
+	if err == nil {
+		keys, i.Keys, err = parseKeys(data)
+	}
+	return keys, err
+}
+
+func (s *Service) get(ctx context.Context, i *trust.Issuer, address string) ([]byte, error) {
+	client, secret, err := s.clientFor(i)
+	if err := cmp.Or(err, checkURL(address, true)); err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return nil, err
+	}
+	if secret != "" && !i.Browser {
+		request.Header.Set("Authorization", "Bearer "+secret)
+	}
+	request.Header.Set("Cache-Control", "no-cache")
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s has responded with %d %s", address, response.StatusCode, http.StatusText(response.StatusCode))
+	}
+	data, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
+	if len(data) > maxResponseBytes {
+		return nil, fmt.Errorf("the response of %s is larger than %d KiB", address, maxResponseBytes>>10)
+	}
+	return data, err
+}
+
+// clientFor returns a client for one request to an issuer, and the secret of this member for that issuer, if any.
+func (s *Service) clientFor(i *trust.Issuer) (_ *http.Client, secret string, err error) {
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: new(tls.Config), TLSHandshakeTimeout: requestTimeout,
+		DialContext: (&net.Dialer{Timeout: requestTimeout}).DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+	}
+	authorities := i.CA
+	if i.Kubernetes {
+		transport.Proxy = nil
+		if authorities, err = readText(serviceAccountDir + "ca.crt"); err == nil {
+			secret, err = readText(serviceAccountDir + "token")
+		}
+		if err != nil {
+			err = fmt.Errorf("its pod has no service account token, which the Helm value automountServiceAccountToken adds: %w", err)
+		}
+	} else if s.secretsDir != "" {
+		if secret, err = readText(filepath.Join(s.secretsDir, i.Name)); errors.Is(err, fs.ErrNotExist) {
+			err = nil
+		}
+	}
+	if authorities != "" {
+		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
+		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(authorities)) {
+			err = errors.New("the certificate authority is not in the PEM format")
+		}
+	}
+	noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: noRedirects}, secret, err
+}
+
+func readText(path string) (string, error) {
+	data, err := os.ReadFile(path)
+	return strings.TrimSpace(textfile.Decode(data)), err
+}

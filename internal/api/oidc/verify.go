@@ -1,0 +1,120 @@
+package oidc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// algorithms are asymmetric, so that nobody can sign with the stored keys.
+var algorithms = []jose.SignatureAlgorithm{
+	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
+}
+
+// identity is the content of a verified JWT.
+type identity struct {
+	issuer trust.Issuer
+	name   string
+	claims claims
+}
+
+// verify checks the issuer, the audience, the signature and the times of a JWT. Its errors are for anonymous callers, so they
+// contain nothing of the settings.
+func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text string) (*identity, error) {
+	if len(text) > trust.MaxJWTBytes {
+		return nil, refuse("the JWT has %d bytes, and the limit is %d", len(text), trust.MaxJWTBytes)
+	}
+	token, standard, all, err := parse(text)
+	if wrong, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
+		return nil, refuse("the JWT has the algorithm %.20q, which is not one of %v", wrong.Got, algorithms)
+	} else if err != nil {
+		return nil, refuse("the text is not a complete, signed JWT")
+	}
+	candidates := slices.DeleteFunc(slices.Clone(issuers), func(i trust.Issuer) bool {
+		return i.URL != standard.Issuer || !standard.Audience.Contains(i.Audience)
+	})
+	if len(candidates) == 0 {
+		return nil, refuse("no issuer for this kind of login has the URL %.200q and the audience %.200q",
+			standard.Issuer, strings.Join(standard.Audience, " or "))
+	}
+	issuer, err := s.findSigner(ctx, candidates, token)
+	if err != nil {
+		return nil, err
+	}
+	id := &identity{issuer, all.name(issuer.Name, standard.Subject), all}
+	now := time.Now()
+	switch err := standard.Validate(jwt.Expected{Time: now}); {
+	case standard.Subject == "" || standard.Expiry == nil:
+		return nil, refuse("the JWT lacks the claim sub or exp")
+	case len(id.name) > kv.MaxAuthName:
+		return nil, refuse("the name in the JWT is longer than %d bytes", kv.MaxAuthName)
+	case errors.Is(err, jwt.ErrExpired) && s.recentlyFailed(ctx, issuer): // the caller could not get a new JWT
+		return nil, kv.Errorf(kv.Unavailable, "the JWT has expired, and the issuer %s is or was just unreachable", issuer.Name)
+	case errors.Is(err, jwt.ErrExpired):
+		return nil, refuse("the JWT expired at %s, and the clock of the member shows %s", utc(standard.Expiry.Time()), utc(now))
+	case err != nil:
+		return nil, refuse("the JWT is not valid yet; the clock of the member shows %s", utc(now))
+	}
+	return id, nil
+}
+
+func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// parse decodes a JWT without a check of its signature.
+func parse(text string) (token *jwt.JSONWebToken, standard jwt.Claims, all claims, err error) {
+	if token, err = jwt.ParseSigned(text, algorithms); err != nil {
+		return nil, standard, nil, err
+	}
+	var payload json.RawMessage
+	if err := token.UnsafeClaimsWithoutVerification(&standard, &payload); err != nil {
+		return nil, standard, nil, err
+	}
+	all, err = parseClaims(payload)
+	return token, standard, all, err
+}
+
+// findSigner returns the issuer whose key has signed the token. Several Kubernetes clusters can have the same URL.
+func (s *Service) findSigner(ctx context.Context, candidates []trust.Issuer, token *jwt.JSONWebToken) (none trust.Issuer, failure error) {
+	for _, i := range candidates {
+		if signedBy(token, s.storedKeys(i)) {
+			return i, nil
+		}
+	}
+	fetches := make([]*fetch, len(candidates))
+	for n, i := range candidates {
+		fetches[n] = s.nextFetch(i)
+	}
+	failure = refuse("the signature of the JWT matches no key of its issuer")
+	for n, f := range fetches {
+		if !f.wait(ctx) {
+			failure = kv.Errorf(kv.Unavailable, "no stored key verifies the JWT, and the issuer %s is unreachable", candidates[n].Name)
+		} else if signedBy(token, f.keys) {
+			return candidates[n], nil
+		}
+	}
+	return none, failure
+}
+
+func signedBy(token *jwt.JSONWebToken, keys []jose.JSONWebKey) bool {
+	header := token.Headers[0]
+	fits := func(a, b string) bool { return a == b || a == "" || b == "" }
+	return slices.ContainsFunc(keys, func(k jose.JSONWebKey) bool {
+		return fits(k.KeyID, header.KeyID) && fits(k.Algorithm, header.Algorithm) && token.Claims(k.Key) == nil
+	})
+}
+
+// NamesIssuer reports whether a JWT states the URL of a trusted issuer. It verifies nothing.
+func (s *Service) NamesIssuer(ctx context.Context, text string) bool {
+	_, standard, _, _ := parse(text)
+	issuers, _, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
+	return err != nil || slices.ContainsFunc(issuers, func(i trust.Issuer) bool { return i.URL == standard.Issuer })
+}

@@ -1,0 +1,138 @@
+package wire
+
+import (
+	"net/http"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// The endpoints for external identities.
+var (
+	ExchangeJWT = Endpoint[JWTLogin, ExternalLogin]{
+		Method: http.MethodPost, Path: "/v1/login/jwt", Public: true,
+		Summary:     "Exchange the JWT of a workload for a token, or extend that token.",
+		Description: "Repeat the request with the token and a current JWT after a third of the TTL.",
+	}
+	StartBrowserLogin = Endpoint[BrowserLoginStart, BrowserLogin]{
+		Method: http.MethodPost, Path: "/v1/sso-start", Public: true,
+		Summary: "Start a login with the authorization code flow. The member stores nothing.",
+	}
+	FinishBrowserLogin = Endpoint[BrowserLoginEnd, ExternalLogin]{
+		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true, // a browser sends the cookie only below the parent path
+		Summary:     "Exchange the response of the issuer for a token.",
+		Description: `With the header "` + CookieHeader + `: true", the token is only stored in the login cookie.`,
+	}
+	ListIssuers = Endpoint[None, Issuers]{
+		Method: http.MethodGet, Path: "/v1/auth/issuers", Right: kv.ManageAuth,
+		Summary: "List the trusted OpenID Connect issuers and their rules.",
+	}
+	SetIssuer = Endpoint[IssuerSettings, Issuers]{
+		Method: http.MethodPut, Path: "/v1/auth/issuers/{name}", Right: kv.ManageAuth, Wildcard: "The name of the issuer.",
+		Summary: "Add or replace an issuer, and read its keys. This needs the role root and feature level 4.",
+		Example: `{"url": "https://gitlab.com", "audience": "concord-prod"}`,
+	}
+	DeleteIssuer = Endpoint[None, Issuers]{
+		Method: http.MethodDelete, Path: "/v1/auth/issuers/{name}", Right: kv.ManageAuth, Wildcard: "The name of the issuer.",
+		Summary: "Delete an issuer with its rules, and end their logins. This needs the role root.",
+	}
+	SetIssuerRule = Endpoint[RuleSettings, Issuers]{
+		Method: http.MethodPut, Path: "/v1/auth/issuer-rules/{name}", Right: kv.ManageAuth, Wildcard: "The name of the rule.",
+		Summary: "Add or replace a rule. Only root can change a rule with the role root.",
+		Example: `{"issuer": "gitlab", "claims": ["project_id=42"], "roles": ["deploy"]}`,
+	}
+	DeleteIssuerRule = Endpoint[None, Issuers]{
+		Method: http.MethodDelete, Path: "/v1/auth/issuer-rules/{name}", Right: kv.ManageAuth, Wildcard: "The name of the rule.",
+		Summary: "Delete a rule, and end its logins and their watches.",
+	}
+	CheckJWT = Endpoint[JWTQuestion, JWTResult]{
+		Method: http.MethodPost, Path: "/v1/auth/can-jwt", Right: kv.ManageAuth,
+		Summary: "Explain whether a JWT can log in, and read or write keys.",
+	}
+)
+
+// JWTLogin is the request of a workload.
+type JWTLogin struct {
+	JWT   string `json:"jwt"`
+	Token string `json:"token,omitempty" input:"zero" doc:"The token to extend. If it has ended, the response has a new one."`
+}
+
+// ExternalLogin is the token of an external identity.
+type ExternalLogin struct {
+	Token     string `json:"token"`
+	Name      string `json:"name" doc:"The name of the caller in the history."`
+	TTLMillis int64  `json:"ttl_ms"`
+}
+
+// BrowserLoginStart selects an issuer.
+type BrowserLoginStart struct {
+	Issuer      string `json:"issuer,omitempty" input:"zero" doc:"Default: the only issuer for browsers."`
+	RedirectURI string `json:"redirect_uri" doc:"The address to which the browser returns. It must be registered at the issuer."`
+}
+
+// LoginAttempt is what a client keeps, as a secret, until the browser returns.
+type LoginAttempt struct {
+	Issuer      string `json:"issuer"`
+	RedirectURI string `json:"redirect_uri"`
+	Verifier    string `json:"verifier"`
+}
+
+// BrowserLogin is a login that waits for the browser.
+type BrowserLogin struct {
+	URL     string       `json:"url" doc:"The address to open."`
+	State   string       `json:"state" doc:"The parameter state with which the browser returns."`
+	Attempt LoginAttempt `json:"attempt"`
+}
+
+// BrowserLoginEnd contains the response of the issuer.
+type BrowserLoginEnd struct {
+	Attempt LoginAttempt `json:"attempt"`
+	Query   string       `json:"query" doc:"The query of the address to which the browser has returned."`
+}
+
+// IssuerSettings describes an OpenID Connect issuer.
+type IssuerSettings trust.IssuerSettings
+
+// Issuer is a trusted issuer.
+type Issuer struct {
+	Name string `json:"name"`
+	IssuerSettings
+	TokenURL string `json:"token_url,omitempty"`
+	Keys     int    `json:"keys" doc:"The number of stored signing keys."`
+	Problem  string `json:"problem,omitempty" doc:"The error of this member's last request for the keys."`
+}
+
+// RuleSettings grants roles to the JWTs that meet all conditions.
+type RuleSettings struct {
+	Issuer    string   `json:"issuer"`
+	Claims    []string `json:"claims" doc:"Conditions of the form CLAIM=PATTERN, in which * stands for any text."`
+	Roles     []string `json:"roles"`
+	TTLMillis int64    `json:"ttl_ms,omitempty" doc:"The lifetime of a login; default: one hour, or eight with a browser."`
+}
+
+// IssuerRule is a stored rule.
+type IssuerRule struct {
+	Name string `json:"name"`
+	RuleSettings
+	Logins int `json:"logins"`
+}
+
+// Issuers lists issuers and rules by name.
+type Issuers struct {
+	Issuers []Issuer     `json:"issuers"`
+	Rules   []IssuerRule `json:"rules"`
+}
+
+// JWTQuestion asks for a permission of a JWT.
+type JWTQuestion struct {
+	JWT        string     `json:"jwt"`
+	Permission Permission `json:"permission"`
+}
+
+// JWTResult explains what a JWT would get.
+type JWTResult struct {
+	AccessResult
+	Name    string   `json:"name,omitempty" doc:"The name of the caller, if the JWT is valid."`
+	Refused string   `json:"refused,omitempty" doc:"The error of a login with this JWT."`
+	Details []string `json:"details,omitempty" doc:"The result of each rule or, for an invalid JWT, the trusted issuers."`
+}

@@ -1,0 +1,142 @@
+package profiles
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/setup/certs"
+	"github.com/concord-kv/concord/internal/setup/profile"
+	"github.com/concord-kv/concord/kv"
+)
+
+// browserTimeout is the time that a person has for the login.
+const browserTimeout = 10 * time.Minute
+
+// ssoOptions are the flags for a login with a browser.
+type ssoOptions struct {
+	enabled bool
+	issuer  string
+	port    int
+}
+
+func (o *ssoOptions) addFlags(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&o.enabled, "sso", false, "log in with a browser; the variable BROWSER selects the program")
+	cmd.Flags().StringVar(&o.issuer, "issuer", "", "name of the issuer for --sso, if the cluster has several")
+	cmd.Flags().IntVar(&o.port, "sso-port", 8379, "port of http://127.0.0.1:PORT/callback, to which the browser returns; 0 selects a free one")
+}
+
+func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, trust.TokenPrefix) }
+
+// target returns the existing profile or else the flags, without credentials.
+func target(env *cmdutil.Env) (*profile.Profile, error) {
+	p, err := env.Profile()
+	switch {
+	case p != nil:
+		p, _, err = env.OverrideProfile(*p)
+	case err == nil || errors.Is(err, profile.ErrNotFound):
+		p, _, err = env.ProfileOfFlags()
+	}
+	if err == nil {
+		p.User, p.Token, p.JWTSource = "", "", ""
+	}
+	return p, err
+}
+
+func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
+	p, err := target(env)
+	if err != nil {
+		return err
+	}
+	cfg, err := env.ProfileConfig(p, nil)
+	if err != nil {
+		return err
+	}
+	if p.Authorities != "" && p.ServerName == certs.MemberName { // the authority proves the cluster, whose ID changes in a restore
+		cfg.ClusterID = 0
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
+	if err != nil {
+		return clierr.WithHint(err, "End the other login, or specify another registered port with --sso-port.")
+	}
+	defer listener.Close()
+	login, err := c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
+		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") { // the opener would run other programs
+			return "", kv.Errorf(kv.FailedPrecondition, "the member has sent the invalid address %.100q", address)
+		}
+		fmt.Fprintf(env.Err, "Log in with your browser. If it does not open, visit:\n  %s\n", output.ReplaceUnprintable(address))
+		openBrowser(address)
+		return awaitBrowser(ctx, listener, state)
+	})
+	if kv.CodeOf(err) == kv.InvalidArgument {
+		return clierr.WithHint(err, "Specify it with --issuer.")
+	} else if err != nil {
+		return err
+	}
+	p.Token, cfg.Token = login.Token, login.Token
+	if err = saveLogin(ctx, env, p, cfg, cmp.Or(name, p.Name), yes); err == nil {
+		fmt.Fprintf(env.Err, "The login lasts %s.\n", kv.FormatDuration(time.Duration(login.TTLMillis)*time.Millisecond))
+	}
+	return err
+}
+
+// openBrowser ignores errors, because the person can also open the printed address.
+func openBrowser(address string) {
+	opener := map[string]string{"darwin": "open", "windows": "rundll32 url.dll,FileProtocolHandler"}[runtime.GOOS]
+	words := append(strings.Fields(cmp.Or(strings.TrimSpace(os.Getenv("BROWSER")), opener, "xdg-open")), address)
+	if cmd := exec.Command(words[0], words[1:]...); cmd.Start() == nil {
+		_ = cmd.Process.Release()
+	}
+}
+
+// awaitBrowser returns the query of the first request that has the state. Other pages and programs cannot end the wait.
+func awaitBrowser(ctx context.Context, listener net.Listener, state string) (string, error) {
+	queries := make(chan string, 1)
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("state") != state {
+			http.Error(w, "This address has the state of another login.", http.StatusBadRequest)
+			return
+		}
+		const page = "You can close this tab. The terminal shows the result of the login.\n"
+		w.Header().Set("Content-Length", strconv.Itoa(len(page)))
+		_, _ = io.WriteString(w, page) // the login does not depend on the page
+		_ = http.NewResponseController(w).Flush()
+		select {
+		case queries <- r.URL.RawQuery:
+		default:
+		}
+	})}
+	go func() { _ = server.Serve(listener) }() // Close ends it
+	defer server.Close()
+	select {
+	case query := <-queries:
+		return query, nil
+	case <-ctx.Done():
+		return "", ctx.Err()
+	case <-time.After(browserTimeout):
+		return "", clierr.WithHint(errors.New("the browser has not returned within "+kv.FormatDuration(browserTimeout)),
+			fmt.Sprintf("Check that the issuer permits the redirect address http://%s/callback.", listener.Addr()))
+	}
+}

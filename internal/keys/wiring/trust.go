@@ -1,0 +1,31 @@
+package wiring
+
+import (
+	"context"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Trust stores the issuers, rules and logins of external identities. The methods with a context check the rights of the caller.
+type Trust interface {
+	// Issuers and IssuerRules read local memory.
+	Issuers() []trust.Issuer
+	IssuerRules() []*trust.Rule
+	// ReadTrust is a linearizable read. The caller must not modify the rules.
+	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
+	// CountLogins returns the number of logins for the name of each rule.
+	CountLogins() map[string]int
+	// ExplainRules decides a query for a caller that matches the rules with these serials.
+	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
+
+	// SetIssuer calls discover only if the caller may change issuers.
+	SetIssuer(_ context.Context, discover func() (trust.Issuer, error)) error
+	// SetKeys fails unless the version of the issuer is current.
+	SetKeys(context.Context, trust.Issuer) error
+	DeleteIssuer(_ context.Context, name string) error
+	// SetRule fails unless the issuer of the rule has this URL.
+	SetRule(_ context.Context, _ trust.Rule, issuerURL string) error
+	DeleteRule(_ context.Context, name string) error
+	AddLogin(context.Context, trust.Login) (kv.Header, error)
+}

@@ -1,0 +1,67 @@
+package trust
+
+import (
+	"bytes"
+	"encoding/base64"
+	"net/url"
+	"strings"
+	"unicode"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// NamePrefix starts the [kv.Caller.User] of an external login, and TokenPrefix starts its token.
+const NamePrefix, TokenPrefix = "oidc:", "concord_oidc_"
+
+// Name returns the name of a caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". The email address and the instance, which
+// is a pod or a job, are optional.
+func Name(issuer, subject, email, kind, instance string) string {
+	name := NamePrefix + issuer + ":" + escape(subject)
+	if email != "" {
+		name += " <" + escape(email) + ">"
+	}
+	if instance != "" {
+		name += " (" + kind + " " + escape(instance) + ")"
+	}
+	return name
+}
+
+// escape keeps a claim from imitating the other parts of a name.
+func escape(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		if r == '%' || r == ' ' || !unicode.IsPrint(r) {
+			out.WriteString(url.PathEscape(string(r)))
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
+}
+
+// Account returns the name of any caller without its instance. The pods of one service account share leases and limits.
+func Account(name string) string {
+	if strings.HasPrefix(name, NamePrefix) {
+		name, _, _ = strings.Cut(name, " (")
+	}
+	return name
+}
+
+// Selects reports whether text is the email address in an external name, or has the same issuer and subject.
+func Selects(text, name string) bool {
+	identity, email, _ := strings.Cut(Account(name), " ")
+	wanted, _, _ := strings.Cut(text, " ")
+	return strings.HasPrefix(name, NamePrefix) && (wanted == identity || strings.EqualFold(email, "<"+escape(text)+">"))
+}
+
+// IsExternal reports whether a caller has an external login. A user whose name has the same prefix has an auth revision.
+func IsExternal(c *kv.Caller) bool {
+	return c.AuthRevision == 0 && strings.HasPrefix(c.User, NamePrefix)
+}
+
+// IsJWT reports whether text has the form of a signed JWT, whose first part encodes a JSON object.
+func IsJWT(text string) bool {
+	header, _, _ := strings.Cut(text, ".")
+	decoded, err := base64.RawURLEncoding.DecodeString(header)
+	return err == nil && strings.Count(text, ".") == 2 && bytes.Contains(decoded, []byte(`"alg"`))
+}

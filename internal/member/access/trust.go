@@ -1,0 +1,85 @@
+package access
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// This file implements [wiring.Trust].
+
+func (a *Access) Issuers() []trust.Issuer { return a.host.Machine.AuthTables().Issuers() }
+
+func (a *Access) IssuerRules() []*trust.Rule { return a.host.Machine.AuthTables().Rules() }
+
+func (a *Access) ReadTrust(ctx context.Context) ([]trust.Issuer, []*trust.Rule, error) {
+	t, _, err := a.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })
+	if err != nil {
+		return nil, nil, err
+	}
+	return t.Issuers(), t.Rules(), nil
+}
+
+func (a *Access) CountLogins() map[string]int {
+	return a.host.Machine.AuthTables().CountLogins(a.host.Machine.ExternalLogins())
+}
+
+func (a *Access) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision {
+	d := a.host.Machine.AuthTables().ExplainRules(serials, q)
+	d.Header = a.header()
+	return d
+}
+
+func (a *Access) SetIssuer(ctx context.Context, discover func() (trust.Issuer, error)) error {
+	t, _, err := a.readAuth(ctx, func(s auth.Subject) error {
+		if !s.IsRoot() {
+			return trust.ErrOnlyRoot
+		}
+		return a.host.Machine.RequireLevel(machine.Level4, "an issuer")
+	})
+	if err != nil {
+		return err
+	}
+	if !t.Enabled() { // otherwise any client could make the member send requests
+		return fmt.Errorf("cannot trust an issuer: %w", kv.ErrAuthNotEnabled)
+	}
+	i, err := discover()
+	if err != nil {
+		return err
+	}
+	return a.changeTrust(ctx, auth.TrustChange{Op: auth.SetIssuer, Issuer: i})
+}
+
+func (a *Access) SetKeys(ctx context.Context, i trust.Issuer) error {
+	return a.changeTrust(ctx, auth.TrustChange{Op: auth.SetKeys, Issuer: i})
+}
+
+func (a *Access) DeleteIssuer(ctx context.Context, name string) error {
+	return a.changeTrust(ctx, auth.TrustChange{Op: auth.DeleteIssuer, Issuer: trust.Issuer{Name: name}})
+}
+
+func (a *Access) SetRule(ctx context.Context, r trust.Rule, issuerURL string) error {
+	c := auth.TrustChange{Op: auth.SetRule, Rule: r}
+	c.Issuer.URL = issuerURL
+	return a.changeTrust(ctx, c)
+}
+
+func (a *Access) DeleteRule(ctx context.Context, name string) error {
+	return a.changeTrust(ctx, auth.TrustChange{Op: auth.DeleteRule, Rule: trust.Rule{Name: name}})
+}
+
+func (a *Access) changeTrust(ctx context.Context, c auth.TrustChange) error {
+	if err := a.host.Machine.RequireLevel(machine.Level4, "an issuer"); err != nil {
+		return err
+	}
+	_, err := a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTrustChange(dst, &c) })
+	return err
+}
+
+func (a *Access) AddLogin(ctx context.Context, l trust.Login) (kv.Header, error) {
+	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogin(dst, &l) })
+}

@@ -1,0 +1,219 @@
+package auth
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+	"github.com/concord-kv/concord/kv"
+)
+
+// trusted contains the issuers and their rules. A change does not increment the auth revision.
+type trusted struct {
+	issuers []*issuer // sorted by name
+	rules   []*rule   // sorted by serial
+	counter uint64    // the last version of an issuer, or serial of a rule
+	// byRules caches the result of [Tables.userOfRules], so that many logins share their permissions.
+	byRules *sync.Map
+}
+
+type issuer struct {
+	trust.Issuer
+	lineage lineage
+}
+
+type rule struct {
+	trust.Rule
+	lineage lineage
+}
+
+func (r *rule) grantsRoot() bool { return r != nil && slices.Contains(r.Roles, kv.RootName) }
+
+// TrustOp is the type of a [TrustChange]. The numbers are part of the log format.
+type TrustOp uint8
+
+// Each comment lists the fields of [TrustChange] that the type uses.
+const (
+	SetIssuer    TrustOp = iota + 1 // Issuer
+	SetKeys                         // Issuer.Name, Issuer.Keys, and the current Issuer.Version
+	DeleteIssuer                    // Issuer.Name
+	SetRule                         // Rule, and the Issuer.URL for which its conditions were checked
+	DeleteRule                      // Rule.Name
+)
+
+// TrustChange is a change of an issuer or a rule.
+type TrustChange struct {
+	Op     TrustOp
+	Issuer trust.Issuer
+	Rule   trust.Rule
+}
+
+// Issuers returns the issuers, sorted by name.
+func (t *Tables) Issuers() (list []trust.Issuer) {
+	for _, i := range t.issuers {
+		list = append(list, i.Issuer)
+	}
+	return list
+}
+
+// Rules returns the rules of all issuers. The caller must not modify them.
+func (t *Tables) Rules() []*trust.Rule {
+	list := make([]*trust.Rule, len(t.rules))
+	for i, r := range t.rules {
+		list[i] = &r.Rule
+	}
+	return list
+}
+
+func (t *trusted) findIssuer(name string) *issuer {
+	if at := slices.IndexFunc(t.issuers, func(i *issuer) bool { return i.Name == name }); at >= 0 {
+		return t.issuers[at]
+	}
+	return nil
+}
+
+func (t *trusted) findRule(name string) *rule {
+	if at := slices.IndexFunc(t.rules, func(r *rule) bool { return r.Name == name }); at >= 0 {
+		return t.rules[at]
+	}
+	return nil
+}
+
+// putIssuer replaces the issuer with a name. nil deletes it.
+func (t *trusted) putIssuer(name string, next *issuer) {
+	t.issuers = slices.DeleteFunc(slices.Clone(t.issuers), func(i *issuer) bool { return i.Name == name })
+	if next != nil {
+		next.Version, t.issuers = t.nextNumber(), append(t.issuers, next)
+		slices.SortFunc(t.issuers, func(a, b *issuer) int { return strings.Compare(a.Name, b.Name) })
+	}
+}
+
+// editRules keeps the rules for which edit returns true, and adds more. edit receives a shallow copy.
+func (t *trusted) editRules(edit func(*rule) bool, more ...*rule) {
+	for _, old := range t.rules {
+		if r := *old; edit(&r) {
+			more = append(more, &r)
+		}
+	}
+	slices.SortFunc(more, func(a, b *rule) int { return cmp.Compare(a.Serial, b.Serial) })
+	t.rules, t.byRules = more, new(sync.Map)
+}
+
+func (t *trusted) nextNumber() uint64 {
+	t.counter++
+	return t.counter
+}
+
+// WithTrust returns new tables with a change that the caller by has made.
+func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
+	next, oldIssuer, oldRule := *t, t.findIssuer(c.Issuer.Name), t.findRule(c.Rule.Name)
+	switch {
+	case !by.IsRoot() && (c.Op < SetRule || oldRule.grantsRoot() || slices.Contains(c.Rule.Roles, kv.RootName)):
+		err = trust.ErrOnlyRoot
+	case c.Op == SetIssuer:
+		err = next.setIssuer(oldIssuer, &issuer{c.Issuer, by.lineage()})
+	case c.Op == SetRule:
+		err = next.setRule(oldRule, &rule{c.Rule, by.lineage()}, c.Issuer.URL)
+	case c.Op == DeleteRule && oldRule == nil:
+		err = kv.Errorf(kv.NotFound, "no rule has the name %.80q", c.Rule.Name)
+	case c.Op == DeleteRule:
+		next.editRules(func(r *rule) bool { return r.Name != c.Rule.Name })
+	case oldIssuer == nil:
+		err = trust.NoIssuer(c.Issuer.Name)
+	case c.Op == DeleteIssuer:
+		next.putIssuer(oldIssuer.Name, nil)
+		next.editRules(func(r *rule) bool { return r.Issuer != oldIssuer.Name })
+	case c.Issuer.Version != oldIssuer.Version:
+		err = trust.ErrChanged
+	default:
+		changed := *oldIssuer
+		changed.Keys = c.Issuer.Keys
+		next.putIssuer(changed.Name, &changed)
+		err = changed.Check()
+	}
+	return &next, err
+}
+
+func (t *Tables) setIssuer(old, next *issuer) error {
+	twin := slices.IndexFunc(t.issuers, func(i *issuer) bool {
+		return i != old && i.URL == next.URL && i.Audience == next.Audience && i.Browser == next.Browser &&
+			(i.KeysURL == next.KeysURL || i.Keys == next.Keys)
+	})
+	switch {
+	case twin >= 0:
+		return kv.Errorf(kv.Exists, "the issuer %s already accepts these JWTs; add a rule to it", t.issuers[twin].Name)
+	case old == nil && len(t.issuers) >= trust.MaxIssuers:
+		return kv.Errorf(kv.InvalidArgument, "too many issuers: the limit is %d", trust.MaxIssuers)
+	case old == nil:
+	case old.URL != next.URL:
+		return kv.Errorf(kv.Exists, "the issuer %s has the URL %s, for which its rules were written; choose another name, or delete it first",
+			old.Name, old.URL)
+	case old.SameAs(next.Issuer):
+		next.lineage = old.lineage
+	default:
+		t.editRules(func(r *rule) bool {
+			if r.Issuer == old.Name {
+				r.Serial = t.nextNumber()
+			}
+			return true
+		})
+	}
+	t.putIssuer(next.Name, next)
+	return next.Check()
+}
+
+func (t *Tables) setRule(old, next *rule, issuerURL string) error {
+	for _, list := range [...]*[]string{&next.Roles, &next.Claims} {
+		*list = slices.Compact(slices.Sorted(slices.Values(*list)))
+	}
+	missing := slices.IndexFunc(next.Roles, func(role string) bool { return !t.accessTokenRoleExists(role) })
+	switch i := t.findIssuer(next.Issuer); {
+	case i == nil || i.URL != issuerURL:
+		return trust.NoIssuer(next.Issuer)
+	case missing >= 0:
+		return fmt.Errorf("role %.80q: %w", next.Roles[missing], kv.ErrRoleNotFound)
+	case old == nil && len(t.rules) >= trust.MaxRules:
+		return kv.Errorf(kv.InvalidArgument, "too many rules: the limit is %d", trust.MaxRules)
+	case old != nil && old.selectsLike(next) && next.TTL >= old.TTL:
+		next.Serial = old.Serial
+	default:
+		next.Serial = t.nextNumber()
+	}
+	if old != nil && old.selectsLike(next) && old.lineage != nil { // the earlier caller has still chosen who gets access
+		next.lineage = old.lineage.with(next.lineage...)
+	}
+	t.editRules(func(r *rule) bool { return r.Name != next.Name }, next)
+	return next.Check()
+}
+
+func (r *rule) selectsLike(other *rule) bool {
+	return r.Issuer == other.Issuer && slices.Equal(r.Claims, other.Claims)
+}
+
+// limitTrust keeps only the issuers and rules that a later state also has.
+func (t *Tables) limitTrust(later *Tables, ended *Ended) {
+	for _, i := range t.issuers {
+		if l := later.findIssuer(i.Name); l == nil || !l.SameAs(i.Issuer) {
+			ended.add(false, "issuer %q: changed or removed; add it again if you need it", i.Name)
+			t.putIssuer(i.Name, nil)
+		} else {
+			t.putIssuer(i.Name, new(*l)) // without the keys that the issuer has withdrawn
+		}
+	}
+	t.editRules(func(r *rule) bool {
+		l := later.findRule(r.Name)
+		if l == nil || !l.selectsLike(r) || t.findIssuer(r.Issuer) == nil {
+			ended.add(r.grantsRoot(), "rule %q: changed or removed; add it again if you need it", r.Name)
+			return false
+		}
+		roles := commonRoles(r.Roles, l.Roles)
+		if len(roles) < len(r.Roles) {
+			ended.add(r.grantsRoot(), "rule %q: lost a role", r.Name)
+		}
+		r.Roles, r.TTL = roles, min(r.TTL, l.TTL)
+		return true
+	})
+}

@@ -1,0 +1,98 @@
+package auth
+
+import (
+	"encoding/binary"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/trust"
+)
+
+// The formats of issuers, rules and external logins, from feature level 4. codec.go explains the notation.
+//
+//	change = op issuer rule
+//	trust  = counter n (issuer lineage)… n (rule lineage)… tokens (rule-set wall-deadline)…    the last pair for each token
+//	issuer = name url audience scopes keys-url ca auth-url token-url keys browser kubernetes version
+//	rule   = name issuer n claim… n role… ttl serial
+
+func issuerTexts(i *trust.Issuer) []*string {
+	return []*string{&i.Name, &i.URL, &i.Audience, &i.Scopes, &i.KeysURL, &i.CA, &i.AuthURL, &i.TokenURL, &i.Keys}
+}
+
+func appendIssuer(dst []byte, i *trust.Issuer) []byte {
+	for _, text := range issuerTexts(i) {
+		dst = appendString(dst, *text)
+	}
+	return binary.AppendUvarint(appendBool(appendBool(dst, i.Browser), i.Kubernetes), i.Version)
+}
+
+func (r *reader) issuer() (i trust.Issuer) {
+	for _, text := range issuerTexts(&i) {
+		*text = r.string(math.MaxInt32)
+	}
+	i.Browser, i.Kubernetes, i.Version = r.bool(), r.bool(), r.atMost(math.MaxUint64)
+	return i
+}
+
+func appendRule(dst []byte, r *trust.Rule) []byte {
+	dst = appendStrings(appendStrings(appendString(appendString(dst, r.Name), r.Issuer), r.Claims), r.Roles)
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.TTL)), r.Serial)
+}
+
+func (r *reader) rule() trust.Rule {
+	return trust.Rule{
+		Name: r.string(math.MaxInt32), Issuer: r.string(math.MaxInt32), Claims: r.texts(), Roles: r.texts(),
+		TTL: time.Duration(r.atMost(math.MaxUint64)), Serial: r.atMost(math.MaxUint64),
+	}
+}
+
+func (r *reader) texts() (list []string) {
+	r.repeat(func() { list = append(list, r.string(math.MaxInt32)) })
+	return list
+}
+
+// Append appends the encoded change to dst.
+func (c *TrustChange) Append(dst []byte) []byte {
+	return appendRule(appendIssuer(append(dst, byte(c.Op)), &c.Issuer), &c.Rule)
+}
+
+// DecodeTrustChange decodes a result of [TrustChange.Append].
+func DecodeTrustChange(data []byte) (_ TrustChange, ok bool) {
+	r := reader{data: data}
+	c := TrustChange{TrustOp(r.atMost(uint64(DeleteRule))), r.issuer(), r.rule()}
+	return c, r.err == nil && len(r.data) == 0 && c.Op != 0
+}
+
+// AppendTrust appends the issuers, the rules and the external logins.
+func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.counter), uint64(len(t.issuers)))
+	for _, i := range t.issuers {
+		dst = appendStrings(appendIssuer(dst, &i.Issuer), i.lineage)
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(t.rules)))
+	for _, r := range t.rules {
+		dst = appendStrings(appendRule(dst, &r.Rule), r.lineage)
+	}
+	dst = logins.External.Append(dst)
+	for _, token := range logins.External.byMark.Values() {
+		dst = binary.AppendUvarint(appendString(dst, token.rules), uint64(token.WallDeadline))
+	}
+	return dst
+}
+
+// DecodeTrust completes tables and login tokens that were just decoded.
+func (t *Tables) DecodeTrust(data []byte, logins *LoginTokens) error {
+	r := reader{data: data}
+	t.counter, t.byRules = r.atMost(math.MaxUint64), new(sync.Map)
+	r.repeat(func() { t.issuers = append(t.issuers, &issuer{r.issuer(), r.texts()}) })
+	r.repeat(func() { t.rules = append(t.rules, &rule{r.rule(), r.texts()}) })
+	r.loginTokens(logins.External)
+	for _, token := range logins.External.byMark.Values() {
+		token.rules, token.WallDeadline = ruleSet(r.string(math.MaxInt32)), int64(r.atMost(math.MaxInt64))
+	}
+	if len(r.data) > 0 {
+		return errInvalidTables
+	}
+	return r.err
+}

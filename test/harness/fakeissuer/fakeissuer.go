@@ -1,0 +1,73 @@
+// Package fakeissuer imitates an OpenID Connect issuer that signs any claims, also wrong ones.
+package fakeissuer
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+)
+
+// Issuer listens on the loopback interface. Its token endpoint returns the code as the ID token, and /github responds like
+// the endpoint of GitHub Actions.
+type Issuer struct {
+	*httptest.Server
+	// Down makes all requests fail.
+	Down        atomic.Bool
+	KeyRequests atomic.Int64
+	key         atomic.Pointer[jose.JSONWebKey]
+}
+
+// Claims is the payload of a JWT.
+type Claims = map[string]any
+
+// Start returns an issuer, which the caller must close.
+func Start() *Issuer {
+	i := new(Issuer)
+	i.ReplaceKey()
+	i.Server = httptest.NewUnstartedServer(http.HandlerFunc(i.serve))
+	i.Server.Start()
+	return i
+}
+
+func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
+	var body any
+	switch {
+	case i.Down.Load():
+		http.Error(w, "down", http.StatusBadGateway)
+		return
+	case r.URL.Path == "/keys":
+		i.KeyRequests.Add(1)
+		body = Claims{"keys": []any{Claims{"kty": "future"}, i.key.Load().Public()}}
+	case r.URL.Path == "/token":
+		body = Claims{"access_token": "unused", "id_token": r.FormValue("code")}
+	case r.URL.Path == "/github" && r.Header.Get("Authorization") == "Bearer runner":
+		body = Claims{"value": i.Sign(Claims{"aud": r.FormValue("audience"), "run_id": "7"})}
+	default:
+		body = Claims{"issuer": i.URL, "jwks_uri": i.URL + "/keys", "authorization_endpoint": i.URL + "/auth", "token_endpoint": i.URL + "/token"}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(body)
+}
+
+// ReplaceKey withdraws the signing key, and publishes a new one.
+func (i *Issuer) ReplaceKey() {
+	_, key, _ := ed25519.GenerateKey(nil)
+	i.key.Store(&jose.JSONWebKey{Key: key, KeyID: rand.Text()})
+}
+
+// Sign returns a JWT with the subject web and the audience concord, which is valid for an hour. changes replaces claims.
+func (i *Issuer) Sign(changes Claims) string {
+	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: i.key.Load()}, nil)
+	claims := Claims{"iss": i.URL, "aud": "concord", "sub": "web", "exp": time.Now().Add(time.Hour).Unix()}
+	maps.Copy(claims, changes)
+	text, _ := jwt.Signed(signer).Claims(claims).Serialize()
+	return text
+}
