@@ -209,11 +209,11 @@ single() {
 }
 
 templates() {
-	render() { helm template concord deploy/helm/concord --set "$image,replicas=$1" | kubectl apply -f -; }
+	render() { helm template concord deploy/helm/concord --set "$image,replicas=$1" | kubectl "${2:-apply}" -f -; }
 	render 3
 	voters 3
 	c put kept yes
-	render 0
+	render 3 delete
 	kubectl wait --for=delete pod concord-{0,1,2} --timeout=5m
 	kubectl delete pvc data-concord-0
 	render 1

@@ -129,7 +129,7 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 // formedVariable forbids a new cluster of one pod, which cannot see whether pods that were scaled away have the data.
 const formedVariable = "POD_CLUSTER_FORMED"
 
-// recordFormation creates a config map that ends with the release, because the config map of the release owns it.
+// recordFormation creates a config map that outlives the release, as the volumes and the secrets do.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
 	for end := time.Now().Add(time.Hour); !o.formed; {
 		conn, err := net.DialTimeout("tcp", o.service, 2*time.Second)
@@ -140,12 +140,5 @@ func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name st
 			return err
 		}
 	}
-	var owner struct{ Metadata struct{ UID string } }
-	if err := api.call(ctx, http.MethodGet, "configmaps/"+name, nil, &owner); err != nil {
-		return err
-	}
-	owners := []map[string]string{{"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": owner.Metadata.UID}}
-	return api.create(ctx, "configmaps", name+"-formed", map[string]any{
-		"metadata": map[string]any{"name": name + "-formed", "ownerReferences": owners}, "data": map[string]string{formedVariable: "true"},
-	})
+	return api.create(ctx, "configmaps", name+"-formed", named(name+"-formed", map[string]string{formedVariable: "true"}))
 }

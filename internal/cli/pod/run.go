@@ -191,7 +191,7 @@ func (s *supervisor) moreFlags(generation int64) (flags []string) {
 	if s.number == 0 && expect == 1 && os.Getenv(formedVariable) != "" && backup.ClusterOf(dataDir(generation)) == 0 {
 		expect = 0
 		fmt.Fprintln(s.std.Err, "concord pod: this pod has lost its data; start the other pods, or run 'concord pod restore'; "+
-			"for an empty cluster, uninstall the release, delete its volumes, and install it again")
+			"for an empty cluster, uninstall the release, delete all its volumes and the config map "+s.set+"-formed, and install it again")
 	}
 	if generation != 0 || s.number >= expect {
 		flags = append(flags, "--join-only")

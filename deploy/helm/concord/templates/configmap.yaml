@@ -3,6 +3,10 @@
 {{- $expect := int .Values.replicas }}
 {{- range untilStep $expect (int (add $expect 8)) 1 }}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name .) }}{{ $expect = int (add1 .) }}{{ end }}
+{{- end }}
+{{- $alone := and .Release.IsInstall (eq .Values.mode "serve") (eq $expect 1) }}
+{{- if and $alone (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-formed")) (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
+{{- fail (printf "an earlier cluster had this name, and its volumes are gone. To start an empty one, first run: kubectl delete configmap %s-formed --namespace %s" $name .Release.Namespace) }}
 {{- end -}}
 {{- range list "" "-members" }}
 {{- if . }}

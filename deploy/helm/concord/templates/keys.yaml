@@ -31,7 +31,7 @@ rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: {{ values $own | sortAlpha | toJson }}}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [{{ $name }}-ca]}
-  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}, {{ $name }}-formed]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-formed]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
