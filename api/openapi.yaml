@@ -3308,6 +3308,7 @@ components:
       properties:
         jwt: {type: string}
         token: {type: string, description: 'The token to extend. If it has ended, the response has a new one.'}
+        awaits_jwt: {type: boolean, description: 'The platform will replace an expired JWT, so that error has the status 503.'}
     ExternalLogin:
       type: object
       required: [token, name, ttl_ms]

@@ -23,6 +23,7 @@ type ConnectFailure string
 // The reasons for the failure of a connection.
 const (
 	ErrUnreachable  ConnectFailure = "no connection"
+	ErrNoLogin      ConnectFailure = "no login with the JWT source"
 	ErrNoHandshake  ConnectFailure = "the server accepts connections, but does not complete the handshake"
 	ErrNoResponse   ConnectFailure = "the server has not responded in time"
 	ErrStarting     ConnectFailure = "the member is starting"
@@ -113,6 +114,9 @@ func unreachable(missed []error, cause error) error {
 	var why []string
 	causes := []error{errNotSent, cause}
 	for _, err := range missed {
+		if errors.Is(err, ErrNoLogin) { // the endpoints are not the cause
+			return err
+		}
 		why = append(why, strings.TrimPrefix(err.Error(), nothingDone))
 		causes = append(causes, err)
 		if !errors.As(err, new(ConnectFailure)) {

@@ -236,7 +236,12 @@ func TestRulesOfAnAdministrator(t *testing.T) {
 	denied(ann.DeleteIssuer(ctx, "ci"))
 	denied(ann.SetIssuer(ctx, "own", client.IssuerSettings{URL: f.issuer.URL, Audience: "a"}))
 	f.ok(f.setRule(ann, "own", "app", 0))
-	f.ok(f.root.Offboard(ctx, client.OffboardRequest{Who: "ann@example.com"}))
+	f.ok(f.setRule(ann, "web", kv.AuthAdminRole, 2*time.Hour)) // this grants nothing, so the rule remains
+	renamed := f.issuer.Sign(claims{"email": "Anna@example.com", "iat": time.Now().Unix()})
+	f.ok(f.exchange(renamed, ""))
+	f.ok(f.root.Offboard(ctx, client.OffboardRequest{Who: "anna@example.com"}))
+	_, err = f.exchange(renamed, "")
+	wantErr(t, "a JWT from before the offboarding", err, kv.ErrLoginRefused)
 	_, err = ann.Issuers(ctx)
 	wantErr(t, "after the offboarding", err, kv.ErrInvalidAuthToken)
 	if all, err := f.root.Issuers(ctx); len(all.Rules) != 2 {

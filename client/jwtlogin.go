@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/setup/jwtsource"
 	"github.com/concord-kv/concord/kv"
 )
@@ -19,9 +21,9 @@ import (
 type jwtLogin struct {
 	ctx     context.Context // of the client
 	source  jwtsource.Source
-	remote  bool // the source is GitHub
+	kind    string // file, env or github
 	reading singleflight.Group
-	// The result of the last read. Only the function in reading uses these fields.
+	// The result of the last read. Only readOnce uses these fields.
 	jwt    string
 	err    error
 	readAt time.Time
@@ -29,27 +31,35 @@ type jwtLogin struct {
 	ttls chan time.Duration
 }
 
-// read returns the current JWT. Calls share a response of GitHub for a second, so that their retries do not flood it.
+// read returns the current JWT. It tries again for some seconds, because another endpoint would not help.
 func (j *jwtLogin) read(ctx context.Context) (string, error) {
-	done := j.reading.DoChan("", func() (any, error) {
-		if !j.remote || time.Since(j.readAt) > time.Second {
-			j.jwt, j.err = j.source(j.ctx)
-			j.readAt = time.Now()
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	for failure := errors.New("it has not responded in time"); ; retry.Sleep(ctx, 250*time.Millisecond) {
+		select {
+		case result := <-j.reading.DoChan("", j.readOnce):
+			if failure = result.Err; failure == nil {
+				return result.Val.(string), nil
+			}
+		case <-ctx.Done():
+			return "", fmt.Errorf("%w: %v", ErrNoLogin, failure)
 		}
-		return j.jwt, j.err
-	})
-	select {
-	case result := <-done:
-		return result.Val.(string), result.Err
-	case <-ctx.Done():
-		return "", errors.New("the JWT source has not responded in time")
 	}
+}
+
+// readOnce reuses a response of GitHub for a second, so that retries do not flood it.
+func (j *jwtLogin) readOnce() (any, error) {
+	if j.kind != "github" || time.Since(j.readAt) > time.Second {
+		j.jwt, j.err = j.source(j.ctx)
+		j.readAt = time.Now()
+	}
+	return j.jwt, j.err
 }
 
 // exchange sends the current JWT to e, and extends or replaces the token in had. Only a refusal of the JWT and an old member are
 // permanent errors, so that no caller takes an outage for the loss of its access.
 func (s *session) exchange(ctx context.Context, e *endpoint, had *map[string]string, extend bool) error {
-	var request wire.JWTLogin
+	request := wire.JWTLogin{AwaitsJWT: had != nil && s.jwt.kind == "file"}
 	var login wire.ExternalLogin
 	if extend {
 		request.Token = (*had)[rpctypes.TokenFieldNameGRPC]
@@ -68,6 +78,8 @@ func (s *session) exchange(ctx context.Context, e *endpoint, had *map[string]str
 		return nil
 	case errors.Is(err, kv.ErrLoginRefused), errors.Is(err, kv.ErrRequestTooLarge), kv.CodeOf(err) == kv.Unsupported && had == nil:
 		return err
+	case err != nil && !errors.Is(err, errNotSent) && !errors.Is(err, errNoAnswer):
+		return e.loginFailure(unavailable(wire.ForRead(err).Error(), ErrNoLogin))
 	case err != nil:
 		return e.loginFailure(err)
 	case login.Token != request.Token:

@@ -45,7 +45,8 @@ func newSession(ctx context.Context, cfg *Config) (*session, error) {
 		return nil, kv.Errorf(kv.InvalidArgument, "client: JWTSource cannot be combined with Token or User")
 	case cfg.JWTSource != "":
 		source, err := jwtsource.Open(cfg.JWTSource)
-		jwt := &jwtLogin{ctx: ctx, source: source, remote: strings.HasPrefix(cfg.JWTSource, "github:"), ttls: make(chan time.Duration, 1)}
+		kind, _, _ := strings.Cut(cfg.JWTSource, ":")
+		jwt := &jwtLogin{ctx: ctx, source: source, kind: kind, ttls: make(chan time.Duration, 1)}
 		return &session{jwt: jwt, loginLock: make(chan struct{}, 1)}, err
 	case !utf8.ValidString(cfg.User) || !utf8.ValidString(cfg.Password):
 		return nil, kv.Errorf(kv.InvalidArgument, "client: the user name or the password is not valid UTF-8")

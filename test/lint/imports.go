@@ -72,7 +72,7 @@ var mayImport = map[string]string{
 	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +
-		"internal/member/keyhost internal/storage/...",
+		"internal/layout/trust internal/member/keyhost internal/storage/...",
 	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +
 		"internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +

@@ -172,11 +172,9 @@ func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 func (s *Service) Findings(member string) (found []kv.Finding) {
 	for _, i := range s.store.Issuers() {
 		if _, problem := s.Status(i); problem != nil {
-			found = append(found, kv.Finding{
-				Kind: "issuer", Subject: i.Name + " at " + member,
-				Problem: fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
-				Next:    "check the issuer and the way to it; until then, logins use the stored keys",
-			})
+			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
+				fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
+				"check that the issuer runs, and that the member can connect to it; logins use the stored keys"))
 		}
 	}
 	return found

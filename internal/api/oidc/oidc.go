@@ -73,7 +73,7 @@ func (s *Service) logIn(ctx context.Context, id *identity, rules []*trust.Rule, 
 		return l, id.noRule(rules)
 	}
 	add := func(token string, renews bool) (Login, error) {
-		stored := trust.Login{Token: sha256.Sum256([]byte(token)), Name: id.name, Rules: serials, Renews: renews}
+		stored := trust.Login{Token: sha256.Sum256([]byte(token)), Name: id.name, Rules: serials, IssuedAt: id.issuedAt, Renews: renews}
 		h, err := s.store.AddLogin(kv.WithoutCaller(ctx), stored)
 		return Login{token, id.name, ttl, h}, err
 	}

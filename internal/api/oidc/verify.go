@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -20,11 +21,15 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
+// ErrExpired refuses a JWT that is otherwise valid.
+var ErrExpired = refuse("the JWT expired")
+
 // identity is the content of a verified JWT.
 type identity struct {
-	issuer trust.Issuer
-	name   string
-	claims claims
+	issuer   trust.Issuer
+	name     string
+	claims   claims
+	issuedAt int64
 }
 
 // verify checks the issuer, the audience, the signature and the times of a JWT. Its errors are for anonymous callers, so they
@@ -50,17 +55,19 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 	if err != nil {
 		return nil, err
 	}
-	id := &identity{issuer, all.name(issuer.Name, standard.Subject), all}
+	id := &identity{issuer, all.name(issuer.Name, standard.Subject), all, max(0, standard.IssuedAt.Time().UnixMilli())}
 	now := time.Now()
 	switch err := standard.Validate(jwt.Expected{Time: now}); {
 	case standard.Subject == "" || standard.Expiry == nil:
 		return nil, refuse("the JWT lacks the claim sub or exp")
 	case len(id.name) > kv.MaxAuthName:
 		return nil, refuse("the name in the JWT is longer than %d bytes", kv.MaxAuthName)
+	case s.store.Offboarded(id.name, id.issuedAt):
+		return nil, trust.ErrOffboarded
 	case errors.Is(err, jwt.ErrExpired) && s.recentlyFailed(ctx, issuer): // the caller could not get a new JWT
 		return nil, kv.Errorf(kv.Unavailable, "the JWT has expired, and the issuer %s is or was just unreachable", issuer.Name)
 	case errors.Is(err, jwt.ErrExpired):
-		return nil, refuse("the JWT expired at %s, and the clock of the member shows %s", utc(standard.Expiry.Time()), utc(now))
+		return nil, fmt.Errorf("%w at %s, and the clock of the member shows %s", ErrExpired, utc(standard.Expiry.Time()), utc(now))
 	case err != nil:
 		return nil, refuse("the JWT is not valid yet; the clock of the member shows %s", utc(now))
 	}

@@ -55,6 +55,8 @@ var (
 type JWTLogin struct {
 	JWT   string `json:"jwt"`
 	Token string `json:"token,omitempty" input:"zero" doc:"The token to extend. If it has ended, the response has a new one."`
+
+	AwaitsJWT bool `json:"awaits_jwt,omitempty" doc:"The platform will replace an expired JWT, so that error has the status 503."`
 }
 
 // ExternalLogin is the token of an external identity.

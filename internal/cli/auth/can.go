@@ -77,7 +77,9 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 }
 
 func runCanJWT(ctx context.Context, env *cmdutil.Env, jwt string, p kv.Permission) error {
-	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (client.JWTResult, error) { return c.CanJWT(ctx, jwt, p) })
+	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (client.JWTResult, error) {
+		return c.CanJWT(ctx, jwt, p)
+	})
 	if err != nil {
 		return err
 	}

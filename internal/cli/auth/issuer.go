@@ -149,7 +149,9 @@ func printIssuers(env *cmdutil.Env, all client.Issuers, name string) error {
 		if i.Browser {
 			users = "people"
 		}
-		rows = append(rows, []string{i.Name, users, output.ReplaceUnprintable(i.URL), output.ReplaceUnprintable(i.Audience), strconv.Itoa(i.Keys)})
+		rows = append(rows, []string{
+			i.Name, users, output.ReplaceUnprintable(i.URL), output.ReplaceUnprintable(i.Audience), strconv.Itoa(i.Keys),
+		})
 		if i.Problem != "" && name == "" {
 			fmt.Fprintf(env.Err, "warning: the member uses the stored keys of %s: %s\n", i.Name, output.ReplaceUnprintable(i.Problem))
 		}

@@ -70,7 +70,11 @@ func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r clie
 		return err
 	}
 	if !slices.ContainsFunc(steps, isKnown) {
-		return kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
+		err := kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
+		if strings.Contains(r.Who, "@") {
+			return clierr.WithHint(err, "The person may have used another address. Specify oidc:ISSUER:SUBJECT, as 'concord audit' shows it.")
+		}
+		return err
 	}
 	if count := len(ending(steps)); count > 0 && !r.DryRun {
 		if err := env.Confirm(ctx, "end "+output.Count(count, "credential")); err != nil {

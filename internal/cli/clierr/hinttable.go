@@ -72,7 +72,7 @@ var hints = []hint{
 		profile: "The token was revoked or has expired. Run 'concord login' with a new code of 'concord token create --login'. " +
 			"If you have logged in with a browser, run 'concord login --sso'.",
 	},
-	{is: kv.ErrLoginRefused, text: "An administrator sees the conditions with 'concord issuer rule ls' or 'concord can - read KEY < JWT-FILE'."},
+	{is: kv.ErrLoginRefused, text: "An administrator finds the cause with 'concord issuer rule ls' or 'concord can - read KEY < JWT-FILE'."},
 	{is: kv.ErrAuthFailed, text: "Check the user name and the password. 'concord user passwd NAME' changes a password."},
 	{is: kv.ErrRootUserNotFound, text: "Run 'concord user add root' and 'concord user grant root root'."},
 	{is: kv.ErrRootRoleNotGranted, text: "Run 'concord user grant root root'."},
@@ -155,6 +155,7 @@ var hints = []hint{
 	{is: client.ErrOtherProtocol, text: "The server at this address is not a client port of Concord or etcd, requires TLS, " +
 		"or has too many connections. " +
 		"Check --endpoints. For a cluster of 'concord init --start', run 'concord login', or use sudo on a member."},
+	{is: client.ErrNoLogin, text: "Check the JWT source, and try again. 'concord doctor' shows whether the members reach the issuer."},
 	{is: client.ErrStarting, text: startingHint, profile: startingHint},
 	{is: client.ErrNoResponse, text: noResponseHint, profile: noResponseHint},
 	{is: client.ErrUnreachable, text: noMemberHint, profile: noMemberProfileHint},

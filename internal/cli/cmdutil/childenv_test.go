@@ -17,7 +17,7 @@ func TestConnectionVariables(t *testing.T) {
 		"--endpoints b:1,c:1":      "CONCORD_ENDPOINTS=b:1,c:1",
 		"--token secret":           "",
 		"--user ann:secret":        "",
-		"--user ann":               "CONCORD_TOKEN= CONCORD_TOKEN_FILE= CONCORD_USER=ann",
+		"--user ann":               "CONCORD_TOKEN= CONCORD_TOKEN_FILE= CONCORD_JWT_SOURCE= CONCORD_USER=ann",
 		"--token-file t":           "CONCORD_TOKEN= CONCORD_TOKEN_FILE=DIR/t",
 		"--tls-ca=":                "CONCORD_CLIENT_TLS_CA=",
 		"--tls-server-name n":      "CONCORD_CLIENT_TLS_SERVER_NAME=n",

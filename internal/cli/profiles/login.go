@@ -91,6 +91,10 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	if err := describe(ctx, c, p); err != nil {
 		return loginError(err, !env.HasSecurityFlags() && !fromBrowser(p))
 	}
+	if fromBrowser(p) && p.ServerName == certs.MemberName { // as with a login code, the profile survives the loss of a member
+		status, _ := c.ClusterStatus(ctx) // after an error, it has only the specified addresses
+		addEndpoints(p, advertisedAddrs(cfg, p, status.Members))
+	}
 	if p.Name = name; name == "" {
 		if p.Name = p.Cluster; profile.CheckName(p.Name) != nil {
 			p.Name = "default"

@@ -65,11 +65,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
 		return !slices.Contains(advertised, addr) && !leadsToMember(ctx, cfg, addr, members)
 	})
-	for _, addr := range advertised {
-		if !slices.Contains(p.Endpoints, addr) {
-			p.Endpoints = append(p.Endpoints, addr)
-		}
-	}
+	addEndpoints(p, advertised)
 	if err := ctx.Err(); err != nil || len(p.Endpoints) == 0 {
 		return kv.Errorf(kv.Unavailable, "no address of the profile %s has responded; nothing was saved", p.Name)
 	}
@@ -126,4 +122,12 @@ func leadsToMember(ctx context.Context, cfg client.Config, addr string, members 
 	defer c.Close()
 	status, err := c.ClusterStatus(ctx)
 	return err == nil && slices.ContainsFunc(members, func(m client.MemberStatus) bool { return m.ID == status.Asked })
+}
+
+func addEndpoints(p *profile.Profile, advertised []string) {
+	for _, addr := range advertised {
+		if !slices.Contains(p.Endpoints, addr) {
+			p.Endpoints = append(p.Endpoints, addr)
+		}
+	}
 }

@@ -40,7 +40,8 @@ type ssoOptions struct {
 func (o *ssoOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.enabled, "sso", false, "log in with a browser; the variable BROWSER selects the program")
 	cmd.Flags().StringVar(&o.issuer, "issuer", "", "name of the issuer for --sso, if the cluster has several")
-	cmd.Flags().IntVar(&o.port, "sso-port", 8379, "port of http://127.0.0.1:PORT/callback, to which the browser returns; 0 selects a free one")
+	cmd.Flags().IntVar(&o.port, "sso-port", 8379, "port of http://127.0.0.1:PORT/callback, to which the browser returns; 0 means a free one")
+	cmdutil.RejectRepeated(cmd.Flags(), "issuer")
 }
 
 func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, trust.TokenPrefix) }
@@ -48,6 +49,9 @@ func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, tr
 // target returns the existing profile or else the flags, without credentials.
 func target(env *cmdutil.Env) (*profile.Profile, error) {
 	p, err := env.Profile()
+	if name, _ := profile.Default(); p == nil && err == nil && name != "" && !env.HasEndpointsFlag() && cmdutil.ConnectionVariable() == "" {
+		p, err = profile.Load(name) // --tls-ca alone replaces its authority
+	}
 	switch {
 	case p != nil:
 		p, _, err = env.OverrideProfile(*p)
@@ -90,9 +94,12 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 		openBrowser(address)
 		return awaitBrowser(ctx, listener, state)
 	})
-	if kv.CodeOf(err) == kv.InvalidArgument {
+	switch {
+	case kv.CodeOf(err) == kv.InvalidArgument:
 		return clierr.WithHint(err, "Specify it with --issuer.")
-	} else if err != nil {
+	case errors.Is(err, kv.ErrLoginRefused):
+		return clierr.WithHint(err, "Try again, or send this message to an administrator.")
+	case err != nil:
 		return err
 	}
 	p.Token, cfg.Token = login.Token, login.Token

@@ -16,6 +16,8 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins returns the number of logins for the name of each rule.
 	CountLogins() map[string]int
+	// Offboarded reports whether a JWT with this [trust.Login.IssuedAt] can be older than the offboarding of its caller.
+	Offboarded(name string, issuedAt int64) bool
 	// ExplainRules decides a query for a caller that matches the rules with these serials.
 	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
 

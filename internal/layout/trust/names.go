@@ -47,11 +47,18 @@ func Account(name string) string {
 	return name
 }
 
-// Selects reports whether text is the email address in an external name, or has the same issuer and subject.
+// Identity returns "oidc:ISSUER:SUBJECT" for an external name, and otherwise "". Unlike the email address, it never changes.
+func Identity(name string) (identity string) {
+	if strings.HasPrefix(name, NamePrefix) {
+		identity, _, _ = strings.Cut(name, " ")
+	}
+	return identity
+}
+
+// Selects reports whether text is the email address in an external name, or has the same identity.
 func Selects(text, name string) bool {
-	identity, email, _ := strings.Cut(Account(name), " ")
-	wanted, _, _ := strings.Cut(text, " ")
-	return strings.HasPrefix(name, NamePrefix) && (wanted == identity || strings.EqualFold(email, "<"+escape(text)+">"))
+	_, email, _ := strings.Cut(Account(name), " ")
+	return Identity(name) != "" && (Identity(text) == Identity(name) || strings.EqualFold(email, "<"+escape(text)+">"))
 }
 
 // IsExternal reports whether a caller has an external login. A user whose name has the same prefix has an auth revision.

@@ -70,6 +70,8 @@ type Login struct {
 	Name string
 	// Rules contains the [Rule.Serial] of each rule that has matched.
 	Rules []uint64
+	// IssuedAt is the claim iat in milliseconds since 1970, or 0.
+	IssuedAt int64
 	// Renews is true if the token must already be valid, with the same name.
 	Renews bool
 }
@@ -116,8 +118,9 @@ func (r *Rule) Check() error {
 
 // Errors of changes and logins.
 var (
-	ErrOnlyRoot = fmt.Errorf("only root can change an issuer, or a rule with the role root: %w", kv.ErrPermissionDenied)
-	ErrChanged  = kv.Errorf(kv.Unavailable, "an issuer or a rule has just changed; try again")
+	ErrOnlyRoot   = fmt.Errorf("only root can change an issuer, or a rule with the role root: %w", kv.ErrPermissionDenied)
+	ErrOffboarded = fmt.Errorf("%w: this identity was offboarded, and its JWT is not clearly newer than that", kv.ErrLoginRefused)
+	ErrChanged    = kv.Errorf(kv.Unavailable, "an issuer or a rule has just changed; try again")
 )
 
 // NoIssuer returns the error for an unknown name.

@@ -17,8 +17,9 @@ import (
 // Offboard implements [wiring.Access]. It plans again after the changes, because the credentials can create new ones meanwhile.
 func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun bool) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
+	o := &auth.Offboarding{Who: who, Keep: keep}
 	for round := range maxRounds {
-		steps, err := a.planOffboarding(ctx, auth.Offboarding{Who: who, Keep: keep}, dryRun)
+		steps, err := a.planOffboarding(ctx, o, dryRun)
 		if err != nil {
 			return nil, err
 		}
@@ -26,7 +27,7 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 		group.SetLimit(parallel)
 		changed := false
 		for _, s := range steps {
-			if round > 0 && s.Account != "" { // a program logs in again at once
+			if round > 0 && s.Identity != "" { // each plan has this step
 				continue
 			}
 			if round == 0 || s.Ends() {
@@ -44,7 +45,7 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", who)
 }
 
-func (a *Access) planOffboarding(ctx context.Context, o auth.Offboarding, dryRun bool) ([]auth.Step, error) {
+func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, dryRun bool) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller, o.Logins = s, a.host.Machine.ExternalLogins()
 		return s.CheckRight(kv.ManageAuth)
@@ -52,10 +53,14 @@ func (a *Access) planOffboarding(ctx context.Context, o auth.Offboarding, dryRun
 	if err != nil {
 		return nil, err
 	}
+	if o.Identities == nil { // the first round deletes the logins that link an email address to an identity
+		o.Identities = tables.Identities(o.Who, o.Logins)
+	}
+	o.Members = nil
 	for _, m := range a.host.Machine.Members() {
 		o.Members = append(o.Members, m.Name)
 	}
-	steps, err := tables.PlanOffboarding(o)
+	steps, err := tables.PlanOffboarding(*o)
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() }); i >= 0 && !dryRun && !o.Caller.IsRoot() {
 		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[i].Credential, kv.ErrPermissionDenied)
 	}
@@ -67,8 +72,8 @@ func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	switch {
 	case s.Rule != "":
 		err = a.DeleteRule(ctx, s.Rule)
-	case s.Account != "":
-		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogout(dst, s.Account) })
+	case s.Identity != "":
+		_, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogout(dst, s.Identity) })
 	case s.Action == auth.RevokeToken:
 		_, err = a.RevokeAccessToken(ctx, s.Token)
 	case s.Action == auth.Remove:

@@ -28,6 +28,10 @@ func (a *Access) CountLogins() map[string]int {
 	return a.host.Machine.AuthTables().CountLogins(a.host.Machine.ExternalLogins())
 }
 
+func (a *Access) Offboarded(name string, issuedAt int64) bool {
+	return a.host.Machine.AuthTables().Offboarded(name, issuedAt)
+}
+
 func (a *Access) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision {
 	d := a.host.Machine.AuthTables().ExplainRules(serials, q)
 	d.Header = a.header()

@@ -69,16 +69,6 @@ func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Su
 // IsExternal reports whether the caller has a valid external login.
 func (s *Subject) IsExternal() bool { return s.external != nil }
 
-// ruleNames returns "rule:NAME" for each rule of the caller.
-func (s *Subject) ruleNames() (names []string) {
-	if s.external != nil {
-		for _, r := range s.tables.resolve(s.external.rules) {
-			names = append(names, rulePrefix+r.Name)
-		}
-	}
-	return names
-}
-
 // ExplainRules is like [Tables.Explain] for a caller that matches the rules with these serials.
 func (t *Tables) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision {
 	return t.explain(t.userOfRules(ruleSetOf(serials)), nil, q)
@@ -93,6 +83,8 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 		return kv.ErrAuthNotEnabled
 	case len(l.Name) > kv.MaxAuthName:
 		return kv.ErrAuthNameTooLong
+	case t.Offboarded(l.Name, l.IssuedAt):
+		return trust.ErrOffboarded
 	case rules == nil:
 		return trust.ErrChanged
 	case l.Renews && (!valid || old.User != l.Name || t.userOfRules(old.rules) == nil || wall >= old.WallDeadline):
@@ -109,24 +101,6 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	return nil
 }
 
-// LogOut deletes the external logins of a [trust.Account]. It returns a copy of t, because new tables make all watches check
-// their callers.
-func (t *Tables) LogOut(logins *LoginTokens, account string, by *Subject) (*Tables, error) {
-	own := slices.DeleteFunc(logins.byMark.Values(), func(token *LoginToken) bool { return trust.Account(token.User) != account })
-	if !by.IsRoot() && slices.ContainsFunc(own, t.loginIsRoot) {
-		return nil, kv.ErrPermissionDenied
-	}
-	for _, token := range own {
-		logins.Delete(token.ID)
-	}
-	return new(*t), nil
-}
-
-func (t *Tables) loginIsRoot(token *LoginToken) bool {
-	u := t.userOfRules(token.rules)
-	return u != nil && u.grants.root
-}
-
 // CountLogins returns the number of external logins for the name of each rule.
 func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	counts := map[string]int{}
@@ -136,30 +110,4 @@ func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 		}
 	}
 	return counts
-}
-
-// trustSteps returns the steps of an offboarding for issuers, rules and external logins.
-func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
-	for _, i := range t.issuers {
-		if s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential}); s.Action == KeepCredential {
-			s.Reason += "; check its addresses"
-			steps = append(steps, s)
-		}
-	}
-	for _, r := range t.rules {
-		steps = append(steps, o.step(who, r.lineage.with(rulePrefix+r.Name), Step{Action: Remove, Rule: r.Name, Root: r.grantsRoot()}))
-	}
-	for _, token := range o.Logins.byMark.Values() {
-		if !trust.Selects(o.Who, token.User) || t.userOfRules(token.rules) == nil {
-			continue
-		}
-		account := trust.Account(token.User)
-		at := slices.IndexFunc(steps, func(s Step) bool { return s.Account == account })
-		if at < 0 {
-			const reason = "its own; it can log in again until the issuer refuses it"
-			at, steps = len(steps), append(steps, Step{Credential: account, Action: RevokeToken, Reason: reason, Account: account})
-		}
-		steps[at].Root = steps[at].Root || t.loginIsRoot(token)
-	}
-	return steps
 }

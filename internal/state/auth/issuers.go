@@ -15,6 +15,7 @@ import (
 type trusted struct {
 	issuers []*issuer // sorted by name
 	rules   []*rule   // sorted by serial
+	cutoffs []cutoff  // oldest first
 	counter uint64    // the last version of an issuer, or serial of a rule
 	// byRules caches the result of [Tables.userOfRules], so that many logins share their permissions.
 	byRules *sync.Map
@@ -182,7 +183,10 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 	default:
 		next.Serial = t.nextNumber()
 	}
-	if old != nil && old.selectsLike(next) && old.lineage != nil { // the earlier caller has still chosen who gets access
+	if old != nil && old.selectsLike(next) { // the lineage names all callers that have granted a part of this access
+		if slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles) {
+			next.lineage = nil
+		}
 		next.lineage = old.lineage.with(next.lineage...)
 	}
 	t.editRules(func(r *rule) bool { return r.Name != next.Name }, next)
@@ -195,6 +199,7 @@ func (r *rule) selectsLike(other *rule) bool {
 
 // limitTrust keeps only the issuers and rules that a later state also has.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
+	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
 		if l := later.findIssuer(i.Name); l == nil || !l.SameAs(i.Issuer) {
 			ended.add(false, "issuer %q: changed or removed; add it again if you need it", i.Name)

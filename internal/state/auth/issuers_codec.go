@@ -12,7 +12,8 @@ import (
 // The formats of issuers, rules and external logins, from feature level 4. codec.go explains the notation.
 //
 //	change = op issuer rule
-//	trust  = counter n (issuer lineage)… n (rule lineage)… tokens (rule-set wall-deadline)…    the last pair for each token
+//	trust  = counter n (issuer lineage)… n (rule lineage)… n (identity time)… logins
+//	logins = tokens (rule-set wall-deadline)…    one pair for each token
 //	issuer = name url audience scopes keys-url ca auth-url token-url keys browser kubernetes version
 //	rule   = name issuer n claim… n role… ttl serial
 
@@ -74,6 +75,10 @@ func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	for _, r := range t.rules {
 		dst = appendStrings(appendRule(dst, &r.Rule), r.lineage)
 	}
+	dst = binary.AppendUvarint(dst, uint64(len(t.cutoffs)))
+	for _, c := range t.cutoffs {
+		dst = binary.AppendUvarint(appendString(dst, c.identity), uint64(c.time))
+	}
 	dst = logins.External.Append(dst)
 	for _, token := range logins.External.byMark.Values() {
 		dst = binary.AppendUvarint(appendString(dst, token.rules), uint64(token.WallDeadline))
@@ -87,6 +92,7 @@ func (t *Tables) DecodeTrust(data []byte, logins *LoginTokens) error {
 	t.counter, t.byRules = r.atMost(math.MaxUint64), new(sync.Map)
 	r.repeat(func() { t.issuers = append(t.issuers, &issuer{r.issuer(), r.texts()}) })
 	r.repeat(func() { t.rules = append(t.rules, &rule{r.rule(), r.texts()}) })
+	r.repeat(func() { t.cutoffs = append(t.cutoffs, cutoff{r.string(math.MaxInt32), int64(r.atMost(math.MaxInt64))}) })
 	r.loginTokens(logins.External)
 	for _, token := range logins.External.byMark.Values() {
 		token.rules, token.WallDeadline = ruleSet(r.string(math.MaxInt32)), int64(r.atMost(math.MaxInt64))

@@ -19,9 +19,9 @@ const (
 
 // Step says what an offboarding does with one credential.
 type Step struct {
-	// Credential is an entry of a lineage. One of User, Rule, Account and Token is set.
+	// Credential is an entry of a lineage. One of User, Rule, Identity and Token is set.
 	Credential, Action, Reason string
-	User, Rule, Account        string
+	User, Rule, Identity       string
 	Token                      kv.TokenID
 	Root                       bool
 }
@@ -34,6 +34,8 @@ type Offboarding struct {
 	Members []string
 	Caller  Subject
 	Logins  *LoginTokens // the external ones
+	// Identities is the result of [Tables.Identities] for Who.
+	Identities []string
 }
 
 // forms returns the entries of a lineage that a name or the ID of a token selects.
@@ -80,7 +82,7 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 		}
 	}
 	if own := o.Caller.lineage(); own != nil {
-		keep(steps, own[len(own)-1:], "this request uses it")
+		keep(steps, []string{own[len(own)-1], trust.Identity(own[len(own)-1])}, "this request uses it")
 	}
 	keep(steps, o.Caller.ruleNames(), "this request uses it")
 	t.keepLastRoot(steps)
@@ -98,7 +100,7 @@ func (s *Step) Ends() bool {
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
-		if !slices.Contains(who, name) && !trust.Selects(o.Who, name) {
+		if !slices.Contains(who, name) && !slices.Contains(o.Identities, trust.Identity(name)) {
 			continue
 		}
 		if s.Reason = "its own"; i < len(l)-1 {

@@ -13,8 +13,8 @@ import (
 // The commands for external identities need level 4.
 //
 //	trust  = string                                   in the format of package auth
-//	login  = id (32 bytes) name renews (1 byte) n serial…
-//	logout = account
+//	login  = id (32 bytes) name issued-at renews (1 byte) n serial…
+//	logout = identity
 
 // EncodeTrustChange encodes a command that changes an issuer or a rule.
 func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
@@ -24,6 +24,7 @@ func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
 // EncodeExternalLogin encodes a command that adds or renews a login. Only a member may propose it, without a caller.
 func EncodeExternalLogin(dst []byte, l *trust.Login) []byte {
 	dst = appendBytes(append(append(dst, byte(kindExternalLogin), 0), l.Token[:]...), l.Name)
+	dst = binary.AppendUvarint(dst, uint64(l.IssuedAt))
 	dst = binary.AppendUvarint(append(dst, boolByte(l.Renews)), uint64(len(l.Rules)))
 	for _, serial := range l.Rules {
 		dst = binary.AppendUvarint(dst, serial)
@@ -31,9 +32,9 @@ func EncodeExternalLogin(dst []byte, l *trust.Login) []byte {
 	return dst
 }
 
-// EncodeExternalLogout encodes a command that ends the logins of a [trust.Account].
-func EncodeExternalLogout(dst []byte, account string) []byte {
-	return appendBytes(append(dst, byte(kindExternalLogout), 0), account)
+// EncodeExternalLogout encodes a command that ends the logins of a [trust.Identity].
+func EncodeExternalLogout(dst []byte, identity string) []byte {
+	return appendBytes(append(dst, byte(kindExternalLogout), 0), identity)
 }
 
 func (m *Machine) runTrust(d *decoder) any {
@@ -65,7 +66,7 @@ func (m *Machine) runExternalLogin(d *decoder) any {
 	var l trust.Login
 	data := d.data
 	copy(l.Token[:], d.take(uint64(len(l.Token))))
-	l.Name, l.Renews = string(d.bytes()), d.byte() == 1
+	l.Name, l.IssuedAt, l.Renews = string(d.bytes()), int64(d.uint()), d.byte() == 1
 	for n := d.count(1); n > 0; n-- {
 		l.Rules = append(l.Rules, d.uint())
 	}
@@ -81,17 +82,17 @@ func (m *Machine) runExternalLogin(d *decoder) any {
 }
 
 func (m *Machine) runExternalLogout(d *decoder) any {
-	account := d.bytes()
+	identity := d.bytes()
 	if d.end() != nil {
 		return nil
 	}
-	next, err := m.AuthTables().LogOut(m.access.tokens.External, string(account), &m.access.caller)
+	next, err := m.AuthTables().LogOut(m.access.tokens.External, string(identity), &m.access.caller, m.recorder.wall)
 	if err != nil {
 		return err
 	}
-	m.applied.hash.mix(hashBytes(account), uint64(m.access.tokens.External.Len()))
+	m.applied.hash.mix(hashBytes(identity), uint64(m.access.tokens.External.Len()))
 	m.access.set(next, m.access.tokens)
-	m.audit("login revoke", string(account), "")
+	m.audit("login revoke", string(identity), "")
 	return m.headerResult()
 }
 

@@ -2,6 +2,7 @@ import json
 import os
 import tempfile
 import time
+from dataclasses import make_dataclass
 from pathlib import Path
 from unittest.mock import patch
 
@@ -76,3 +77,16 @@ class Settings(Case):
             self.assertRaises(concord.UnavailableError, client.get, self.name)
         for source in ("kubernetes", "env:MISSING", "file:/missing"):
             self.assertRaises(concord.SettingsError, concord.Client, ADDRESS, jwt_source=source)
+
+    def test_outage_of_the_jwt_source(self) -> None:
+        rule = ["issuer", "rule", "set", "outage", "--issuer=test", "--claim=sub=web", "--role=root"]
+        command(*rule)
+        self.addCleanup(command, "issuer", "rule", "rm", "outage")
+        file = self.token_file(os.environ["TEST_JWT"])
+        with concord.Client(profile="test", jwt_source=f"file:{file}", timeout=LONG) as client:
+            config = client.config(f"{self.name}/", make_dataclass("Empty", []))
+            file.write_text("")
+            command(*rule, "--ttl=1m")  # ends the login
+            until(lambda: config.error)
+            self.assertIsInstance(config.error, concord.UnavailableError)
+            file.write_text(os.environ["TEST_JWT"])

@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { SettingsError, toError, unavailable } from './errors.js';
+import { askGitHub } from './github.js';
 import { firstLine } from './settings.js';
 import { unlessAborted } from './signals.js';
 
@@ -40,13 +41,4 @@ function open(spec: string): () => string | Promise<string> {
   if (!url) throw invalid("ACTIONS_ID_TOKEN_REQUEST_URL is not set; give the job the permission 'id-token: write'");
   let shared: Promise<string> | undefined; // for a second, so that retries do not flood GitHub
   return () => (shared ??= askGitHub(new URL(url), argument).finally(() => setTimeout(() => (shared = undefined), 1000).unref()));
-}
-
-async function askGitHub(url: URL, audience: string): Promise<string> {
-  url.searchParams.set('audience', audience);
-  const headers = { Authorization: `Bearer ${process.env.ACTIONS_ID_TOKEN_REQUEST_TOKEN ?? ''}` };
-  const response = await fetch(url, { headers, signal: AbortSignal.timeout(10_000) });
-  const body = (await response.json().catch(() => null)) as { value?: string } | null;
-  if (!body?.value) throw new Error(`GitHub has responded with the status ${response.status}`);
-  return body.value;
 }

@@ -3350,6 +3350,8 @@ export interface components {
             jwt: string;
             /** @description The token to extend. If it has ended, the response has a new one. */
             token?: string;
+            /** @description The platform will replace an expired JWT, so that error has the status 503. */
+            awaits_jwt?: boolean;
         };
         ExternalLogin: {
             token: string;

@@ -44,7 +44,9 @@ export class Stream<Data> {
         return (await events.next()).value;
       } catch (error) {
         this.#source = undefined;
-        this.interruption = { since: performance.now(), error: toError(error) };
+        // Only the next request shows whether the access has ended, or just one login.
+        const noLogin = error instanceof AccessError && unavailable('the member has ended the stream, and no new login has succeeded yet');
+        this.interruption = { since: performance.now(), error: noLogin || toError(error) };
         signal.throwIfAborted();
         if (isTemporary(error)) this.transport.recordFailure(endpoint);
         else if (!(error instanceof AccessError || hasReason(error, 'COMPACTED'))) throw error; // a login or a reset can help

@@ -167,7 +167,8 @@ export class Transport {
 
   /** Logs in, or extends the token of the attempt. An extended token remains the same, so streams continue. */
   async #sendJWT(attempt: Attempt): Promise<void> {
-    const body = { jwt: await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs)), token: attempt.token };
+    const jwt = await this.#readJWT?.(Math.max(attempt.patienceMs, defaultPatienceMs));
+    const body = { jwt, token: attempt.token, awaits_jwt: Boolean(this.#renewal && this.#settings.jwtSource?.startsWith('file:')) };
     const response = await this.connections.open({ method: 'POST', path: '/v1/login/jwt', body }, attempt);
     const { token, ttl_ms: ttlMs } = await response.json<Schemas['ExternalLogin']>(attempt.patienceMs);
     this.#token = token;

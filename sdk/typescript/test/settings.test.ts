@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
+import { askGitHub } from '../src/github.js';
 import { AccessError, Client, SettingsError, UnavailableError } from '../src/index.js';
 import { address, command, keys, open, until } from './support.js';
 
@@ -91,4 +95,27 @@ test('JWT sources', async ({ name }) => {
   for (const client of clients) await assert.rejects(client.get(name), { reason: 'LOGIN_REFUSED' }).finally(() => client.close());
   await assert.rejects(open({ profile: 'test', jwtSource: `file:${tokenFile('')}`, timeoutMs: 500 }).get(name), UnavailableError);
   for (const jwtSource of ['kubernetes', 'env:MISSING', 'file:/missing']) assert.throws(() => open({ jwtSource }), SettingsError);
+});
+
+test('an outage of the JWT source is no denial', async ({ name }) => {
+  const rule = ['issuer', 'rule', 'set', 'outage', '--issuer=test', '--claim=sub=web', '--role=root'];
+  await command(...rule);
+  const file = tokenFile(process.env.TEST_JWT ?? '');
+  const client = open({ profile: 'test', jwtSource: `file:${file}` });
+  const config = await client.config(`${name}/`, (values) => values);
+  writeFileSync(file, '');
+  await command(...rule, '--ttl=1m'); // ends the login
+  await until(() => config.error);
+  assert.ok(config.error instanceof UnavailableError);
+  writeFileSync(file, process.env.TEST_JWT ?? '');
+  await client.close();
+});
+
+test('the request to GitHub uses a proxy', async (t) => {
+  const proxy = createServer().listen(0, '127.0.0.1');
+  proxy.on('connect', ({ url }, socket) => socket.end(`HTTP/1.1 ${url === 'github.invalid:443' ? 407 : 500} No\r\n\r\n`));
+  await once(proxy, 'listening');
+  process.env.https_proxy = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  t.after(() => delete process.env.https_proxy && proxy.close());
+  await assert.rejects(askGitHub(new URL('https://github.invalid/'), 'a'), /proxy.*407/);
 });

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -16,7 +17,7 @@ import (
 )
 
 // Issuer listens on the loopback interface. Its token endpoint returns the code as the ID token, and /github responds like
-// the endpoint of GitHub Actions.
+// the endpoint of GitHub Actions. /auth logs in alice without a question, and /sign signs the claims in the request.
 type Issuer struct {
 	*httptest.Server
 	// Down makes all requests fail.
@@ -39,6 +40,10 @@ func Start() *Issuer {
 
 func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
 	var body any
+	self := i.URL
+	if r.TLS != nil { // the manual reaches it under several names
+		self = "https://" + r.Host
+	}
 	switch {
 	case i.Down.Load():
 		http.Error(w, "down", http.StatusBadGateway)
@@ -46,12 +51,24 @@ func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/keys":
 		i.KeyRequests.Add(1)
 		body = Claims{"keys": []any{Claims{"kty": "future"}, i.key.Load().Public()}}
+	case r.URL.Path == "/auth":
+		code := i.Sign(Claims{
+			"iss": self, "aud": r.FormValue("client_id"), "nonce": r.FormValue("nonce"),
+			"sub": "u1042", "email": "alice@example.com", "groups": []string{"developers"},
+		})
+		http.Redirect(w, r, r.FormValue("redirect_uri")+"?state="+r.FormValue("state")+"&code="+code, http.StatusFound)
+		return
+	case r.URL.Path == "/sign":
+		claims := Claims{"iss": self}
+		_ = json.NewDecoder(r.Body).Decode(&claims)
+		fmt.Fprintln(w, i.Sign(claims))
+		return
 	case r.URL.Path == "/token":
 		body = Claims{"access_token": "unused", "id_token": r.FormValue("code")}
 	case r.URL.Path == "/github" && r.Header.Get("Authorization") == "Bearer runner":
 		body = Claims{"value": i.Sign(Claims{"aud": r.FormValue("audience"), "run_id": "7"})}
 	default:
-		body = Claims{"issuer": i.URL, "jwks_uri": i.URL + "/keys", "authorization_endpoint": i.URL + "/auth", "token_endpoint": i.URL + "/token"}
+		body = Claims{"issuer": self, "jwks_uri": self + "/keys", "authorization_endpoint": self + "/auth", "token_endpoint": self + "/token"}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(body)

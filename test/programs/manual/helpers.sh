@@ -61,6 +61,17 @@ start_s3() {
 	curl -sS --retry 60 --retry-delay 1 --retry-connrefused --cacert "$dist/s3.pem" https://s3.example.com
 }
 
+# start_issuers imitates the issuers of the guide, and replaces the browser with curl.
+start_issuers() {
+	local names="login.example.com gitlab.com token.actions.githubusercontent.com"
+	openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=issuer -addext "subjectAltName=DNS:${names// /,DNS:}" \
+		-keyout issuer.key -out issuer.pem || return
+	("$MANUAL_DIR/fakeissuer" 127.0.0.1:443 issuer.pem issuer.key &>/dev/null &)
+	echo "127.0.0.1 $names" >>/etc/hosts
+	export SSL_CERT_FILE=$PWD/issuer.pem CURL_CA_BUNDLE=$PWD/issuer.pem BROWSER='curl -sL'
+	curl -sS --retry 60 --retry-delay 1 --retry-connrefused https://login.example.com
+}
+
 # use_s3 gives a machine with the package the settings for the server of start_s3: use_s3 MACHINE
 use_s3() {
 	remote "$1" 'install -o concord -m 600 /dist/s3-credentials /etc/concord &&

@@ -80,6 +80,9 @@ func fromLogin(l oidc.Login) wire.ExternalLogin {
 
 func (a *api) exchangeJWT(ctx context.Context, r *wire.JWTLogin) (wire.ExternalLogin, error) {
 	l, err := a.Exchange(ctx, r.JWT, r.Token)
+	if r.AwaitsJWT && errors.Is(err, oidc.ErrExpired) {
+		err = kv.Errorf(kv.Unavailable, "the JWT has expired, and its platform has not replaced it yet")
+	}
 	return fromLogin(l), err
 }
 

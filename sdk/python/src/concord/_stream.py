@@ -92,7 +92,9 @@ class Stream:
                 return await reader.read()
             except ConcordError as error:
                 reader.connection.close()
-                self._reader, self.interruption = None, (now(), error)
+                # Only the next request shows whether the access has ended, or just one login.
+                cause = unavailable("the member has ended the stream, and no new login has succeeded yet")
+                self._reader, self.interruption = None, (now(), cause if isinstance(error, AccessError) else error)
                 self._check_open()
                 if is_temporary(error):
                     self._transport.record_failure(reader.connection.endpoint, error)

@@ -274,7 +274,9 @@ class Transport:
 
     async def _send_jwt(self, source: JWTSource, endpoint: Endpoint, patience: float) -> None:
         """Log in, or extend the token. An extended token remains the same, so streams continue."""
-        request = Request("POST", "/v1/login/jwt", body={"jwt": await source.read(max(patience, PATIENCE)), "token": self._token})
+        jwt = await source.read(max(patience, PATIENCE))
+        awaits_jwt = self._renewal is not None and self._settings.jwt_source.startswith("file:")
+        request = Request("POST", "/v1/login/jwt", body={"jwt": jwt, "token": self._token, "awaits_jwt": awaits_jwt})
         async with self.exchange(endpoint, request, patience) as (connection, response):
             login = await self._read_json(connection, response, patience)
         self._token, ttl = login["token"], login["ttl_ms"] / 1000

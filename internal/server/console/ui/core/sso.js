@@ -1,6 +1,6 @@
 // The login at an issuer. The whole page goes there and back, because its opener policy prevents a popup.
 
-import { call } from './api.js';
+import { call, statusOf } from './api.js';
 import { Store } from './store.js';
 
 const storageKey = 'concord-sso';
@@ -25,6 +25,9 @@ export async function finishSSO() {
     if (!attempt) throw new Error('this tab has not started the login; start it again');
     if (hash) location.replace(hash);
     await call('POST', 'sso-finish', { json: { attempt, query } });
+    await call('GET', 'auth/self').catch((error) => {
+      if (statusOf(error) === 401) throw new Error('the browser has not stored the login cookie; use HTTPS, and permit cookies');
+    });
   } catch (error) {
     ssoProblem.set(error);
   }
