@@ -237,6 +237,12 @@ func TestRulesOfAnAdministrator(t *testing.T) {
 	denied(ann.SetIssuer(ctx, "own", client.IssuerSettings{URL: f.issuer.URL, Audience: "a"}))
 	f.ok(f.setRule(ann, "own", "app", 0))
 	f.ok(f.setRule(ann, "web", kv.AuthAdminRole, 2*time.Hour)) // this grants nothing, so the rule remains
+	for _, who := range []string{"oidc:ci:web eu", "oidc:ci:wbe"} {
+		steps, err := f.root.Offboard(ctx, client.OffboardRequest{Who: who})
+		if err != nil || slices.ContainsFunc(steps, func(s client.OffboardingStep) bool { return s.Action != "unknown" }) {
+			t.Errorf("%s selects %+v, %v", who, steps, err)
+		}
+	}
 	renamed := f.issuer.Sign(claims{"email": "Anna@example.com", "iat": time.Now().Unix()})
 	f.ok(f.exchange(renamed, ""))
 	f.ok(f.root.Offboard(ctx, client.OffboardRequest{Who: "anna@example.com"}))

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/fakeissuer"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -31,6 +32,10 @@ var auditedRoutes = []struct{ route, command, action string }{
 	{"post /v1/auth/tokens", "token create --name a --role root", "token create"},
 	{"patch /v1/auth/tokens/{name}", "token suspend a", "token"},
 	{"delete /v1/auth/tokens/{name}", "token revoke a", "token revoke"},
+	{"put /v1/auth/issuers/{name}", "issuer set --audience a i ISSUER", "issuer set"},
+	{"put /v1/auth/issuer-rules/{name}", "issuer rule set r --issuer i --claim sub=a --role root", "rule set"},
+	{"delete /v1/auth/issuer-rules/{name}", "issuer rule rm r", "rule delete"},
+	{"delete /v1/auth/issuers/{name}", "issuer rm i", "issuer delete"},
 	{"", "cluster invite", "token create"},
 	{"", "user add u --no-password", "user add"},
 	{"", "role add r", "role add"},
@@ -52,7 +57,7 @@ var auditedRoutes = []struct{ route, command, action string }{
 }
 
 // otherRoutes change nothing, or have their own check below.
-const otherRoutes = "post /v1/auth/can, post /v1/cluster/schemas/check, post /v1/cluster/join, put /v1/cluster/level, post /v1/cluster/clear-alarm,"
+const otherRoutes = "post /v1/auth/can, post /v1/auth/can-jwt, post /v1/cluster/schemas/check, post /v1/cluster/join, put /v1/cluster/level, post /v1/cluster/clear-alarm,"
 
 func TestEachAdministrativeRouteHasARow(t *testing.T) {
 	rows, path := otherRoutes, ""
@@ -104,9 +109,11 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 	join := n2.joinArgs(s.run(0, "", "", append([]string{"cluster", "invite", "-o", "value"}, at...)...))
 	audited(s, at, "token create", "token:join-", func() { n2.start(join).await("n2 joined") })
 	n1.root(0, "token:machine-n2 +keep", "auth", "offboard", "alice", "--dry-run")
+	issuer := fakeissuer.Start()
+	defer issuer.Close()
 	for _, r := range auditedRoutes {
 		args := strings.Fields(r.command)
-		args[len(args)-1] = strings.NewReplacer("DIR", s.dir, "N2", n2.clients).Replace(args[len(args)-1])
+		args[len(args)-1] = strings.NewReplacer("DIR", s.dir, "N2", n2.clients, "ISSUER", issuer.URL).Replace(args[len(args)-1])
 		audited(s, at, r.action, "token:alice", func() { s.run(0, "", "", append(args, at...)...) })
 	}
 

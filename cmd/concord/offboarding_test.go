@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/fakeissuer"
 	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
@@ -36,10 +37,19 @@ func TestOffboarding(t *testing.T) {
 	do(0, "remain valid: .*token:laptop, user:bob", "token revoke between")
 	s.until("expired: brief", "token", "ls", "--profile", n1.home)
 
+	issuer := fakeissuer.Start()
+	defer issuer.Close()
+	s.saveSecret("jwt", issuer.Sign(nil))
+	do(0, "", "issuer set ci --audience concord "+issuer.URL)
+	do(0, "", "issuer rule set jobs --issuer ci --claim sub=web --role root")
+	issuer.Down.Store(true)
+
 	do(0, "", "backup create b.backup") // the next start reads the lineages from this snapshot
 	n1.process.Kill()
 	n1.start(n1.initArgs()).await("Started n1")
 	do(0, "expired: brief", "token ls")
+	do(0, "", "put k v --jwt-source file:jwt")
+	s.run(0, `issuer "ci"\s+rule "jobs"`, "", "backup", "restore", "b.backup", "--data-dir", "restored")
 	do(6, "only root", "auth offboard dave --token-file helpdesk")
 	do(2, "cannot keep", "auth offboard dave --keep wbe")
 	do(0, "token:laptop +revoke +from token:dave > token:between", "auth offboard dave --dry-run")

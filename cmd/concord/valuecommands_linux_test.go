@@ -44,7 +44,7 @@ var valueCommands = map[string]string{
 
 // transferNoValues contains the other client commands, and groups of them. TestValuesSurviveFiles tests apply, dump and
 // load. A backup contains the state of a member, whose hash the restore verifies.
-var transferNoValues = strings.Split("alarm,audit,auth,bench,blame,can,cluster,compact,du,elect,lease,lock,log-level,login,ls,purge,"+
+var transferNoValues = strings.Split("alarm,audit,auth,bench,blame,can,cluster,compact,du,elect,issuer,lease,lock,log-level,login,ls,purge,"+
 	"quota,schema,role,service,token,top,user,apply,dump,load,backup,readers,doctor", ",")
 
 // containsValue reports whether out is the value, or is JSON that contains it as a string or in base64.

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -105,14 +106,34 @@ func (s *State) Retired(keys []machine.Fingerprint) bool {
 	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
 }
 
-// Credentials returns the names of all access tokens and users, or nothing if authentication is off.
-func (s *State) Credentials() (tokens, users []string) {
+// Credentials names everything that gives access.
+type Credentials struct{ Tokens, Users, Issuers, Rules []string }
+
+// Lines returns the kind and the name of each credential.
+func (c Credentials) Lines() (lines []string) {
+	for i, names := range [...][]string{c.Tokens, c.Users, c.Issuers, c.Rules} {
+		for _, name := range names {
+			lines = append(lines, fmt.Sprintf("%s %q", [...]string{"token", "user", "issuer", "rule"}[i], name))
+		}
+	}
+	return lines
+}
+
+// Credentials returns nothing if authentication is off.
+func (s *State) Credentials() (c Credentials) {
 	t := s.machine.AuthTables()
 	if !t.Enabled() {
-		return nil, nil
+		return c
 	}
 	for _, token := range t.AccessTokens() {
-		tokens = append(tokens, cmp.Or(token.Name, token.ID.String()))
+		c.Tokens = append(c.Tokens, cmp.Or(token.Name, token.ID.String()))
 	}
-	return tokens, t.Users()
+	for _, i := range t.Issuers() {
+		c.Issuers = append(c.Issuers, i.Name)
+	}
+	for _, r := range t.Rules() {
+		c.Rules = append(c.Rules, r.Name)
+	}
+	c.Users = t.Users()
+	return c
 }

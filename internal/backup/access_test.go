@@ -106,7 +106,7 @@ func (m *accessModel) restore(knowsLater bool) {
 	m.check(err)
 	_, err = state.EndAccess(ending)
 	m.check(err)
-	tokens, users := state.Credentials()
+	tokens, users := state.Credentials().Tokens, state.Credentials().Users
 	for name, owner := range m.owner {
 		listed := !knowsLater && (slices.Contains(tokens, owner) || slices.Contains(users, owner))
 		m.valid[name] = from.valid[name] && (m.valid[name] || listed)

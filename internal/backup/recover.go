@@ -29,8 +29,8 @@ type Recovered struct {
 	// Uncommitted is the number of log entries that were not known to be committed before the
 	// recovery. The recovery commits them.
 	Uncommitted uint64
-	// Tokens and Users are as in [Salvaged].
-	Tokens, Users []string
+	// Credentials is as in [Salvaged].
+	Credentials
 	// Status is the state of the new cluster.
 	Status kv.Status
 }
@@ -205,7 +205,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	r.done.Status = m.Status()
-	r.done.Tokens, r.done.Users = (&State{machine: m}).Credentials()
+	r.done.Credentials = (&State{machine: m}).Credentials()
 	meta.Index, meta.Term, meta.Time, meta.Hash = at.Index, at.Term, int64(r.done.Status.Time), r.done.Status.Hash
 	store, err := snapshot.Open(r.fs, r.tempDir(), snapshot.Options{})
 	if err != nil {

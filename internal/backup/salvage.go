@@ -22,8 +22,8 @@ type Salvaged struct {
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
-	// Tokens and Users name the credentials. Their revocation can be among the lost entries.
-	Tokens, Users []string
+	// The revocation of these credentials can be among the lost entries.
+	Credentials
 	// Damage contains all damage, in the order in which it was found.
 	Damage []error
 	// Snapshot is the log index of the snapshot that was loaded. Last is the index of the last log
@@ -161,7 +161,7 @@ func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
 			}
 		}
 		s.done.Status = s.m.Status()
-		s.done.Tokens, s.done.Users = (&State{machine: s.m}).Credentials()
+		s.done.Credentials = (&State{machine: s.m}).Credentials()
 		for _, member := range s.m.Members() {
 			if uint64(member.ID) != s.done.Member.ID {
 				s.done.Others = append(s.done.Others, member)

@@ -30,7 +30,7 @@ func (v *Viewer) names(name string, a *kv.Author) bool {
 		return true
 	}
 	return a.User == name || a.User == kv.TokenUser(kv.TokenID{}, name) || a.Name == name || strings.HasPrefix(a.Name, name+"@") ||
-		trust.Selects(name, a.User) && !strings.Contains(name, " (") ||
+		trust.Selects(name, a.User) ||
 		a.Interface == name && (name == kv.InterfaceCluster || name == kv.InterfaceEmbedded)
 }
 

@@ -254,7 +254,8 @@ etcd() {
 	manual reference "Add and remove a member of etcd"
 	voters 3
 	no_write_is_lost
-	c backup create - >monday.backup
+	lose store-etcd-0 store-etcd-1
+	manual reference "Recover in the mode etcd"
 	manual reference "Restore in the mode etcd"
 	await c get load/0
 	scale_without_pod0 'waits for the pod' change --set replicas=3

@@ -137,7 +137,9 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		return "", kv.Errorf(kv.Unavailable, "the issuer %s is unreachable; the log of the member has the cause", i.Name)
+		s.nextFetch(i) // its failure becomes a finding
+		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
+			"try again, or use another member; the log of this member has the cause")
 	}
 	text, _ := token.Extra("id_token").(string)
 	if text == "" {

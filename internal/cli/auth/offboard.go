@@ -14,6 +14,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -71,8 +72,9 @@ func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r clie
 	}
 	if !slices.ContainsFunc(steps, isKnown) {
 		err := kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
-		if strings.Contains(r.Who, "@") {
-			return clierr.WithHint(err, "The person may have used another address. Specify oidc:ISSUER:SUBJECT, as 'concord audit' shows it.")
+		if strings.Contains(r.Who, "@") || strings.HasPrefix(r.Who, trust.NamePrefix) {
+			return clierr.WithHint(err, "Specify oidc:ISSUER:SUBJECT exactly as 'concord audit' shows it. If that finds nothing, "+
+				"the identity has no login and no token. Its JWTs then work until they expire, or until you change its rule.")
 		}
 		return err
 	}

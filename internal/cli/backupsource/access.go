@@ -114,8 +114,8 @@ func readNewest(r series.Reader, warnings io.Writer) (l laterState, _ error) {
 
 // listCredentials lists all credentials, because no source knows the last seconds of its cluster, or a restored successor.
 func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
-	tokens, users := state.Credentials()
-	if len(tokens)+len(users) == 0 {
+	lines := state.Credentials().Lines()
+	if len(lines) == 0 {
 		return
 	}
 	since := "the backup"
@@ -123,12 +123,7 @@ func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 		since = FormatTime(known)
 	}
 	fmt.Fprintf(r, "These credentials were restored. Repeat any revocation that you made after %s:\n", since)
-	for _, name := range tokens {
-		fmt.Fprintf(r, "  token %q\n", name)
-	}
-	for _, name := range users {
-		fmt.Fprintf(r, "  user %q\n", name)
-	}
+	fmt.Fprintf(r, "  %s\n", strings.Join(lines, "\n  "))
 }
 
 func (r *accessReport) addRootToken(state *backup.State, needed bool) error {

@@ -145,6 +145,7 @@ func (r *recoveryResult) json(dir string) map[string]any {
 		"member": kv.MemberID(r.Member.ID).String(), "cluster": kv.ClusterID(r.Member.ClusterID).String(),
 		"snapshot": r.Snapshot, "log_last": r.Last, "revision": int64(r.Status.Revision), "keys": r.Status.Keys,
 		"tokens": append([]string{}, r.Tokens...), "users": append([]string{}, r.Users...),
+		"issuers": append([]string{}, r.Issuers...), "rules": append([]string{}, r.Rules...),
 		"members_with_leader": r.inState(member.PeerWithLeader), "members_in_unknown_state": r.inState(member.PeerUnknown),
 	}
 }
@@ -177,9 +178,9 @@ func (r *recoveryResult) text(dir string) string {
 		b.WriteString("lost       entries that only the other members have, which can include acknowledged writes\n" +
 			"           Uncommitted entries of this member can become committed\n")
 	}
-	if len(r.Damage)+len(r.Others) > 0 && len(r.Tokens)+len(r.Users) > 0 {
-		fmt.Fprintf(&b, "access     tokens %q, users %q\n"+
-			"           Repeat any revocation that may be lost, and revoke the tokens of the lost machines\n", r.Tokens, r.Users)
+	if len(r.Damage)+len(r.Others) > 0 && len(r.Lines()) > 0 {
+		fmt.Fprintf(&b, "access     %s\n"+
+			"           Repeat any revocation that may be lost, and revoke the tokens of the lost machines\n", strings.Join(r.Lines(), ", "))
 	}
 	switch {
 	case !r.done && len(r.Damage) > 0 && len(r.Others) > 0:

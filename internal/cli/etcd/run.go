@@ -135,8 +135,8 @@ func (v etcdValues) prepareDataDir(log *slog.Logger) (started bool, err error) {
 		}
 		log.Warn("removed all other members from the cluster", "removed-members", len(r.Removed),
 			"uncommitted-entries", r.Uncommitted, "revision", r.Status.Revision)
-		if len(r.Removed) > 0 && len(r.Tokens)+len(r.Users) > 0 {
-			log.Warn("these credentials remain; repeat any revocation that only the other members had", "tokens", r.Tokens, "users", r.Users)
+		if len(r.Removed) > 0 && len(r.Lines()) > 0 {
+			log.Warn("these credentials remain; repeat any revocation that only the other members had", "credentials", r.Lines())
 		}
 	}
 	return true, nil

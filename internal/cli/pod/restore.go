@@ -99,15 +99,20 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	for _, damage := range found.Damage {
 		fmt.Fprintln(std.Err, "warning: later writes are lost:", damage)
 	}
-	fmt.Fprintf(std.Err, "recovered %d keys of revision %d\nRepeat any recent revocation of the tokens %q and the users %q.\n",
-		found.Status.Keys, found.Status.Revision, found.Tokens, found.Users)
+	fmt.Fprintf(std.Err, "recovered %d keys of revision %d\nRepeat any recent revocation of: %s\n",
+		found.Status.Keys, found.Status.Revision, strings.Join(found.Lines(), ", "))
 	return nil
 }
 
 // startGeneration stops the member, so that create has its memory. After a failure, the member continues with its data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if !exists(keysDir + "/secret") {
-		return clierr.Usage(errors.New("this command needs the mode serve"), "The reference of the Helm chart has the steps for the mode etcd.")
+		return clierr.Usage(errors.New("this command needs the mode serve"),
+			"The reference of the Helm chart has the steps, from 'Recover in the mode etcd' on.")
+	}
+	if os.Getenv("POD_MAINTENANCE") != "" {
+		return clierr.Usage(errors.New("no member can start, because maintenance is true; nothing was changed"),
+			"Run 'helm upgrade' with --reuse-values --set maintenance=false, and repeat this command.")
 	}
 	if err := p.createPaused(ctx, create); err != nil {
 		return err
@@ -121,7 +126,7 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 		pods, err := p.ask(limited, generationPort, "/")
 		ready, _ := p.ask(limited, probePort, "/readyz?exclude=non_learner")
 		if err == nil && status.Health.Serving && min(len(status.Members), len(ready)) >= len(pods) {
-			fmt.Fprintln(std.Out, "OK, the pods have joined. To resume scheduled backups, run 'concord backup schedule --confirm'.")
+			fmt.Fprintln(std.Out, "OK, the pods have joined. 'concord backup schedule' shows whether scheduled backups need a confirmation.")
 			return nil
 		}
 	}

@@ -55,10 +55,11 @@ func Identity(name string) (identity string) {
 	return identity
 }
 
-// Selects reports whether text is the email address in an external name, or has the same identity.
+// Selects reports whether text is exactly an external name, its account, its identity or its email address.
 func Selects(text, name string) bool {
-	_, email, _ := strings.Cut(Account(name), " ")
-	return Identity(name) != "" && (Identity(text) == Identity(name) || strings.EqualFold(email, "<"+escape(text)+">"))
+	identity, email, _ := strings.Cut(Account(name), " ")
+	return Identity(name) != "" &&
+		(text == name || text == Account(name) || text == identity || strings.EqualFold(email, "<"+escape(text)+">"))
 }
 
 // IsExternal reports whether a caller has an external login. A user whose name has the same prefix has an auth revision.

@@ -3,7 +3,6 @@ package auth
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -62,7 +61,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns each [trust.Identity] that a name selects. For an email address, it searches the logins and the lineages.
+// Identities returns each [trust.Identity] that a name selects. It returns only known ones, so that a mistyped name
+// does not look like a success.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -73,15 +73,15 @@ func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	}
 	for _, i := range t.issuers {
 		add(i.lineage...)
-		if strings.HasPrefix(who, trust.NamePrefix+i.Name+":") && len(who) <= kv.MaxAuthName { // it can have a JWT without a login
-			add(who)
-		}
 	}
 	for _, r := range t.rules {
 		add(r.lineage...)
 	}
 	for _, u := range t.usersAndTokens() {
 		add(u.lineage...)
+	}
+	for _, c := range t.cutoffs {
+		add(c.identity)
 	}
 	for _, token := range logins.byMark.Values() {
 		add(token.User)

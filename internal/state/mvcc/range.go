@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/concord-kv/concord/kv"
@@ -35,51 +36,102 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 		return result, &kv.CompactedError{Compacted: v.compacted}
 	}
 	s := v.store
-	filtered := r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0
-	sorted := r.Sort.By != kv.SortByKey || r.Sort.Order == kv.Descending
-	limited := !filtered && !sorted && r.Limit > 0
-	counted := false
-	if !r.NoCount && len(r.End) > 0 && (r.CountOnly || limited) {
+	counted := r.NoCount
+	if !counted && len(r.End) > 0 && (r.CountOnly || r.Limit > 0 && !isFiltered(r) && !isSorted(r)) {
 		if result.Count, counted = s.count(r.Key, r.End, rev); counted && r.CountOnly {
 			return result, nil
 		}
 	}
-	var all []keyVersion
-	s.scan(r.Key, r.End, rev, func(found []keyVersion) bool {
-		if !r.NoCount && !counted {
-			result.Count += int64(len(found))
+	most, reserve := math.MaxInt, r.Reserve
+	if reserve != nil {
+		most = maxUnreservedKeys
+	}
+	var err error
+	found := s.find(r, rev, !counted, nil, most)
+	if len(found.keys) > most {
+		if found, err = s.findMany(r, rev, !counted); err != nil {
+			return result, err
 		}
+		reserve = nil
+	}
+	if result.More = found.more; !counted {
+		result.Count += found.scanned
+	}
+	if len(found.keys) == 0 {
+		return result, nil
+	}
+	if isSorted(r) {
+		s.sort(found.keys, r.Sort)
+	}
+	result.KVs, err = s.copyRecords(found.keys, r.KeysOnly, reserve)
+	return result, err
+}
+
+// maxUnreservedKeys limits the list of keys that each read can build before it has reserved memory.
+const maxUnreservedKeys = 1 << 15
+
+func isFiltered(r *kv.Range) bool { return r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0 }
+func isSorted(r *kv.Range) bool   { return r.Sort.By != kv.SortByKey || r.Sort.Order == kv.Descending }
+
+// selection contains the keys of a result, before [Store.sort].
+type selection struct {
+	keys    []keyVersion
+	more    bool // the limit has excluded keys
+	scanned int64
+}
+
+// find appends the keys of the result to buffer. It gives up as soon as it has more than most. With countAll, it scans the
+// whole range although the limit is reached.
+func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
+	out, filtered, sorted := selection{keys: buffer}, isFiltered(r), isSorted(r)
+	s.scan(r.Key, r.End, rev, func(found []keyVersion) bool {
+		out.scanned += int64(len(found))
 		switch {
-		case r.CountOnly:
+		case r.CountOnly, out.more && !sorted:
 		case filtered:
 			for _, f := range found {
 				if matchesBounds(r, s.version(f.version)) {
-					all = append(all, f)
+					out.keys = append(out.keys, f)
 				}
 			}
-		case !limited:
-			all = append(all, found...)
-		default: // one more than the limit, to set More
-			if room := r.Limit - int64(len(all)); room < int64(len(found)) {
-				found = found[:room+1]
-			}
-			all = append(all, found...)
-			return !r.NoCount && !counted || int64(len(all)) <= r.Limit
+		default:
+			out.keys = append(out.keys, found...)
 		}
-		return true
+		if !sorted || int64(len(out.keys)/2) > r.Limit {
+			s.applyLimit(&out, r)
+		}
+		return len(out.keys) <= most && (countAll || sorted || !out.more)
 	})
-	if sorted {
-		s.sort(all, r.Sort)
+	if len(out.keys) <= most {
+		s.applyLimit(&out, r)
 	}
-	if r.Limit > 0 && int64(len(all)) > r.Limit {
-		all, result.More = all[:r.Limit], true
+	return out
+}
+
+// applyLimit drops the keys that cannot be in the result, whichever keys follow.
+func (s *Store) applyLimit(found *selection, r *kv.Range) {
+	excess := int64(len(found.keys)) - r.Limit
+	switch {
+	case r.Limit <= 0 || excess <= 0:
+		return
+	case r.Sort.By != kv.SortByKey:
+		s.sort(found.keys, r.Sort)
+	case r.Sort.Order == kv.Descending:
+		copy(found.keys, found.keys[excess:])
 	}
-	if len(all) == 0 {
-		return result, nil
+	found.keys, found.more = found.keys[:r.Limit], true
+}
+
+// findMany is like find, and reserves the memory for the result. Only one read at a time can hold a long list without a reservation.
+func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
+	s.longList.Lock()
+	defer s.longList.Unlock()
+	var size int64
+	if r.Limit <= 0 && !isFiltered(r) {
+		size, _ = s.count(r.Key, r.End, rev) // without it, the list grows
 	}
-	var err error
-	result.KVs, err = s.copyRecords(all, r.KeysOnly, r.Reserve)
-	return result, err
+	found := s.find(r, rev, countAll, make([]keyVersion, 0, size), math.MaxInt)
+	return found, r.Reserve(s.resultSize(found.keys, r.KeysOnly))
 }
 
 func matchesBounds(r *kv.Range, v version) bool {
@@ -94,7 +146,7 @@ func matchesBounds(r *kv.Range, v version) bool {
 	return (r.MinCreate == 0 || create >= r.MinCreate) && (r.MaxCreate == 0 || create <= r.MaxCreate)
 }
 
-// sort sorts a list that is in key order. Keys with equal sort values remain in this order.
+// sort sorts the keys of a selection. Keys with equal sort values remain in key order.
 func (s *Store) sort(all []keyVersion, by kv.Sort) {
 	if by.By == kv.SortByKey {
 		slices.Reverse(all)

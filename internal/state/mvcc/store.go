@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/concord-kv/concord/kv"
@@ -45,6 +46,8 @@ type Store struct {
 	compact   compaction
 	counts    counts
 	unmapped  atomic.Bool // Close has unmapped the memory
+
+	longList sync.Mutex // see findMany
 }
 
 type counts struct {

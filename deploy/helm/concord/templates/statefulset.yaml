@@ -71,6 +71,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- if $maintenance }}
+            - {name: POD_MAINTENANCE, value: "true"}
+            {{- end }}
             # Commands that you run with 'kubectl exec' use the following variables.
             - name: CONCORD_ENDPOINTS
               value: localhost:2379

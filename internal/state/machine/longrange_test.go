@@ -1,0 +1,45 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestLongRanges(t *testing.T) {
+	const keys = 100_000
+	s := new(Options).newStore()
+	defer s.Close()
+	tx := s.Begin()
+	for i := range keys {
+		tx.Put(fmt.Appendf(nil, "k%06d", i), []byte{byte(i % 7)}, 0, 0)
+	}
+	tx.Commit()
+	v := s.View()
+	defer v.Close()
+	for _, order := range []kv.Sort{{}, {Order: kv.Descending}, {By: kv.SortByValue, Order: kv.Descending}} {
+		r := kv.Range{Key: []byte("k"), End: []byte("l"), Sort: order}
+		all, _ := v.Range(&r)
+		for _, r.Limit = range []int64{0, 10, 20_000, 40_000} {
+			var reserved int64
+			r.Reserve = func(n int64) error { reserved += n; return nil }
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			got, err := v.Range(&r)
+			runtime.ReadMemStats(&after)
+			want := all.KVs[:cmp.Or(r.Limit, keys)]
+			same := slices.EqualFunc(got.KVs, want, func(a, b kv.KeyValue) bool { return bytes.Equal(a.Key, b.Key) })
+			if err != nil || !same || got.Count != keys || got.More != (r.Limit > 0) || r.Limit != 10 && reserved != int64(len(want))*136 {
+				t.Errorf("%+v: %d of %d keys, %d bytes reserved, %v", r, len(got.KVs), got.Count, reserved, err)
+			}
+			if used := after.TotalAlloc - before.TotalAlloc; r.Limit == 10 && used > 1<<20 {
+				t.Errorf("%+v: ten keys needed %d bytes", order, used)
+			}
+		}
+	}
+}
