@@ -1553,7 +1553,7 @@ paths:
       operationId: getAuthRoles
   /v1/auth/readers:
     get:
-      summary: List the users and access tokens that may read or write a key.
+      summary: List the users, access tokens and rules of issuers that may read or write a key.
       description: |-
         While authentication is off, every client may also read and write the key.
 
@@ -3463,7 +3463,7 @@ components:
       type: object
       required: [kind, name, access, roles]
       properties:
-        kind: {type: string, enum: [user, token]}
+        kind: {type: string, enum: [user, token, rule]}
         name: {type: string, description: 'The name, or the ID of a token without a name.'}
         access: {type: string, enum: [read, write, readwrite]}
         roles: {type: array, items: {type: string}, description: The roles that permit the access; empty if only a permission of the token itself does.}

@@ -50,6 +50,7 @@ func TestOffboarding(t *testing.T) {
 	do(0, "expired: brief", "token ls")
 	do(0, "", "put k v --jwt-source file:jwt")
 	s.run(0, `issuer "ci"\s+rule "jobs"`, "", "backup", "restore", "b.backup", "--data-dir", "restored")
+	do(2, "needs its JWT", "can oidc:ci:web read k")
 	do(6, "only root", "auth offboard dave --token-file helpdesk")
 	do(2, "cannot keep", "auth offboard dave --keep wbe")
 	do(0, "token:laptop +revoke +from token:dave > token:between", "auth offboard dave --dry-run")
@@ -60,7 +61,7 @@ func TestOffboarding(t *testing.T) {
 	do(6, "authentication failed", "CONCORD_PASSWORD=sesame-1234 cluster members --user bob")
 	do(0, "token:other +keep +this request.*token:root +keep +the current member", "auth offboard machine:n1 --token-file other")
 	do(3, "auth offboard machine:n9", "cluster remove n9")
-	do(0, "users still exist.*bob", "cluster rotate-keys --now")
+	do(0, "users still exist.*bob.*These rules.*jobs", "cluster rotate-keys --now")
 }
 
 func TestLoginExpiresDuringDowntime(t *testing.T) {

@@ -18,7 +18,7 @@ var (
 	}
 	ListReaders = Endpoint[None, Readers]{
 		Method: http.MethodGet, Path: "/v1/auth/readers", Right: kv.ManageAuth,
-		Summary:     "List the users and access tokens that may read or write a key.",
+		Summary:     "List the users, access tokens and rules of issuers that may read or write a key.",
 		Description: "While authentication is off, every client may also read and write the key.",
 		Params:      []Param{{Name: "key", Required: true, Description: "The key. It need not exist."}},
 	}
@@ -57,9 +57,9 @@ type Readers struct {
 	Readers []Reader `json:"readers"`
 }
 
-// Reader is a user or an access token with access to a key.
+// Reader is a user, an access token or a rule with access to a key.
 type Reader struct {
-	Kind   string   `json:"kind" schema:"enum: [user, token]"`
+	Kind   string   `json:"kind" schema:"enum: [user, token, rule]"`
 	Name   string   `json:"name" doc:"The name, or the ID of a token without a name."`
 	Access string   `json:"access" schema:"enum: [read, write, readwrite]"`
 	Roles  []string `json:"roles" doc:"The roles that permit the access; empty if only a permission of the token itself does."`

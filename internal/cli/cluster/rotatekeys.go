@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -191,6 +192,7 @@ type rotationSummary struct {
 	Unknown []string            `json:"tokens_of_unknown_creators,omitempty"`
 	Root    []string            `json:"other_root_tokens,omitempty"`
 	Users   []string            `json:"users,omitempty"`
+	Rules   []string            `json:"issuer_rules,omitempty"`
 }
 
 func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) error {
@@ -218,6 +220,10 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 			if len(summary.Users) > 0 {
 				lines = append(lines, "These users still exist; check their roles and passwords: "+strings.Join(summary.Users, ", "))
 			}
+			trusted, unlisted := c.Issuers(ctx)
+			if lines = append(lines, summary.listRules(trusted.Rules)...); kv.CodeOf(unlisted) != kv.Unsupported {
+				err = cmp.Or(err, unlisted)
+			}
 			if r.request.Now {
 				lines = append(lines, "Concord cannot replace the credentials of a backup destination, or the key of a public certificate.")
 			}
@@ -242,6 +248,17 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 		return err
 	}
 	return clierr.WithHint(fmt.Errorf("list the remaining tokens: %w", listErr), "'concord token ls' shows their creators.")
+}
+
+func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
+	for _, r := range rules {
+		s.Rules = append(s.Rules, r.Name)
+	}
+	if s.Rules == nil {
+		return nil
+	}
+	return []string{"These rules and their logins remain; check 'concord issuer ls -o json' and 'concord issuer rule ls': " +
+		strings.Join(s.Rules, ", ")}
 }
 
 // listTokens records and describes the tokens that a thief can still have.

@@ -1312,7 +1312,7 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * List the users and access tokens that may read or write a key.
+         * List the users, access tokens and rules of issuers that may read or write a key.
          * @description While authentication is off, every client may also read and write the key.
          *
          *     Requires the role root or concord:auth.
@@ -3520,7 +3520,7 @@ export interface components {
         };
         Reader: {
             /** @enum {string} */
-            kind: "user" | "token";
+            kind: "user" | "token" | "rule";
             /** @description The name, or the ID of a token without a name. */
             name: string;
             /** @enum {string} */

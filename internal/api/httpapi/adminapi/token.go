@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -148,6 +149,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 		return err
 	case isToken, errors.Is(err, errSecretAsName):
 		return err
+	case errors.Is(err, kv.ErrTokenNotFound) && trust.Identity(name) != "" && !a.isUser(ctx, name):
+		return kv.Errorf(kv.InvalidArgument, "the check of an external identity needs its JWT, because the claims decide its roles")
 	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
 		// A user without the right to list tokens may ask for itself.
 		q.User = name

@@ -98,5 +98,10 @@ func (a *api) readers(r *httpapi.Request, _ *wire.None) (out wire.Readers, err e
 	for _, t := range tokens {
 		add("token", cmp.Or(t.Name, t.ID.String()), t.Roles, accessTo(key, t.Permissions))
 	}
+	if a.OIDC != nil {
+		for _, rule := range a.OIDC.Store().IssuerRules() {
+			add("rule", rule.Name, rule.Roles, 0)
+		}
+	}
 	return out, r.Params.Err()
 }

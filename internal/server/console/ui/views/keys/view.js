@@ -42,7 +42,7 @@ function commandsOf(params, prefix) {
   }
   if (key && tab === 'history') return { concord: concord('history', [key]), curl: curl('GET', 'history', { params: { key } }) };
   if (key && tab === 'access') {
-    const caller = toBytes(self.value?.name || 'USER');
+    const caller = toBytes(self.value?.name.replace(/^oidc:.*/, '') || 'USER');
     return { concord: concord('can', [caller, 'read', key]), curl: curl('GET', 'auth/readers', { params: { key } }) };
   }
   if (key) return { concord: concord('get', [key], { rev }), curl: curl('GET', 'keys', { params: { key, rev } }) };
