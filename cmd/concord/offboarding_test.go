@@ -59,7 +59,7 @@ func TestOffboarding(t *testing.T) {
 		do(code, "", "put k v --token-file "+token)
 	}
 	do(6, "authentication failed", "CONCORD_PASSWORD=sesame-1234 cluster members --user bob")
-	do(0, "token:other +keep +this request.*token:root +keep +the current member", "auth offboard machine:n1 --token-file other")
+	do(0, "token:other +keep +this request.*token:root +keep +the current member", "auth offboard machine:n1 --token-file other --keep rule:jobs")
 	do(3, "auth offboard machine:n9", "cluster remove n9")
 	do(0, "users still exist.*bob.*These rules.*jobs", "cluster rotate-keys --now")
 }

@@ -39,7 +39,7 @@ rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["concord","concord-tls"]}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [concord-ca]}
-  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [concord, concord-formed]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [concord-formed]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

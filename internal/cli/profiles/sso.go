@@ -97,6 +97,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:
 		return clierr.WithHint(err, "Specify it with --issuer.")
+	case errors.Is(err, client.ErrOtherProtocol) && cfg.LoadTLS == nil:
+		return clierr.WithHint(err, "If the member uses TLS, add --tls-ca or --profile, or start the address with https://.")
 	case errors.Is(err, kv.ErrLoginRefused):
 		return clierr.WithHint(err, "Try again, or send this message to an administrator.")
 	case err != nil:

@@ -109,7 +109,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		for _, later := range l[i+1:] { // whoever has invited a machine does not own all that is done there
 			if machine, ok := strings.CutPrefix(later, machinePrefix); ok && slices.Contains(o.Members, machine) {
 				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
-			} else if strings.HasPrefix(later, rulePrefix) && slices.Contains(slices.Concat(o.Keep, o.Caller.ruleNames()), later) {
+			} else if later != s.Credential && strings.HasPrefix(later, rulePrefix) &&
+				slices.Contains(slices.Concat(o.Keep, o.Caller.ruleNames()), later) {
 				s.Action, s.Reason = KeepCredential, "from "+later+", which remains"
 			}
 		}
