@@ -254,8 +254,16 @@ etcd() {
 	manual reference "Add and remove a member of etcd"
 	voters 3
 	no_write_is_lost
+	touch hold
+	await c put marker 1
+	await kubectl exec store-etcd-2 -- concord get marker
 	lose store-etcd-0 store-etcd-1
+	kubectl wait --for=condition=Ready=false pod/store-etcd-2 --timeout=5m
+	rm hold
 	manual reference "Recover in the mode etcd"
+	voters 3
+	no_write_is_lost
+	c backup create - >monday.backup
 	manual reference "Restore in the mode etcd"
 	await c get load/0
 	scale_without_pod0 'waits for the pod' change --set replicas=3

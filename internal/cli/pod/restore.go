@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -51,7 +52,8 @@ func newRestoreCommand(std cmdutil.Streams) *cobra.Command {
 func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "recover", Short: "Replace a cluster that has lost its majority with the data of this pod", Args: cobra.NoArgs,
-		Long:    "Form a cluster from the volume of this pod. Writes that only other members have are lost.\n" + generationHelp,
+		Long: "Form a cluster from the volume of this pod. Writes that only other members have are lost.\n" + generationHelp +
+			"\nIn the mode etcd, the command changes the data of this pod, and you add the other pods.",
 		Example: "  concord pod recover", Annotations: cmdutil.Properties(cmdutil.SingleValue("data-dir")),
 	}
 	force := cmd.Flags().Bool("force", false, "recover although the cluster works, or its state is unknown")
@@ -67,6 +69,9 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%v; nothing was changed", cmp.Or(err, errors.New("the cluster works"))),
 				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
 		}
+		if isModeEtcd() && !*previous && *chosen == "" {
+			return whilePaused(cmd.Context(), func() error { return recoverInPlace(std, *force) })
+		}
 		return p.startGeneration(cmd.Context(), std, func(from, dir string) error {
 			if older := olderDirs(from); *previous {
 				slices.Reverse(older)
@@ -78,6 +83,29 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
+func isModeEtcd() bool { return !exists(keysDir + "/secret") }
+
+// recoverInPlace makes the stopped member the only one. In the mode etcd, the other pods cannot join by themselves.
+func recoverInPlace(std cmdutil.Streams, force bool) error {
+	if !hasData(dataDir(0)) {
+		return errNoData
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(self, "cluster", "recover", dataDir(0), "--yes", fmt.Sprint("--force=", force))
+	cmd.Stdout, cmd.Stderr = std.Err, std.Err
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("recover the data directory: %w", err)
+	}
+	fmt.Fprintln(std.Out, "OK, this pod starts its member by itself. Add the other pods with 'concord cluster add' and 'promote'.")
+	return nil
+}
+
+var errNoData = clierr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
+	"Run the command in a pod whose volume has survived, or restore a backup with 'concord pod restore'.")
+
 func hasData(dir string) bool {
 	snapshots, _ := filepath.Glob(dir + "/snap/*.snap") // the pattern is valid
 	return dir != "" && len(snapshots) > 0
@@ -85,8 +113,7 @@ func hasData(dir string) bool {
 
 func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	if !hasData(from) {
-		return clierr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
-			"Run the command in a pod whose volume has survived, or restore a backup with 'concord pod restore'.")
+		return errNoData
 	}
 	var found backup.Salvaged
 	_, err := backup.RestoreState(dir, func() (state *backup.State, err error) {
@@ -106,15 +133,15 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 
 // startGeneration stops the member, so that create has its memory. After a failure, the member continues with its data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
-	if !exists(keysDir + "/secret") {
+	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
-			"The reference of the Helm chart has the steps, from 'Recover in the mode etcd' on.")
+			"The reference of the Helm chart has the steps for the mode etcd.")
 	}
 	if os.Getenv("POD_MAINTENANCE") != "" {
 		return clierr.Usage(errors.New("no member can start, because maintenance is true; nothing was changed"),
 			"Run 'helm upgrade' with --reuse-values --set maintenance=false, and repeat this command.")
 	}
-	if err := p.createPaused(ctx, create); err != nil {
+	if err := whilePaused(ctx, func() error { return p.createGeneration(ctx, create) }); err != nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -134,7 +161,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 	return nil
 }
 
-func (p pod) createPaused(ctx context.Context, create func(current, next string) error) error {
+// whilePaused stops the member until do has returned.
+func whilePaused(ctx context.Context, do func() error) error {
 	for _, path := range []string{pauseLock, runLock} {
 		lock, err := awaitLock(ctx, path)
 		if err != nil {
@@ -142,6 +170,10 @@ func (p pod) createPaused(ctx context.Context, create func(current, next string)
 		}
 		defer lock.Close()
 	}
+	return do()
+}
+
+func (p pod) createGeneration(ctx context.Context, create func(current, next string) error) error {
 	current, err := readNumber(generationFile)
 	if err != nil {
 		return err
