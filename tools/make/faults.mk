@@ -89,7 +89,7 @@ telemetry-faults: ## test whether alerts, /readyz, cluster status and top report
 	go -C test/programs run ./alerts -native -faults slow
 
 memory: build ## fill members in cgroups of 1 GiB with small and with large values; none may be killed; needs root
-	for size in 256 200000; do go -C test/programs run ./memory -binary "$(CURDIR)/bin/concord" -value $$size || exit; done
+	for size in 64 200000; do go -C test/programs run ./memory -binary "$(CURDIR)/bin/concord" -value $$size || exit; done
 
 incidents: build ## cause incidents, and check the first finding of concord doctor; needs root
 	CONCORD=bin/concord test/incidents/run

@@ -42,7 +42,9 @@ func (m Member) Run(ctx context.Context, sd *Systemd) (wasReady bool, err error)
 		return false, err
 	}
 	defer flush()
+	endLimit := limitHeapForStart(ctx, m.Limits.memory)
 	node, err := m.open(ctx, sd)
+	endLimit()
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return false, nil // interrupted while it waited for other members

@@ -83,6 +83,18 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
+// limitHeapForStart sets the heap limit until end is called. While a member reads its snapshot and its log, the size of its data is
+// unknown, so the limit assumes that it is nearly full.
+func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var adjusting sync.WaitGroup
+	adjusting.Go(func() { AdjustHeapLimit(ctx, limit, func() int64 { return limit - limit/6 }) })
+	return func() {
+		cancel()
+		adjusting.Wait()
+	}
+}
+
 // nextHeapLimit returns the time until the next update of the heap limit. margin is the number of
 // bytes that remain until the process uses 125% of its memory limit.
 func nextHeapLimit(margin int64) time.Duration {

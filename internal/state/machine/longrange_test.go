@@ -43,3 +43,22 @@ func TestLongRanges(t *testing.T) {
 		}
 	}
 }
+
+func TestLongDelete(t *testing.T) {
+	m := New(Options{})
+	defer m.Close()
+	var puts []kv.Op
+	for i := range 5000 {
+		puts = append(puts, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "k%04d", i)})
+	}
+	for _, ops := range [][]kv.Op{puts, {{Kind: kv.OpDelete, Key: []byte("k0001"), End: []byte("k4999")}}} {
+		if err := m.ApplyOffline(EncodeTxn(nil, &kv.Txn{Success: ops})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	v := m.View()
+	defer v.Close()
+	if res, _ := v.Range(&kv.Range{Key: []byte("k"), End: []byte("l")}); len(res.KVs) != 2 || cap(m.keysToDelete) > 2048 {
+		t.Errorf("%d keys remain, and the list had room for %d", len(res.KVs), cap(m.keysToDelete))
+	}
+}

@@ -290,24 +290,29 @@ func (x *execution) op(op *kv.Op, out *kv.OpResult) {
 }
 
 func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
+	const batch = 1024 // a list of all keys could exceed the memory of a full member
 	m := x.m
-	m.keysToDelete = append(m.keysToDelete[:0], op.Key)
-	if len(op.End) > 0 {
-		m.keysToDelete = m.keysToDelete[:0]
-		x.tx.Ascend(op.Key, op.End, func(r mvcc.Record) bool {
-			m.keysToDelete = append(m.keysToDelete, r.Key)
-			return true
-		})
-	}
-	for _, key := range m.keysToDelete {
-		prev, existed := m.delete(x.tx, key)
-		if !existed {
-			continue
+	for from, more := op.Key, true; more; {
+		m.keysToDelete, more = append(m.keysToDelete[:0], op.Key), false
+		if len(op.End) > 0 {
+			m.keysToDelete = m.keysToDelete[:0]
+			x.tx.Ascend(from, op.End, func(r mvcc.Record) bool {
+				if from, more = r.Key, len(m.keysToDelete) == batch; !more {
+					m.keysToDelete = append(m.keysToDelete, r.Key)
+				}
+				return !more
+			})
 		}
-		out.Deleted++
-		if op.PrevKV {
-			out.Prev = append(out.Prev, prev.Clone())
+		for _, key := range m.keysToDelete {
+			prev, existed := m.delete(x.tx, key)
+			if !existed {
+				continue
+			}
+			out.Deleted++
+			if op.PrevKV {
+				out.Prev = append(out.Prev, prev.Clone())
+			}
 		}
+		clear(m.keysToDelete)
 	}
-	clear(m.keysToDelete)
 }

@@ -134,6 +134,10 @@ func (r *run) all(binary string) {
 		panic("the learner needed no snapshot")
 	}
 	r.report("restart and snapshot")
+	must(r.leader.Txn(r.ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key(0), End: key(r.keys)}}}))
+	r.leader.process.Kill()
+	r.start(&r.leader)
+	r.report("restart after the deletion of all keys")
 }
 
 func key(n int) []byte { return fmt.Appendf(nil, "key/%08d", n) }
@@ -161,10 +165,10 @@ func (r *run) fill() {
 	}
 }
 
-// list reads with four clients. The member may refuse a result above 64 MiB.
+// list reads with six clients. The member may refuse a result above 64 MiB.
 func (r *run) list() {
-	for _, mib := range []int{64, 90, 180} {
-		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 4)
+	for _, mib := range []int{64, 90, 180, 1024} {
+		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 6)
 		var readers sync.WaitGroup
 		for i := range errs {
 			readers.Go(func() {
