@@ -257,7 +257,10 @@ etcd() {
 	touch hold
 	await c put marker 1
 	await kubectl exec store-etcd-2 -- concord get marker
+	prints 'second cluster' c pod recover --force
 	lose store-etcd-0 store-etcd-1
+	await c version
+	await kubectl exec store-etcd-1 -- concord version
 	kubectl wait --for=condition=Ready=false pod/store-etcd-2 --timeout=5m
 	rm hold
 	manual reference "Recover in the mode etcd"

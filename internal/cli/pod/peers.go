@@ -55,6 +55,10 @@ func (p pod) announce(generation int64, nonce string) (string, error) {
 }
 
 func (p pod) serveGeneration(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == emptyPath && isModeEtcd() && !hasData(dataDir(0)) {
+		fmt.Fprint(w, p.name)
+		return
+	}
 	generation, err := readNumber(generationFile)
 	text, unsigned := p.announce(generation, r.URL.RawQuery)
 	if err != nil || unsigned != nil {

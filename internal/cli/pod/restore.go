@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -70,7 +69,7 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 				"A single pod with lost data copies it from the others. To replace the cluster nevertheless, add --force.")
 		}
 		if isModeEtcd() && !*previous && *chosen == "" {
-			return whilePaused(cmd.Context(), func() error { return recoverInPlace(std, *force) })
+			return whilePaused(cmd.Context(), func() error { return p.recoverInPlace(cmd.Context(), std) })
 		}
 		return p.startGeneration(cmd.Context(), std, func(from, dir string) error {
 			if older := olderDirs(from); *previous {
@@ -83,28 +82,8 @@ func newRecoverCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-func isModeEtcd() bool { return !exists(keysDir + "/secret") }
-
-// recoverInPlace makes the stopped member the only one. In the mode etcd, the other pods cannot join by themselves.
-func recoverInPlace(std cmdutil.Streams, force bool) error {
-	if !hasData(dataDir(0)) {
-		return errNoData
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	cmd := exec.Command(self, "cluster", "recover", dataDir(0), "--yes", fmt.Sprint("--force=", force))
-	cmd.Stdout, cmd.Stderr = std.Err, std.Err
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("recover the data directory: %w", err)
-	}
-	fmt.Fprintln(std.Out, "OK, this pod starts its member by itself. Add the other pods with 'concord cluster add' and 'promote'.")
-	return nil
-}
-
 var errNoData = clierr.WithHint(kv.Errorf(kv.NotFound, "this pod has no such data; nothing was changed"),
-	"Run the command in a pod whose volume has survived, or restore a backup with 'concord pod restore'.")
+	"Run the command in a pod whose volume has survived, or restore a backup.")
 
 func hasData(dir string) bool {
 	snapshots, _ := filepath.Glob(dir + "/snap/*.snap") // the pattern is valid

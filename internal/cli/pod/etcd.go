@@ -1,0 +1,63 @@
+package pod
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime/debug"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/kv"
+)
+
+// emptyPath is where a pod without data responds with its name.
+const emptyPath = "/empty"
+
+func isModeEtcd() bool { return !exists(keysDir + "/secret") }
+
+// recoverInPlace makes the stopped member the only one. In the mode etcd, the other pods cannot join by themselves.
+func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
+	if !hasData(dataDir(0)) {
+		return errNoData
+	}
+	self, err := os.Executable()
+	if err := cmp.Or(err, p.checkMajorityIsLost(ctx)); err != nil {
+		return err
+	}
+	debug.FreeOSMemory() // the command reads the data again
+	cmd := exec.Command(self, "cluster", "recover", dataDir(0), "--yes", "--force")
+	cmd.Stdout, cmd.Stderr = std.Err, std.Err
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("recover the data directory: %w", err)
+	}
+	fmt.Fprintln(std.Out, "OK. Do not run 'concord serve': this pod starts its member. Add the other pods with 'concord cluster add'.")
+	return nil
+}
+
+// checkMajorityIsLost returns an error if the other voters could continue the old cluster. Only a pod that responds can prove
+// that its volume is empty.
+func (p pod) checkMajorityIsLost(ctx context.Context) error {
+	state, found, err := backup.LoadDirectory(dataDir(0))
+	if err != nil {
+		return err
+	}
+	state.Close()
+	empty, _ := p.ask(ctx, generationPort, emptyPath) // without DNS, no pod counts as empty
+	voters := slices.DeleteFunc(found.Others, func(m kv.Member) bool { return m.Learner })
+	var withData []string
+	for _, m := range voters {
+		if m.Name != "" && !slices.Contains(empty, m.Name) {
+			withData = append(withData, m.Name)
+		}
+	}
+	if len(withData) <= len(voters)/2 {
+		return nil
+	}
+	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and would form a second cluster; nothing was changed",
+		cmdutil.NameList(withData)), "Start these pods. If their data is lost, delete their volume claims and pods, and wait until they run.")
+}
