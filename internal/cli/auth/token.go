@@ -352,16 +352,7 @@ func readArgument(std cmdutil.Streams, arg string) (string, error) {
 	return arg, nil
 }
 
-// tokenArgument returns the name or ID of the token that arg specifies. If arg is -, it
-// reads standard input instead. For a secret, it returns the hash of the secret, and
-// isSecret is true.
-func tokenArgument(std cmdutil.Streams, arg string) (name string, isSecret bool, err error) {
-	if arg, err = readArgument(std, arg); err != nil {
-		return "", false, err
-	}
-	return parseTokenArgument(arg)
-}
-
+// parseTokenArgument returns the name or ID of the token that arg specifies. For a secret, it returns the hash of the secret.
 func parseTokenArgument(arg string) (name string, isSecret bool, err error) {
 	if strings.HasPrefix(arg, invitation.LoginPrefix) {
 		code, err := invitation.ParseLogin(arg)

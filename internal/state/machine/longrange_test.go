@@ -62,3 +62,15 @@ func TestLongDelete(t *testing.T) {
 		t.Errorf("%d keys remain, and the list had room for %d", len(res.KVs), cap(m.keysToDelete))
 	}
 }
+
+func TestCatchingUpStaysWithinTheLimit(t *testing.T) {
+	const limit = 32 << 20
+	m := New(Options{MemoryLimit: limit, Await: func(func() bool) {}})
+	defer m.Close()
+	put := EncodeTxn(nil, &kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: []byte("k"), Value: make([]byte, 1<<20)}}})
+	for i := range 100 {
+		if err := cmp.Or(m.ApplyOffline(put), m.ApplyOffline(EncodeCompact(nil, kv.Revision(i+2)))); err != nil || m.MemoryBytes() > limit*5/4 {
+			t.Fatalf("%d MiB after %d writes: %v", m.MemoryBytes()>>20, i, err)
+		}
+	}
+}

@@ -67,6 +67,7 @@ type Machine struct {
 
 	// Owned by the goroutine that applies entries.
 	applied  appliedState
+	room     room
 	requests *requestResults
 	uploads  uploads
 	recorder recorder
@@ -200,6 +201,7 @@ func (m *Machine) AdvanceRevision(rev kv.Revision) {
 // command, and with a string if the index, term or time is lower than that of an earlier
 // entry. The member must then stop, because its state could differ from the other members.
 func (m *Machine) Apply(at Position, commands [][]byte, results []any) {
+	m.makeRoom(commands)
 	m.advance(at)
 	for i, command := range commands {
 		if i%mvcc.PrefetchBatch == 0 {

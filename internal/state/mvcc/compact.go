@@ -71,6 +71,9 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 	s.advanceTarget()
 }
 
+// AwaitsViews reports whether an open view keeps CompactStep from freeing memory. Only the writer may call it.
+func (s *Store) AwaitsViews() bool { return s.compact.pending != 0 || s.retired.pages > 0 }
+
 // advanceTarget sets compaction.target to the next compacted revision, so that removeHistory can
 // free more history. It does so only if no open view can read older revisions.
 func (s *Store) advanceTarget() {
