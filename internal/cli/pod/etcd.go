@@ -26,7 +26,7 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 		return errNoData
 	}
 	self, err := os.Executable()
-	if err := cmp.Or(err, p.checkMajorityIsLost(ctx)); err != nil {
+	if err := cmp.Or(err, p.checkOthersAreEmpty(ctx)); err != nil {
 		return err
 	}
 	debug.FreeOSMemory() // the command reads the data again
@@ -39,25 +39,25 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	return nil
 }
 
-// checkMajorityIsLost returns an error if the other voters could continue the old cluster. Only a pod that responds can prove
-// that its volume is empty.
-func (p pod) checkMajorityIsLost(ctx context.Context) error {
+// checkOthersAreEmpty returns an error if another member could continue the old cluster, or recover too. Only a pod that
+// responds can prove that its volume is empty.
+func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	state, found, err := backup.LoadDirectory(dataDir(0))
 	if err != nil {
 		return err
 	}
 	state.Close()
 	empty, _ := p.ask(ctx, generationPort, emptyPath) // without DNS, no pod counts as empty
-	voters := slices.DeleteFunc(found.Others, func(m kv.Member) bool { return m.Learner })
 	var withData []string
-	for _, m := range voters {
+	for _, m := range found.Others {
 		if m.Name != "" && !slices.Contains(empty, m.Name) {
 			withData = append(withData, m.Name)
 		}
 	}
-	if len(withData) <= len(voters)/2 {
+	if withData == nil {
 		return nil
 	}
-	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and would form a second cluster; nothing was changed",
-		cmdutil.NameList(withData)), "Start these pods. If their data is lost, delete their volume claims and pods, and wait until they run.")
+	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and could form a second cluster; nothing was changed",
+		cmdutil.NameList(withData)),
+		"If the majority cannot return, delete the volume claims and pods of these members, and wait until the new pods run.")
 }
