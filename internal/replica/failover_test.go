@@ -114,7 +114,13 @@ func TestLeaderIsIsolated(t *testing.T) {
 			c.waitFor("the old leader to follow the new one", func() bool { return leader.Status().Leader == follower.Status().Leader })
 		}
 		c.checkCommands(commands)
-		checkOutages(t, outages, 1500*time.Millisecond, 3*time.Second)
+		// A voter that was cut off in an earlier round can still wait for campaignDelay. That must be rare, and within the promised time.
+		checkOutages(t, outages, 1500*time.Millisecond, 10*time.Second)
+		prompt := slices.DeleteFunc(outages, func(d time.Duration) bool { return d > campaignDelay*time.Second })
+		if len(prompt) < 396 {
+			t.Errorf("only %d of 400 elections started without a delay", len(prompt))
+		}
+		checkOutages(t, prompt, 1500*time.Millisecond, 3*time.Second)
 	})
 }
 

@@ -68,7 +68,7 @@ type ExternalLogin struct {
 
 // BrowserLoginStart selects an issuer.
 type BrowserLoginStart struct {
-	Issuer      string `json:"issuer,omitempty" input:"zero" doc:"Default: the only issuer for browsers."`
+	Issuer      string `json:"issuer,omitempty" doc:"Default: the only issuer for browsers."`
 	RedirectURI string `json:"redirect_uri" doc:"The address to which the browser returns. It must be registered at the issuer."`
 }
 

@@ -59,5 +59,6 @@ func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	}
 	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition, "%s may still have data, and could form a second cluster; nothing was changed",
 		cmdutil.NameList(withData)),
-		"If the majority cannot return, delete the volume claims and pods of these members, and wait until the new pods run.")
+		fmt.Sprintf("This pod has the revision %d. If the majority cannot return, keep the volume with the highest revision. "+
+			"Delete the other volume claims and their pods, and wait until the new pods run.", found.Status.Revision))
 }

@@ -221,7 +221,7 @@ func checkKeysVersion() error {
 		return err
 	case given < used:
 		return clierr.WithHint(errors.New("the keys of this pod were replaced, and must not be used again"),
-			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d.", used))
+			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d, and then delete the pods that still fail.", used))
 	}
 	return writeNumber(keysFile, given)
 }

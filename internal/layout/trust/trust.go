@@ -26,13 +26,13 @@ const (
 
 // IssuerSettings is what an administrator says about an issuer.
 type IssuerSettings struct {
-	URL        string `json:"url,omitempty" input:"zero" doc:"The claim iss of its JWTs. Omit it only with kubernetes."`
+	URL        string `json:"url,omitempty" doc:"The claim iss of its JWTs. Omit it only with kubernetes."`
 	Audience   string `json:"audience" doc:"The claim aud must contain it. With browser, it is the client ID."`
 	Browser    bool   `json:"browser,omitempty" doc:"People log in with a browser. Members then accept no JWT directly."`
-	Scopes     string `json:"scopes,omitempty" input:"zero" doc:"Scopes in addition to openid and email, separated by spaces."`
+	Scopes     string `json:"scopes,omitempty" doc:"Scopes in addition to openid and email, separated by spaces."`
 	Kubernetes bool   `json:"kubernetes,omitempty" doc:"The issuer is the Kubernetes cluster in which the members run."`
-	KeysURL    string `json:"keys_url,omitempty" input:"zero" doc:"The address of the signing keys; default: from the discovery document."`
-	CA         string `json:"ca,omitempty" input:"zero" doc:"Certificates in PEM that replace the authorities of the system."`
+	KeysURL    string `json:"keys_url,omitempty" doc:"The address of the signing keys; default: from the discovery document."`
+	CA         string `json:"ca,omitempty" doc:"Certificates in PEM that replace the authorities of the system."`
 }
 
 // Issuer is a trusted OpenID Connect issuer.
