@@ -96,7 +96,7 @@ func TestJoinOnAMemberOfARestoredCluster(t *testing.T) {
 	n1.root(0, "", "backup", "create", "b.backup")
 	for _, m := range []*siteMachine{n1, n2} {
 		m.process.Kill()
-		s.run(0, `access +tokens .*"machine-n2"`, "", "cluster", "recover", filepath.Join(m.home, "data"))
+		s.run(0, `access +token .*"machine-n2"`, "", "cluster", "recover", filepath.Join(m.home, "data"))
 		s.check(os.RemoveAll(filepath.Join(m.home, "data")))
 	}
 	n1.start(n1.initArgs("--restore", "b.backup")).await("Started n1")
