@@ -2,7 +2,6 @@ import json
 import os
 import tempfile
 import time
-from dataclasses import make_dataclass
 from pathlib import Path
 from unittest.mock import patch
 
@@ -84,7 +83,7 @@ class Settings(Case):
         self.addCleanup(command, "issuer", "rule", "rm", "outage")
         file = self.token_file(os.environ["TEST_JWT"])
         with concord.Client(profile="test", jwt_source=f"file:{file}", timeout=LONG) as client:
-            config = client.config(f"{self.name}/", make_dataclass("Empty", []))
+            config = client.config(f"{self.name}/")
             file.write_text("")
             command(*rule, "--ttl=1m")  # ends the login
             until(lambda: config.error)
