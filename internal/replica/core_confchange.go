@@ -41,7 +41,8 @@ type changeProposal struct {
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
-	// The leader proposes an empty entry before the change, and sets probed. The new majority must store the log up to probe.
+	// The change waits until a majority of the new voters has stored an empty entry, which proves that they work. probed is true
+	// once the leader has proposed this entry, and probe is the log index that they must reach.
 	probed bool
 	probe  uint64
 }

@@ -58,8 +58,8 @@ func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	return len(password) > kv.MaxPassword || g.cfg.OIDC.NamesIssuer(ctx, strings.TrimSpace(password))
 }
 
-// Exchange returns a login for the JWT of a workload, or extends token. Failures delay no other login, because nobody can guess a
-// signature, and many pods can share an address.
+// Exchange returns a login for the JWT of a workload, or extends token. Unlike wrong passwords, refused JWTs do not
+// block their address: nobody can guess a signature, and one broken pod would lock out all others on its node.
 func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
 	if !g.auth.Auth().Enabled {
 		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {

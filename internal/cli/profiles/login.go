@@ -81,7 +81,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// saveLogin completes p with the response of the cluster, and saves it.
+// saveLogin asks the cluster for its name, ID and CA certificates, adds them to the profile p, and saves p.
 func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg client.Config, name string, yes bool) error {
 	c, err := client.New(cfg)
 	if err != nil {

@@ -14,7 +14,7 @@ type Trust interface {
 	IssuerRules() []*trust.Rule
 	// ReadTrust is a linearizable read. The caller must not modify the rules.
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
-	// CountLogins returns the number of logins for the name of each rule.
+	// CountLogins maps the name of each rule to the number of current logins that have matched it.
 	CountLogins() map[string]int
 	// Offboarded reports whether a JWT with this [trust.Login.IssuedAt] can be older than the offboarding of its caller.
 	Offboarded(name string, issuedAt int64) bool
