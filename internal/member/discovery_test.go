@@ -272,12 +272,12 @@ func TestListenerIsReopened(t *testing.T) {
 		"damaged": func(f *discoveryCluster) {
 			f.close(2)
 			if err := os.RemoveAll(filepath.Join(f.dirs[2], "wal")); err != nil {
-				t.Fatal(err)
+				f.t.Fatal(err)
 			}
 		},
 		"removed": func(f *discoveryCluster) {
-			if err := f.nodes[0].RemoveMember(t.Context(), f.nodes[2].id); err != nil {
-				t.Fatal(err)
+			if err := f.nodes[0].RemoveMember(f.t.Context(), f.nodes[2].id); err != nil {
+				f.t.Fatal(err)
 			}
 			<-f.nodes[2].Done()
 			f.close(2)

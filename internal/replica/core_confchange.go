@@ -306,14 +306,15 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	if !takesVote || len(filter(voters, c.stores)) > len(voters)/2 && c.margin(voters) >= min(0, c.margin(c.conf.state.GetVoters())) {
 		return nil
 	}
-	// After an election, a new connection or a pause of this process, the state of a voter is unknown for a moment.
-	if slices.ContainsFunc(voters, func(id uint64) bool {
-		return c.faultOf(id) >= FaultSilent && c.within(1, max(c.peer(id).workedAt, c.contacts.leaderSince))
-	}) {
+	// After a start or an election, the voters need a moment to connect and to test their links. The caller therefore tries
+	// again, unless too many voters are absent.
+	present := filter(voters, func(id uint64) bool {
+		return id == c.id || c.responds(id) || c.within(1, max(c.peer(id).workedAt, c.contacts.leaderSince))
+	})
+	if len(present) > len(voters)/2 {
 		return ErrChangePending
 	}
-	return fmt.Errorf("%w: only %d of the %d remaining voters work and reach each other",
-		ErrInvalidChange, c.margin(voters)+len(voters)/2+1, len(voters))
+	return fmt.Errorf("%w: only %d of the %d remaining voters respond", ErrInvalidChange, len(present), len(voters))
 }
 
 func (c *Core) rejectChange(p *changeProposal, err error) {

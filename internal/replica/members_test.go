@@ -244,3 +244,25 @@ func TestChangeRightAfterFailure(t *testing.T) {
 		}
 	}
 }
+
+// After a start, the followers can connect to each other later than to the leader.
+func TestRemovalWaitsForALink(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		c := startCluster(t, 3, Options{})
+		defer c.stop()
+		leader := c.leader()
+		a := c.after(leader)
+		b := c.after(a)
+		remove := func() error {
+			_, err := a.ProposeConfChange(t.Context(), ConfChange{Members: []MemberChange{{RemoveMember, leader.id}}})
+			return err
+		}
+		c.net.setConnected(a.id, b.id, false)
+		time.Sleep(5 * time.Second)
+		if err := remove(); !errors.Is(err, ErrChangePending) {
+			t.Errorf("without the link: got %v, want %v", err, ErrChangePending)
+		}
+		c.net.setConnected(a.id, b.id, true)
+		c.waitFor("the removal", func() bool { return remove() == nil })
+	})
+}
