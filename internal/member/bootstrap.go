@@ -100,6 +100,7 @@ func (n *Node) newBootstrapper(
 	b, err := bootstrap.New(bootstrap.Config{
 		Settings: set, Record: adapt(record), Client: bootstrapClient{n.transport}, Store: store, Logger: n.log,
 		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict,
+		SeedsPending: func() bool { return n.discovery != nil && n.discovery.SeedsPending() },
 		Leaderless: func() bool {
 			serving := h.node.Load()
 			return serving != nil && serving.replica.Status().Leaderless

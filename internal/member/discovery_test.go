@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -226,6 +227,30 @@ func TestGrowFromOneMember(t *testing.T) {
 	f.open(2)
 	f.waitMembers(2, hasVoters(3))
 	f.checkKeys(2, "a")
+}
+
+// slowResolver responds later than a search for a cluster usually ends.
+type slowResolver struct{ discovery.Resolver }
+
+func (slowResolver) LookupNetIP(context.Context, string, string) ([]netip.Addr, error) {
+	time.Sleep(4 * time.Second)
+	return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil
+}
+
+func TestSlowSeedCausesNoSecondCluster(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 1)
+	f.nodes[0] = succeeds[*Node](t)(f.tryOpen(t.Context(), 0, func(c *Config) { c.Cluster.SeedAddrs = nil }))
+	f.nodes[1] = succeeds[*Node](t)(f.tryOpen(t.Context(), 1, func(c *Config) {
+		c.newDiscovery = func(cfg discovery.Config) (*discovery.Discovery, error) {
+			cfg.Seeds = discovery.Seeds{Addrs: []string{strings.Replace(f.addrs[0], "127.0.0.1", "n1.test", 1)}, Resolver: slowResolver{}}
+			return discovery.New(cfg)
+		}
+	}))
+	if members := f.nodes[0].machine.Members(); len(members) != 2 {
+		t.Errorf("the second member has not joined the first one: %+v", members)
+	}
 }
 
 // TestRemovedMemberJoinsAgain checks that a member that was removed while it was closed stops at its next start.

@@ -42,6 +42,8 @@ type Config struct {
 	OnDuplicate func(*DuplicateCluster)
 	// Leaderless reports whether the cluster of this process has no leader. Optional.
 	Leaderless func() bool
+	// SeedsPending returns [Input.SeedsPending]. Optional.
+	SeedsPending func() bool
 	// OnWaiting is called with the reason why the bootstrap is not complete, each time that the
 	// reason changes. It must not call the Bootstrapper. Optional.
 	OnWaiting func(reason string)
@@ -229,6 +231,7 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	in.Now = time.Since(b.startedAt)
 	in.Delayed = in.Delayed || in.Now-b.machine.now > 10*b.cfg.Interval
+	in.SeedsPending = b.cfg.SeedsPending != nil && b.cfg.SeedsPending()
 	if b.finished { // the result is final
 		if b.formed != nil {
 			b.reportDuplicate(b.machine.Step(in))

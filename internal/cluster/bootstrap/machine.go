@@ -146,6 +146,9 @@ type Input struct {
 	// Delayed means that this process was paused, or that a query has timed out. The search for an existing cluster
 	// then starts again, a few times.
 	Delayed bool
+	// SeedsPending means that a seed has neither responded nor failed yet. A process that can form a cluster alone does not count
+	// this time as part of its search.
+	SeedsPending bool
 }
 
 // Output lists the actions that the caller of [Machine.Step] must execute, in the order
@@ -259,6 +262,9 @@ func (m *Machine) Step(in Input) (out Output) {
 	}
 	if in.Delayed && m.delays < maxDelays {
 		m.delays, m.delayedAt = m.delays+1, m.now
+	}
+	if in.SeedsPending && m.settings.Expect == 1 {
+		m.delayedAt = m.now
 	}
 	if in.Received != nil {
 		m.receive(in, &out)

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/text/textfile"
@@ -40,6 +41,7 @@ type seeds struct {
 	registry *registry
 	problems *problems
 	changed  chan struct{}
+	queried  atomic.Bool // the first round has ended
 }
 
 func seedSources(d *Discovery) ([]source, error) {
@@ -66,6 +68,14 @@ func seedSources(d *Discovery) ([]source, error) {
 	s := &seeds{cfg: cfg, identify: d.cfg.Identify, registry: d.registry, problems: d.problems, changed: make(chan struct{}, 1)}
 	d.registry.onSelfChange = append(d.registry.onSelfChange, func() { signal(s.changed) })
 	return []source{s}, nil
+}
+
+// SeedsPending reports whether the first query of a seed, or its DNS lookup, has not ended yet.
+func (d *Discovery) SeedsPending() bool {
+	return slices.ContainsFunc(d.sources, func(from source) bool {
+		s, ok := from.(*seeds)
+		return ok && !s.queried.Load()
+	})
 }
 
 // parseSeed splits HOST or HOST:PORT. port is empty if addr has none.
@@ -100,6 +110,7 @@ func (s *seeds) run(ctx context.Context) error {
 		case <-s.changed: // the interval may have changed
 		case <-timer.C:
 			s.runRound(ctx)
+			s.queried.Store(true)
 			last = time.Now()
 		}
 		interval := seedIntervalWaiting
