@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	// The tests mostly wait for elections and timeouts, so more tests than CPUs can run at the same time. With the
 	// race detector they need so much CPU time that elections would time out.
 	if !raceEnabled {
-		_ = flag.Set("test.parallel", "8")
+		_ = flag.Set("test.parallel", "6")
 	}
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

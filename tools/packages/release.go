@@ -46,7 +46,8 @@ func build(path, platform string) (program, error) {
 	fmt.Println("build", platform)
 	// -buildvcs embeds the version from git, and -trimpath removes the path of the clone. Environment
 	// variables that affect the binary are set to the defaults of Go.
-	cmd := exec.Command("go", "build", "-buildvcs=true", "-trimpath", "-ldflags=-s -w", "-o", path, "./cmd/concord")
+	const faster = "-gcflags=all=-dwarf=false -c=1" // as in .ci/run, so that both share the build cache
+	cmd := exec.Command("go", "build", "-buildvcs=true", "-trimpath", faster, "-ldflags=-s -w", "-o", path, "./cmd/concord")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch, "GOFLAGS=", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOWORK=off")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {

@@ -1,11 +1,14 @@
 // Package need skips the tests that cannot run, with the reason. It is the only way to skip a test. The script .ci/run
-// repeats the skipped tests with the tag long and as root, and fails if one of them has run in no way.
+// repeats the skipped tests as long tests and as root, and fails if one of them has run in no way.
 package need
 
 import (
 	"os"
 	"testing"
 )
+
+// IsLong reports whether the long tests run. LONG_TESTS=1 has the effect of the tag long, without compiling the tests again.
+var IsLong = hasTagLong || os.Getenv("LONG_TESTS") == "1"
 
 // That skips the test unless ok is true. what completes the sentence "needs ...".
 func That(t testing.TB, ok bool, what string) {
@@ -15,7 +18,7 @@ func That(t testing.TB, ok bool, what string) {
 	}
 }
 
-// Long skips a test that takes seconds, unless the build tag long is set.
+// Long skips a test that takes seconds, unless [IsLong] is true.
 func Long(t testing.TB) {
 	t.Helper()
 	That(t, IsLong, "the tag long: go test -tags long")

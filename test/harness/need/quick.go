@@ -2,5 +2,4 @@
 
 package need
 
-// IsLong reports whether the build tag long is set.
-const IsLong = false
+const hasTagLong = false
