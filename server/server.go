@@ -361,7 +361,10 @@ func (s *Server) Run(ctx context.Context) error {
 		s.shutdown()
 		return nil
 	})
-	return group.Wait()
+	err := group.Wait()
+	s.split.Wait()
+	s.limits.Wait()
+	return err
 }
 
 func (s *Server) shutdown() {
@@ -392,6 +395,4 @@ func (s *Server) shutdown() {
 		s.grpc.Stop()
 		<-drained
 	}
-	s.split.Wait()
-	s.limits.Wait()
 }

@@ -207,5 +207,6 @@ func (c *replayConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Wait blocks until all protocol detections have ended. Their context must already be canceled.
+// Wait blocks until all protocol detections have ended. Their context must already be canceled, and each call of
+// Accept must have returned.
 func (s *Splitter) Wait() { s.detecting.Wait() }
