@@ -26,7 +26,7 @@ bench-client: build ## compare Concord's Go client on Concord with etcd's client
 
 # The last release. Further commits can follow after commas.
 RELEASES ?= 44bcdec4
-bench-release: NETWORK = -rounds 5
+bench-release: NETWORK = -rounds 7
 bench-release: ## compare the working tree with RELEASES (the last release) and with etcd, using etcd's benchmark tool (downloads etcd)
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord-stripped" -releases $(RELEASES) -duration 1s $(NETWORK)
