@@ -55,7 +55,7 @@ packages: ## create programs, deb and rpm packages, images, libraries and checks
 	go -C tools build -o "$(CURDIR)/bin/packages" ./packages
 	bin/packages $(if $(PLATFORMS),-platforms $(PLATFORMS))
 
-ci: ## run all checks for a change; takes 25 to 40 minutes on two CPU cores
+ci: ## run all checks for a change
 	.ci/run
 
 help-all: ## also list the failure tests, the comparisons with etcd and the benchmarks
