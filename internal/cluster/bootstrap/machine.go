@@ -146,8 +146,8 @@ type Input struct {
 	// Delayed means that this process was paused, or that a query has timed out. The search for an existing cluster
 	// then starts again, a few times.
 	Delayed bool
-	// SeedsPending means that a seed has neither responded nor failed yet. A process that can form a cluster alone does not count
-	// this time as part of its search.
+	// SeedsPending means that a seed address has neither responded nor failed yet. With Expect = 1, the timeout Search starts only
+	// afterwards, so that a slow seed does not cause a second cluster.
 	SeedsPending bool
 }
 

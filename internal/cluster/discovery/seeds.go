@@ -70,7 +70,7 @@ func seedSources(d *Discovery) ([]source, error) {
 	return []source{s}, nil
 }
 
-// SeedsPending reports whether the first query of a seed, or its DNS lookup, has not ended yet.
+// SeedsPending reports whether this process is still resolving or contacting its seed addresses for the first time.
 func (d *Discovery) SeedsPending() bool {
 	return slices.ContainsFunc(d.sources, func(from source) bool {
 		s, ok := from.(*seeds)

@@ -207,6 +207,6 @@ func (c *replayConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Wait blocks until all protocol detections have ended. Their context must already be canceled, and each call of
-// Accept must have returned.
+// Wait blocks until each accepted connection is closed, or passed to the gRPC or HTTP server. Before calling it, cancel the
+// context of Accept, and wait until Accept has returned.
 func (s *Splitter) Wait() { s.detecting.Wait() }

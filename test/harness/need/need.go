@@ -18,7 +18,7 @@ func That(t testing.TB, ok bool, what string) {
 	}
 }
 
-// Long skips a test that takes seconds, unless [IsLong] is true.
+// Long skips a test that takes seconds, unless the build tag long or LONG_TESTS=1 is set.
 func Long(t testing.TB) {
 	t.Helper()
 	That(t, IsLong, "the tag long: go test -tags long")
