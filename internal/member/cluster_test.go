@@ -102,6 +102,19 @@ func (c *testCluster) close(i int) {
 	c.nodes[i] = nil
 }
 
+// kill ends a member as a crash does.
+func (c *testCluster) kill(i int) {
+	c.t.Helper()
+	checkErr(c.t, "kill", hooks{c.nodes[i]}.Kill(), nil)
+	c.nodes[i] = nil
+}
+
+// lead makes a member the leader.
+func (c *testCluster) lead(i int) {
+	c.t.Helper()
+	c.waitFor(func() error { return c.nodes[i].MoveLeader(c.t.Context(), c.nodes[i].id) })
+}
+
 // damageLog changes one bit in the first entries of the log of a closed member.
 func (c *testCluster) damageLog(i int) {
 	c.t.Helper()

@@ -127,7 +127,8 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	}
 	c.conf.set(conf)
 	c.writes.hardState = HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}
-	c.writes.lastIndex, c.writes.savedCommit = c.storage.last, hs.GetCommit()
+	c.writes.lastIndex = c.storage.last
+	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
 	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index}
 	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
 	if c.clock.logged, err = c.lastLogTime(); err != nil {

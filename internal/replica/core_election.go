@@ -49,7 +49,7 @@ type election struct {
 func (c *Core) startElections(seed uint64) {
 	c.election.random = seed
 	c.election.leaderlessSince = c.now
-	c.election.replayTo = c.storage.log.State().Commit
+	c.election.replayTo = c.storage.startCommit
 	c.resetElectionTimeout()
 	if c.conf.isOnlyVoter(c.id) {
 		c.election.campaignAt = max(c.now, 1)

@@ -14,6 +14,8 @@ import (
 type raftStorage struct {
 	log  LogReader
 	conf *raftpb.ConfState // configuration at the start of the process
+	// startCommit is the highest index that was known to be committed at the start of the process.
+	startCommit uint64
 
 	// first is the index of the first entry that raft may read. prevTerm is the term of
 	// the entry before it.
@@ -61,21 +63,50 @@ func newStorage(log LogReader, s SnapshotInfo, cacheBytes int64) (*raftStorage, 
 		st.first, st.prevTerm = first+1, term
 	}
 	st.last = last
+	commit, err := provenCommit(log, s.Index)
+	if err != nil {
+		return nil, err
+	}
+	st.startCommit = commit
 	return st, nil
 }
 
-// InitialState implements raft.Storage. The returned commit index is at least the index of the
-// snapshot, even if the commit index on disk is lower.
+// provenCommit returns the highest index that the disk proves to be committed. The stored commit index can be lower.
+//
+// A leader appends a configuration change only after it has applied the previous one, so all changes in the log except the
+// last are committed. A member must apply them before it campaigns. Otherwise its configuration could be two changes old,
+// and a majority of those voters could elect it while a majority of the current voters commits other entries.
+func provenCommit(log LogReader, snapshot uint64) (uint64, error) {
+	const readBytes = 1 << 20
+	commit, last := max(log.State().Commit, snapshot), log.LastIndex()
+	if commit > last {
+		return 0, fmt.Errorf("replica: the log ends at entry %d, but its commit index is %d", last, commit)
+	}
+	var lastChange uint64
+	for next := commit + 1; next <= last; {
+		entries, err := log.Entries(next, last+1, readBytes)
+		if err != nil {
+			return 0, fmt.Errorf("cannot read log entry %d: %w", next, err)
+		}
+		for _, e := range entries {
+			if raftpb.EntryType(e.Type) != raftpb.EntryNormal {
+				commit = max(commit, lastChange)
+				lastChange = e.Index
+			}
+		}
+		next += uint64(len(entries))
+	}
+	return commit, nil
+}
+
+// InitialState implements raft.Storage.
 func (s *raftStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	st := s.log.State()
 	if st == (HardState{}) && s.snapshot.Index == 0 {
 		return nil, s.conf, nil
 	}
-	commit, term := max(st.Commit, s.snapshot.Index), max(st.Term, s.snapshot.Term)
-	if commit > s.last {
-		return nil, nil, fmt.Errorf("replica: the log ends at entry %d, but its commit index is %d", s.last, commit)
-	}
-	return &raftpb.HardState{Term: new(term), Vote: new(st.Vote), Commit: new(commit)}, s.conf, nil
+	term := max(st.Term, s.snapshot.Term)
+	return &raftpb.HardState{Term: new(term), Vote: new(st.Vote), Commit: new(s.startCommit)}, s.conf, nil
 }
 
 func (s *raftStorage) FirstIndex() (uint64, error) { return s.first, nil }
