@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"path/filepath"
@@ -14,14 +13,9 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/member/contacts"
-	"github.com/concord-kv/concord/internal/member/journaling"
-	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/testhooks"
-	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/replica"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -234,111 +228,6 @@ func dirError(action string, err error) error {
 		next = "; the disk is full: free disk space, or use a directory on another disk"
 	}
 	return fmt.Errorf("%s: %w%s", action, err, next)
-}
-
-type snapshotStore struct{ *snapshot.Store }
-
-func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
-
-type observedLog struct {
-	*wal.Log
-	node *Node
-}
-
-func (l observedLog) Append(batches ...wal.Batch) error {
-	return l.node.events.AppendLog(l.Log, batches)
-}
-
-func (n *Node) openState(id memberfile.File) (err error) {
-	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
-	n.id, n.healedAt, n.memberFile.file = kv.MemberID(id.ID), id.HealedAt, id
-	if n.snapshots, err = snapshot.Open(files, filepath.Join(dir, "snap"), snapshot.Options{}); err != nil {
-		return fmt.Errorf("open snapshots: %w", err)
-	}
-	if n.wal, err = wal.Open(files, filepath.Join(dir, "wal"), wal.Options{}); err != nil {
-		return n.corruptionError(fmt.Errorf("open log: %w", err))
-	}
-	n.onClose("log", n.wal.Close)
-	if err := checkComplete(n.wal, n.snapshots); err != nil {
-		return n.dataLossError(err)
-	}
-	n.machine = machine.New(machine.Options{
-		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
-	})
-	n.onClose("machine", func() error { n.machine.Close(); return nil })
-	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
-	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
-	n.Access = n.newAccess()
-	var m replica.Machine = n.machine
-	if n.cfg.Hooks.WrapMachine != nil {
-		m = n.cfg.Hooks.WrapMachine(m)
-	}
-	n.journal = journaling.New(n.journalHost(), n.machine)
-	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
-	cfg := replica.Config{
-		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
-		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
-		Options: replica.Options{
-			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
-			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
-			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
-		},
-		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log,
-		Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,
-	}
-	if n.transport != nil {
-		cfg.Transport, cfg.Options.JumboFrames = n.transport, contacts.HasJumboFrames()
-		cfg.Receiving = func(from uint64) bool {
-			_, _, copying := n.replica.Receiving()
-			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)
-		}
-	}
-	if n.transport != nil && !n.cfg.OperatorManaged {
-		cfg.Rank = func(voter uint64) int { return n.Rank(voter) } // the membership needs the replica, so it does not exist yet
-	}
-	if n.replica, err = replica.New(cfg); err != nil {
-		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
-	}
-	n.onClose("journal", n.journal.Close)
-	n.events.OnTiming(n.replica.SetTiming)
-	n.Reporter = n.newReporter(kv.ClusterID(id.ClusterID))
-	n.Membership = n.newMembership()
-	n.Backups = n.newBackupHost()
-	n.rules = n.newRulesHost()
-	n.Keys = n.newKeyHost()
-	n.doctor = n.newDoctor()
-	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
-		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
-			"one of them was copied from another directory", cluster, id.ClusterID)
-	}
-	if err := n.checkSecret(); err != nil {
-		return err
-	}
-	return n.openContacts(id)
-}
-
-// awaitViews gives a snapshot or a backup of the old state time to finish.
-func awaitViews(closed func() bool) {
-	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
-		<-time.After(10 * time.Millisecond)
-	}
-}
-
-// checkComplete returns an error if the log or the snapshots are missing. A member without its log
-// has lost its votes and the entries that it has acknowledged, so it must not continue with the
-// same ID.
-//
-// Missing snapshots are valid in one case: the member has joined the cluster but has received no
-// data yet. Its log then contains only a term.
-func checkComplete(log *wal.Log, snaps *snapshot.Store) error {
-	empty := log.State() == wal.State{} && log.LastIndex() == 0
-	switch count := len(snaps.List()); {
-	case empty && count > 0:
-		return errors.New("the data directory contains snapshots, but its wal directory with the log is missing")
-	case log.FirstIndex() > 1 && count == 0:
-		return errors.New("the data directory contains a log, but its snap directory with the snapshots is missing")
-	}
-	return nil
 }
 
 func (n *Node) maxCommandBytes() int {
