@@ -534,8 +534,16 @@ func TestCheckOfInvalidDirectory(t *testing.T) {
 func TestCheckOfIncompleteWrite(t *testing.T) {
 	dir, _ := newUsedDir(t)
 	n := start(t, dir)
+	endFile := filepath.Join(dir, "wal", "end")
+	endAtStart, err := os.ReadFile(endFile)
+	if err != nil {
+		t.Fatal(err)
+	}
 	n.put(t, "long", strings.Repeat("x", 10*vfs.SectorSize), 0)
 	n.stop()
+	if err := os.WriteFile(endFile, endAtStart, 0o600); err != nil { // a power failure records no end
+		t.Fatal(err)
+	}
 	r, err := Check(dir)
 	if err != nil {
 		t.Fatal(err)

@@ -3,6 +3,7 @@ package wal
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -22,25 +23,32 @@ func (l *Log) inUse() []*segment {
 }
 
 // Detached reports whether the log writes to a file that was deleted, moved, or replaced by a copy.
-func (l *Log) Detached(dir string) bool {
-	err := l.findCurrent(dir)
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+func (l *Log) Detached(dir string) bool { return lostName(l.findCurrent(dir)) }
+
+// lostName reports whether a result of findFile means that the file no longer has its name.
+func lostName(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) }
+
+// findFile looks for an open file under its name. It returns fs.ErrExist if another file has the name.
+func (l *Log) findFile(path string, file vfs.File) error {
+	named, err := l.fs.OpenFile(path, os.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	defer named.Close() // only read
+	if vfs.Distinct(named, file) {
+		return fs.ErrExist
+	}
+	return nil
 }
 
-// findCurrent opens the current segment by its name. It returns fs.ErrExist if another file has the name.
+// findCurrent calls findFile for the current segment.
 func (l *Log) findCurrent(dir string) error {
 	segments := l.inUse()
 	if len(segments) == 0 {
 		return nil
 	}
 	seg := segments[len(segments)-1]
-	named, err := l.fs.OpenFile(segmentPath(dir, seg.header.number), os.O_RDONLY)
-	if err == nil {
-		if vfs.Distinct(named, seg.file) {
-			err = fs.ErrExist
-		}
-		_ = named.Close() // only read
-	}
+	err := l.findFile(segmentPath(dir, seg.header.number), seg.file)
 	if !slices.Contains(l.inUse(), seg) {
 		return nil
 	}
@@ -121,6 +129,9 @@ func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Wri
 		return err
 	}
 	defer func() { err = errors.Join(err, named.file.Close()) }()
+	if named.size < seg.size { // the next Open would reject the file, even if it has lost only unwritten sectors
+		return named.shortened(fmt.Sprintf("it had %d bytes", seg.size))
+	}
 	if w != io.Discard { // a sample looks for other programs, not for a failing disk
 		vfs.DropCache(named.file)
 	}

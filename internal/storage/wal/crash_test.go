@@ -109,7 +109,7 @@ func (s *randomCalls) restart(fs vfs.FS, o Options) error {
 }
 
 // TestRandomCrashes repeatedly stops the machine or the process at a random operation,
-// including operations of Open. In half of the runs, operations also fail because the disk
+// including those of Open and Close. In half of the runs, operations also fail because the disk
 // is full, as on a copy-on-write file system.
 func TestRandomCrashes(t *testing.T) {
 	need.Long(t)
@@ -157,6 +157,12 @@ func runCrashes(seed uint64) error {
 			err = s.step()
 			if err == nil && rng.IntN(10) == 0 {
 				err = s.model.compare(s.log, true)
+			}
+			if err == nil && rng.IntN(30) == 0 {
+				err = s.log.Close()
+				if err == nil {
+					err = s.restart(fs, o)
+				}
 			}
 		}
 		if !errors.Is(err, power) {

@@ -12,7 +12,7 @@ import (
 )
 
 // buildLog creates a log of about 24 KiB in several segments. It returns the files, and
-// the expected content before and after the last write.
+// the expected content before and after the last write. The files do not include the end record.
 func buildLog(t testing.TB, o Options, lastSize int) (files map[string][]byte, before, after model) {
 	t.Helper()
 	fs := &vfs.Mem{}
@@ -150,8 +150,8 @@ func lastWrite(t testing.TB, files map[string][]byte) (file string, lo, hi int64
 	return seg.path, f.lastWriteStart * sectorSize, seg.used.Load() * sectorSize
 }
 
-// TestTornTail damages the last write as a crash does: it removes the bytes from each
-// position on, in two ways, and it removes each combination of up to ten sectors. Open
+// TestTornTail damages the last write as a crash does: it clears the bytes from each
+// position on, and it removes each combination of up to ten sectors. Open
 // must recover all earlier writes, with or without the last one, and the log must be
 // usable.
 func TestTornTail(t *testing.T) {
@@ -176,7 +176,6 @@ func TestTornTail(t *testing.T) {
 			b := append([]byte(nil), whole...)
 			clear(b[cut:hi])
 			try(fmt.Sprintf("zeros from byte %d of the write on", cut-lo), b)
-			try(fmt.Sprintf("file truncated at byte %d of the write", cut-lo), whole[:cut:cut])
 		}
 		n := (hi - lo) / sectorSize
 		for set := range int64(1) << min(n, 10) {
@@ -360,6 +359,7 @@ func TestSectorsOfTwoWritesMixed(t *testing.T) {
 			for hi := lo + 1; hi <= sectors; hi++ {
 				file := append([]byte(nil), a[:sectors*sectorSize]...)
 				copy(file[lo*sectorSize:hi*sectorSize], b[lo*sectorSize:])
+				file = append(file, make([]byte, minSegmentSize)...)
 				_, err := Verify(loadFiles(t, map[string][]byte{segmentPath("wal", 1): file}), "wal")
 				var c *CorruptError
 				if lo == 1 && hi == sectors { // the file is that of the other version

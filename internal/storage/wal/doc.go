@@ -50,6 +50,10 @@
 // The first write of a segment starts with a base, a snapshot and a state record.
 // Older segments can therefore be removed, and a missing segment is detected.
 //
+// The file DIR/end is one sector, sealed like a header. It contains the magic bytes
+// "concord\0end\0", version u32, log ID u64, write number u64, and the number u64 and
+// the size u64 of the segment with this write.
+//
 // # Crashes and damage
 //
 // Append returns after the fdatasync, and the next write starts after that. When the
@@ -78,9 +82,7 @@
 // of the next write follow in this or a later segment. They are not valid as parts of
 // the lost write, because the start value of their CRC contains a different write
 // number. The same check detects missing segments and segments from an older copy of
-// the log. There is one exception: if the disk loses all or part of the very last write
-// after confirming it, the result looks like an incomplete write. No log can
-// distinguish these two cases. Missing bytes at the end of a file count as unwritten.
+// the log. No write follows the last ones, so they need the rules of the next section.
 //
 // An incomplete write remains on disk, and the log continues in the next segment. The
 // first write there has the number of the incomplete write, and its chain proves that
@@ -92,6 +94,33 @@
 // For the same reason, Open writes the last write again and syncs it before it
 // returns. After a failed sync or a killed process, its data may exist only in the page
 // cache.
+//
+// # The end of the log
+//
+// The end record in DIR/end names a write that was durable before the record was written.
+// The log overwrites and syncs it in Open, in Close, and after the first write of each
+// segment, before Append returns. Other writes need no second sync. These are damage:
+//
+//   - The log ends before the recorded write. This detects a missing newest segment, and
+//     any missing write after Close.
+//   - The recorded segment is shorter than recorded. A crash cannot shorten a segment.
+//   - The segments belong to another log than the record, or there is no segment.
+//   - The segment with the last write, or a later one, has a length that no allocation
+//     produces: less than four sectors, a part of a sector, or a written last sector. Every
+//     write leaves that sector free. Only a first write is exempt, because the file can
+//     grow for it, and a crash can undo this.
+//
+// The record is a lower bound. Write numbers never decrease and segments never shrink, so
+// it stays true while a release that does not know the file appends, or removes segments.
+// For the same reason, a full disk that prevents a new record is not an error.
+//
+// A missing or invalid record is not damage, because it is no evidence that a write is
+// lost: releases up to 0.4.0 write none, and a crash can interrupt its creation. Only the
+// last rule and the need for a segment then apply, and Open writes a new record.
+//
+// Two losses are not detected. After a crash, confirmed writes after the recorded one can
+// read as zeros up to the end of a file that has kept its length; this looks like writes
+// that never happened. And an older copy of the whole directory is a valid log.
 //
 // # Failures
 //

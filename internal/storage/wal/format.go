@@ -22,7 +22,8 @@ const (
 	// which processes three blocks in parallel.
 	payloadSize = sectorSize - trailerSize
 	magic       = "concord\x00log\x00"
-	// maxSegmentSize is the largest accepted segment file, in bytes.
+	// The sizes of the smallest and the largest accepted segment file, in bytes.
+	minSegmentSize = 4 * sectorSize
 	maxSegmentSize = 1 << 40
 )
 

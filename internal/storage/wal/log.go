@@ -35,6 +35,9 @@ type Log struct {
 	failedAppend uint64
 	appended     bool
 	lastSync     time.Duration
+	end          endRecord // describes the last durable write
+	recorded     endRecord // the durable content of endFile
+	endFile      vfs.File  // nil if the disk had no space for it
 
 	mu       sync.RWMutex // guards the fields below; only the appending goroutine changes them
 	index    entryIndex
@@ -225,6 +228,7 @@ func (l *Log) beginWrite(size, spare int64) error {
 	// Each write can contain one record of each of the kinds begin, base, snapshot, state and
 	// commit. This constant is their maximum total size in bytes.
 	const fixed = 5 * (recordHeaderSize + maxBodySize)
+	// One sector more than the write needs, because checkLength expects an unwritten sector at the end of a segment.
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
 	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
@@ -276,6 +280,14 @@ func (l *Log) commitWrite() error {
 	l.index.apply(e.ops)
 	l.mu.Unlock()
 	l.baseMoved = false
+	l.end = endAt(e.segment, e.seq)
+	// Without a record of the new segment, its deletion would look like a log that ends in the previous one.
+	segmentRecorded := l.recorded.segment == l.end.segment && l.recorded.size == l.end.size
+	if !segmentRecorded {
+		if err := l.recordEnd(); err != nil {
+			return l.fail(err)
+		}
+	}
 	l.preparer.Load().setCurrent(e.segment, (used-e.firstSector)*sectorSize)
 	return nil
 }
@@ -314,6 +326,8 @@ func (l *Log) recover() error {
 	l.current, l.encoder, l.baseMoved, l.err = n.current, n.encoder, false, nil
 	l.appended = l.appended || l.failedAppend != 0 && l.failedAppend == l.encoder.seq
 	l.failedAppend = 0
+	err = l.closeEndFile()
+	l.end, l.recorded, l.endFile = n.end, n.recorded, n.endFile
 	l.mu.Lock()
 	segments := l.segments
 	n.index.truncations = l.index.truncations + 1
@@ -380,7 +394,7 @@ func (l *Log) TruncateBefore(i uint64) error {
 	return nil
 }
 
-// Close closes the log. It needs no sync, because all appended data is durable.
+// Close records the end of the log, unless the log has failed, and closes it. The next Open then reports any missing write.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closed {
@@ -391,10 +405,16 @@ func (l *Log) Close() error {
 	segs := l.segments
 	l.segments = nil
 	l.mu.Unlock()
+	var err error
 	if l.err == nil || errors.Is(l.err, ErrNoSpace) {
 		l.err = ErrClosed
+		err = l.recordEnd()
 	}
-	err := l.preparer.Load().close()
+	return errors.Join(err, l.closeFiles(segs))
+}
+
+func (l *Log) closeFiles(segs []*segment) error {
+	err := errors.Join(l.preparer.Load().close(), l.closeEndFile())
 	for _, s := range segs {
 		_, e := s.release()
 		err = errors.Join(err, e)

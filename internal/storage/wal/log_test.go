@@ -204,7 +204,9 @@ func FuzzRecover(f *testing.F) {
 		}
 		fs := &vfs.Mem{}
 		must(t, fs.MkdirAll("wal"))
-		must(t, fs.WriteFile(segmentPath("wal", 1), buildSegment(t, first, second, rest)))
+		file := buildSegment(t, first, second, rest)
+		file = append(file, make([]byte, minSegmentSize-len(file)%sectorSize)...) // a valid length
+		must(t, fs.WriteFile(segmentPath("wal", 1), file))
 		rep, err := Verify(fs, "wal")
 		l, oerr := Open(fs, "wal", smallSegments)
 		if (err == nil) != (oerr == nil) {

@@ -12,16 +12,15 @@ import (
 const pooledBuffers = 4
 
 func (o Options) withDefaults() Options {
-	const smallest = 4 * sectorSize
 	if o.SegmentSize == 0 {
 		o.SegmentSize = 16 << 20
 	}
-	o.SegmentSize = max(o.SegmentSize/sectorSize*sectorSize, smallest)
+	o.SegmentSize = max(o.SegmentSize/sectorSize*sectorSize, minSegmentSize)
 	if o.Reserve == 0 {
 		o.Reserve = o.SegmentSize
 	}
 	if o.Reserve > 0 {
-		o.Reserve = max(o.Reserve/sectorSize*sectorSize, smallest)
+		o.Reserve = max(o.Reserve/sectorSize*sectorSize, minSegmentSize)
 	}
 	return o
 }
@@ -35,13 +34,16 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 		return nil, fmt.Errorf("create log directory: %w", err)
 	}
 	f, err := scanDir(fs, dir, os.O_RDWR)
-	if err == nil {
-		err = f.repair()
-	}
 	if err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
+	if f.lastUsed >= 0 {
+		l.end = endAt(f.segments[f.lastUsed], f.seq) // before repair, which can reduce the usable size
+	}
+	if err := f.repair(); err != nil {
+		return nil, errors.Join(err, f.close())
+	}
 	preparer := newPreparer(fs, dir, o, f)
 	l.preparer.Store(preparer)
 	l.segments = append(l.segments, f.segments[:f.lastTouched+1]...)
@@ -51,9 +53,13 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 			return nil, errors.Join(fmt.Errorf("create log: %w", err), preparer.close())
 		}
 		l.segments = append(l.segments, seg)
+		l.end = endAt(seg, 0)
 	}
 	l.current = l.segments[len(l.segments)-1]
 	l.encoder.seq, l.encoder.chain = f.seq, f.chain
+	if err := l.recordEnd(); err != nil {
+		return nil, errors.Join(err, l.closeFiles(l.segments))
+	}
 	preparer.setCurrent(l.current, 0)
 	preparer.start()
 	return l, nil

@@ -228,7 +228,7 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 // It is also the disk space that every allocation leaves free, because file systems with quotas
 // need free space even to overwrite allocated blocks.
 func (p *preparer) smallSize() int64 {
-	return max(p.options.SegmentSize/16/sectorSize, 4) * sectorSize
+	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
 
 func (p *preparer) allocate(f vfs.File, size int64) error {
@@ -373,7 +373,7 @@ func (p *preparer) useReserve() (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	seg, err := p.publish(f, path, p.options.Reserve)
+	seg, err := p.publishReserve(f, path)
 	if vfs.IsNoSpace(err) {
 		err = errors.Join(err, f.Close(), p.fs.Remove(path))
 	} else if err != nil {
@@ -383,6 +383,21 @@ func (p *preparer) useReserve() (*segment, error) {
 	p.hasReserve = false
 	p.mu.Unlock()
 	return seg, err
+}
+
+// publishReserve first completes a reserve file whose allocation a crash has interrupted. As a segment, it would look shortened.
+func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
+	size := max(p.options.Reserve, minSegmentSize)
+	allocated, err := f.Size()
+	if err != nil {
+		return nil, err
+	}
+	if allocated < size {
+		if err := f.Allocate(0, size); err != nil {
+			return nil, err
+		}
+	}
+	return p.publish(f, path, size)
 }
 
 // take returns a segment with space for the given number of sectors. After an error

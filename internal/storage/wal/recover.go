@@ -40,6 +40,7 @@ type recovery struct {
 	torn        bool
 	lastTouched int
 	hasReserve  bool
+	hasEndFile  bool
 	gap         string // position of the first unwritten sector, for error messages
 }
 
@@ -49,9 +50,16 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	f := &recovery{fs: fsys, dir: dir, lastUsed: -1, lastTouched: -1}
 	f.index.oldestSegment = 1
 	f.index.lowestFound = 1
+	record, err := readEndRecord(fsys, dir) // first, so that it is also a lower bound while a member writes
+	if err != nil {
+		return f, err
+	}
 	numbers, err := f.listSegments()
 	if err != nil {
 		return f, err
+	}
+	if len(numbers) == 0 && f.hasEndFile {
+		return f, &CorruptError{File: filepath.Join(dir, endName), Reason: "all segments of the log are lost"}
 	}
 	for _, n := range numbers {
 		seg, err := openSegment(fsys, segmentPath(dir, n), flag)
@@ -73,7 +81,10 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	if err := f.readWrites(f.newBuffer()); err != nil {
 		return f, err
 	}
-	return f, f.checkComplete()
+	if err := f.checkComplete(); err != nil {
+		return f, err
+	}
+	return f, f.checkEnd(record)
 }
 
 // listSegments returns the numbers of the segments in ascending order. If there is a gap in the
@@ -98,6 +109,8 @@ func (f *recovery) listSegments() ([]uint64, error) {
 			f.leftovers = append(f.leftovers, filepath.Join(f.dir, name))
 		case name == reserveName:
 			f.hasReserve = true
+		case name == endName:
+			f.hasEndFile = true
 		}
 	}
 	slices.Sort(numbers)

@@ -26,14 +26,31 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 		if first == nil {
 			first = damage
 		}
-		if err := errors.Join(f.truncateAfterLastWrite(damage), f.close()); err != nil {
+		if err := errors.Join(f.removeDamage(damage), f.close()); err != nil {
 			return first, fmt.Errorf("truncate damaged log: %w", err)
 		}
 	}
 }
 
-// truncateAfterLastWrite removes everything after the last complete write of the log. Each call
-// removes or shortens at least one file, so the loop in TruncateDamaged ends.
+// removeDamage changes at least one file, so the loop in TruncateDamaged ends. It removes the end record last:
+// without the record, a log whose truncation was interrupted could look intact.
+func (f *recovery) removeDamage(damage *CorruptError) error {
+	endPath := filepath.Join(f.dir, endName)
+	if damage.File != endPath {
+		if err := f.truncateAfterLastWrite(damage); err != nil {
+			return err
+		}
+	}
+	if !f.hasEndFile {
+		return nil
+	}
+	if err := f.fs.Remove(endPath); err != nil {
+		return err
+	}
+	return f.fs.SyncDir(f.dir)
+}
+
+// truncateAfterLastWrite removes everything after the last complete write of the log.
 func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	numbers, err := f.listSegments()
 	if err != nil {
@@ -45,7 +62,11 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	case f.lastUsed >= 0 && bad >= f.segments[0].header.number && f.segments[f.lastUsed].used.Load() > 1:
 		seg := f.segments[f.lastUsed]
 		keep = seg.header.number
-		if err := seg.file.Truncate(seg.used.Load() * sectorSize); err != nil {
+		end := seg.used.Load() * sectorSize
+		if err := seg.file.Truncate(end); err != nil {
+			return err
+		}
+		if err := seg.file.Truncate(end + minSegmentSize); err != nil { // a segment ends with unwritten sectors
 			return err
 		}
 		if err := seg.file.Sync(); err != nil {

@@ -1,0 +1,212 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+const (
+	endName  = "end"
+	endMagic = "concord\x00end\x00"
+)
+
+// endRecord is a lower bound for the end of a log. It describes a write that was durable before the record was written.
+type endRecord struct {
+	log     uint64 // log ID
+	seq     uint64 // write number; 0 for a log without writes
+	segment uint64 // number of the segment that contains the write
+	size    uint64 // durable size of that segment in bytes
+}
+
+func (r endRecord) encode() []byte {
+	sector := make([]byte, sectorSize)
+	copy(sector, endMagic)
+	le := binary.LittleEndian
+	le.PutUint32(sector[12:], version)
+	le.PutUint64(sector[16:], r.log)
+	le.PutUint64(sector[24:], r.seq)
+	le.PutUint64(sector[32:], r.segment)
+	le.PutUint64(sector[40:], r.size)
+	sealSector(sector, sectorPlace{}, sectorHeader)
+	return sector
+}
+
+// readEndRecord returns nil if the record is missing or invalid.
+func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
+	path := filepath.Join(dir, endName)
+	file, err := fsys.OpenFile(path, os.O_RDONLY)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the end of the log: %w", err)
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	reader := sectorReader{file: file, path: path, buf: make([]byte, sectorSize)}
+	sector, err := reader.sector(0)
+	if err != nil {
+		return nil, err
+	}
+	le := binary.LittleEndian
+	known := string(sector[:len(endMagic)]) == endMagic && le.Uint32(sector[12:]) == version
+	if !known || !sectorValid(sector, sectorPlace{}) {
+		return nil, nil
+	}
+	return &endRecord{
+		log: le.Uint64(sector[16:]), seq: le.Uint64(sector[24:]), segment: le.Uint64(sector[32:]), size: le.Uint64(sector[40:]),
+	}, nil
+}
+
+// Exists reports whether dir contains a segment or the record of the end of a log. It is true from the moment at which
+// Open has returned, also after a crash. It reads only the names of the files, so the log can be damaged.
+func Exists(fsys vfs.FS, dir string) (bool, error) {
+	names, err := fsys.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("list log directory: %w", err)
+	}
+	return slices.ContainsFunc(names, func(name string) bool {
+		_, isSegment := parseSegmentName(name)
+		return isSegment || name == endName
+	}), nil
+}
+
+// checkEnd returns an error if the log has lost its end. Otherwise, the member would forget votes and acknowledged entries.
+func (f *recovery) checkEnd(record *endRecord) error {
+	for _, seg := range f.segments[f.lastUsed:] {
+		if err := f.checkLength(seg); err != nil {
+			return err
+		}
+	}
+	if record == nil {
+		return nil
+	}
+	if record.log != f.segments[0].header.log {
+		return &CorruptError{File: filepath.Join(f.dir, endName), Reason: "the file belongs to a different log than the segments"}
+	}
+	i := slices.IndexFunc(f.segments, func(seg *segment) bool { return seg.header.number == record.segment })
+	if i >= 0 && uint64(f.segments[i].size) < record.size {
+		return f.segments[i].shortened(fmt.Sprintf("it had %d bytes", record.size))
+	}
+	if f.seq >= record.seq {
+		return nil
+	}
+	missing := fmt.Sprintf("the log ends with write %d, but write %d was stored", f.seq, record.seq)
+	if i < 0 {
+		return &CorruptError{File: segmentPath(f.dir, record.segment), Reason: "the segment is lost: " + missing}
+	}
+	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
+}
+
+// checkLength returns an error if no allocation gives a segment this length. It needs no end record, so it also
+// protects the writes of releases that keep none.
+func (f *recovery) checkLength(seg *segment) error {
+	length, err := seg.file.Size()
+	if err != nil {
+		return err
+	}
+	if length < minSegmentSize || length%sectorSize != 0 {
+		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
+	}
+	// The file grows for a large first write. After a crash, it can have its old length and end inside or with that write.
+	used := seg.used.Load()
+	endsInFirstWrite := used == 1 || used == seg.sectors() && f.lastWriteStart == 1
+	if endsInFirstWrite {
+		return nil
+	}
+	reader := sectorReader{file: seg.file, path: seg.path, buf: make([]byte, sectorSize)}
+	last, err := reader.sector(seg.sectors() - 1)
+	if err != nil {
+		return err
+	}
+	if last[sectorSize-1] != sectorUnwritten {
+		return seg.shortened("it does not end with an unwritten sector")
+	}
+	return nil
+}
+
+func (s *segment) shortened(evidence string) error {
+	return &CorruptError{File: s.path, Offset: s.size, Reason: "the file was shortened: " + evidence}
+}
+
+// endAt returns the record for write seq, which must be durable in seg.
+func endAt(seg *segment, seq uint64) endRecord {
+	r := endRecord{log: seg.header.log, seq: seq, segment: seg.header.number}
+	if seq > 0 { // only the sync of a write makes the size of a grown segment durable
+		r.size = uint64(seg.size)
+	}
+	return r
+}
+
+// recordEnd makes l.end durable. A full disk is no error, because the previous record is still a lower bound.
+func (l *Log) recordEnd() error {
+	err := l.writeEndRecord()
+	if err != nil && !vfs.IsNoSpace(err) {
+		return fmt.Errorf("record the end of the log: %w", err)
+	}
+	return nil
+}
+
+// writeEndRecord overwrites the record in place, so that it needs no free space.
+func (l *Log) writeEndRecord() error {
+	if err := l.openEndFile(); err != nil && !vfs.IsNoSpace(err) {
+		return err
+	}
+	if l.endFile == nil {
+		return nil
+	}
+	if _, err := l.endFile.WriteAt(l.end.encode(), 0); err != nil {
+		return err
+	}
+	if err := l.endFile.Sync(); err != nil {
+		return err
+	}
+	l.recorded = l.end
+	return nil
+}
+
+// openEndFile opens the file of the end record if it is not open yet, or if another program has deleted or replaced it.
+func (l *Log) openEndFile() error {
+	path := filepath.Join(l.dir, endName)
+	if l.endFile != nil {
+		if err := l.findFile(path, l.endFile); !lostName(err) {
+			return err
+		}
+	}
+	// If the segment has lost its name too, the directory can now belong to another log, which the record would damage.
+	err := l.findFile(l.current.path, l.current.file)
+	if lostName(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	file, err := l.fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return err
+	}
+	if err := l.fs.SyncDir(l.dir); err != nil {
+		return errors.Join(err, file.Close())
+	}
+	err = l.closeEndFile()
+	l.endFile = file
+	return err
+}
+
+func (l *Log) closeEndFile() error {
+	file := l.endFile
+	if file == nil {
+		return nil
+	}
+	l.endFile = nil
+	return file.Close()
+}
