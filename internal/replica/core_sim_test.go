@@ -130,7 +130,7 @@ func (m *simMember) start() {
 	m.process++
 	m.machine, m.waiting, m.reading = newTestMachine(), map[uint64]string{}, map[uint64]int{}
 	m.groups, m.diskBusy = 0, s.now
-	info, err := restoreNewest(Config{Machine: m.machine, Log: m.log, Snapshots: m.snaps})
+	info, err := RestoreState(Config{ID: m.id, Machine: m.machine, Log: m.log, Snapshots: m.snaps})
 	if err != nil {
 		s.t.Fatal(err)
 	}

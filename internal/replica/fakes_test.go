@@ -21,6 +21,7 @@ type memLog struct {
 	mu           sync.Mutex
 	beforeAppend func() error // may be nil
 	first        uint64
+	baseTerm     uint64 // of the entry before first
 	entries      []Entry
 	state        HardState
 }
@@ -41,6 +42,9 @@ func (l *memLog) last() uint64       { return l.first + uint64(len(l.entries)) -
 func (l *memLog) Term(i uint64) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if i+1 == l.first {
+		return l.baseTerm, nil
+	}
 	if i < l.first || i > l.last() {
 		return 0, fmt.Errorf("read term of entry %d: the log has entries %d to %d", i, l.first, l.last())
 	}
@@ -76,7 +80,7 @@ func (l *memLog) Append(batches ...Batch) error {
 	defer l.mu.Unlock()
 	for _, b := range batches {
 		if b.Reset {
-			l.entries, l.first = nil, b.Snapshot.Index+1
+			l.entries, l.first, l.baseTerm = nil, b.Snapshot.Index+1, b.Snapshot.Term
 		}
 		if len(b.Entries) > 0 {
 			from := b.Entries[0].Index
@@ -102,6 +106,7 @@ func (l *memLog) TruncateBefore(i uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i > l.first {
+		l.baseTerm = l.entries[i-l.first-1].Term
 		l.entries = slices.Clone(l.entries[i-l.first:])
 		l.first = i
 	}
@@ -181,6 +186,14 @@ func (s *memSnapshots) Retain(n int) error {
 		delete(s.data, last.Index)
 		s.metas = s.metas[:len(s.metas)-1]
 	}
+	return nil
+}
+
+func (s *memSnapshots) Remove(index uint64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.data, index)
+	s.metas = slices.DeleteFunc(s.metas, func(m SnapshotMeta) bool { return m.Index == index })
 	return nil
 }
 

@@ -91,8 +91,7 @@ type Replica struct {
 	}
 }
 
-// New restores the machine from the newest usable snapshot and returns the replica. Run
-// applies the later entries of the log.
+// New calls [RestoreState] and returns the replica. Run applies the later entries of the log.
 func New(cfg Config) (*Replica, error) {
 	opt, err := cfg.Options.withDefaults()
 	if err != nil {
@@ -111,7 +110,7 @@ func New(cfg Config) (*Replica, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	snapshot, err := restoreNewest(cfg)
+	snapshot, err := RestoreState(cfg)
 	if err != nil {
 		return nil, err
 	}

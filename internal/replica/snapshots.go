@@ -16,35 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// restoreNewest restores the state machine from the newest usable snapshot. A snapshot is usable if
-// it is not damaged and there is no gap between it and the log. A snapshot whose index is after the
-// last log entry is skipped, because it was received but never installed.
-func restoreNewest(cfg Config) (SnapshotInfo, error) {
-	first, last := cfg.Log.FirstIndex(), cfg.Log.LastIndex()
-	var failed error
-	for _, m := range cfg.Snapshots.List() {
-		if m.Index > last || m.Index+1 < first {
-			continue
-		}
-		info, err := snapshotInfo(m)
-		if err == nil {
-			err = restore(cfg, m.Index)
-		}
-		if err == nil {
-			return info, nil
-		}
-		cfg.Logger.Error("cannot restore snapshot", "index", m.Index, "error", err)
-		failed = errors.Join(failed, err)
-	}
-	if failed != nil {
-		return SnapshotInfo{}, fmt.Errorf("replica: all snapshots are damaged: %w", failed)
-	}
-	if first > 1 || last > 0 {
-		return SnapshotInfo{}, fmt.Errorf("replica: no snapshot for the log, which has entries %d to %d", first, last)
-	}
-	return SnapshotInfo{}, nil
-}
-
 func restore(cfg Config, index uint64) error {
 	rd, err := cfg.Snapshots.Open(index)
 	if err != nil {

@@ -45,7 +45,7 @@ type LogReader interface {
 	State() HardState
 	FirstIndex() uint64
 	LastIndex() uint64
-	// Term returns the term of entry i, where FirstIndex() <= i <= LastIndex().
+	// Term returns the term of entry i, where FirstIndex()-1 <= i <= LastIndex().
 	Term(i uint64) (uint64, error)
 	// Entries returns entries from lo to hi-1. It returns at least one entry, and stops
 	// before the data exceeds maxBytes.
@@ -79,6 +79,8 @@ type SnapshotStore interface {
 	Receive(r io.Reader) (SnapshotMeta, error)
 	// Retain deletes all snapshots except the newest n.
 	Retain(n int) error
+	// Remove deletes the snapshot at index.
+	Remove(index uint64) error
 }
 
 // SnapshotMeta describes a snapshot. ConfState is an encoded raftpb.ConfState.

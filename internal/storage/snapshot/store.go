@@ -338,7 +338,7 @@ func (s *Store) Retain(n int) error {
 	for i := 0; i < len(files); i++ {
 		f := files[i]
 		if good == n {
-			if err := s.remove(f); err != nil {
+			if err := s.Remove(f.meta.Index); err != nil {
 				return err
 			}
 			continue
@@ -358,12 +358,17 @@ func (s *Store) Retain(n int) error {
 	return nil
 }
 
-func (s *Store) remove(f file) error {
+// Remove removes the snapshot at index, if it exists. The file can return after a power failure.
+func (s *Store) Remove(index uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.fs.Remove(f.path); err != nil && !errors.Is(err, os.ErrNotExist) {
+	i := slices.IndexFunc(s.files, func(f file) bool { return f.meta.Index == index })
+	if i < 0 {
+		return nil
+	}
+	if err := s.fs.Remove(s.files[i].path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove snapshot: %w", err)
 	}
-	s.files = slices.DeleteFunc(s.files, func(g file) bool { return g.path == f.path })
+	s.files = slices.Delete(s.files, i, i+1)
 	return nil
 }

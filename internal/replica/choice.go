@@ -1,0 +1,203 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+)
+
+// Stored is the data that a stopped member has on its disk.
+type Stored struct {
+	// ID and Cluster identify the member. They are 0 if they are unknown.
+	ID, Cluster uint64
+	Log         LogReader
+	// Snapshots are sorted, newest first.
+	Snapshots []SnapshotMeta
+}
+
+// Choice describes the state in a data directory: a snapshot, and the log entries that follow it.
+type Choice struct {
+	// Snapshot was loaded. Its index is 0 if there is none.
+	Snapshot SnapshotMeta
+	// ReplacesLog is true if the log does not contain the last entry of Snapshot. No entry of the log may then be applied.
+	ReplacesLog bool
+	// Commit and Last are the indexes of the last committed entry and the last entry. Both are at least Snapshot.Index.
+	Commit, Last uint64
+	// Contradicted are the snapshots of another history: they contradict the committed entries of the log.
+	Contradicted []SnapshotMeta
+}
+
+// MismatchError means that the log or the snapshots have lost data. The member must not continue with its ID, because it may
+// have lost votes or acknowledged entries.
+type MismatchError struct{ Reason string }
+
+func (e *MismatchError) Error() string { return e.Reason }
+
+func mismatch(format string, args ...any) error {
+	return &MismatchError{Reason: fmt.Sprintf(format, args...)}
+}
+
+// ErrOtherCluster means that a snapshot was copied from the data directory of another cluster.
+var ErrOtherCluster = errors.New("the snapshot belongs to another cluster")
+
+// fit is the relation of a snapshot to the log.
+type fit int
+
+const (
+	inLog        fit = iota // the log contains its last entry, or starts directly after it
+	beforeLog               // entries between it and the log are missing
+	afterLog                // it continues the committed entries, but the log ends before it or has an entry of another term
+	contradicted            // it does not continue the committed entries
+)
+
+// ChooseSnapshot selects the snapshot and the log entries that form the state of a member. It writes nothing. It calls load
+// for each candidate, newest first, until one call succeeds.
+//
+// After an error, the member must not start. The Choice then describes the newest data that is readable, if there is any.
+// The error is a [*MismatchError], or wraps the errors of load.
+func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
+	var c Choice
+	var failed error
+	for _, m := range s.Snapshots {
+		if s.Cluster != 0 && m.Cluster != s.Cluster {
+			failed = errors.Join(failed, fmt.Errorf("snapshot %d of cluster %x: %w", m.Index, m.Cluster, ErrOtherCluster))
+			continue
+		}
+		relation, err := fitOf(m, s.Log)
+		if err != nil {
+			return c, err
+		}
+		if relation == contradicted {
+			c.Contradicted = append(c.Contradicted, m)
+			continue
+		}
+		if err := load(m); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("snapshot %d: %w", m.Index, err))
+			continue
+		}
+		c.Snapshot, c.Commit, c.Last = m, m.Index, m.Index
+		c.ReplacesLog = relation != inLog
+		if relation == inLog {
+			c.Last = s.Log.LastIndex()
+			c.Commit = max(m.Index, commitInLog(s.Log))
+		}
+		if relation == beforeLog {
+			return c, s.missingSnapshot(failed)
+		}
+		return c, s.checkLogEnd(c)
+	}
+	if len(s.Snapshots) == 0 && s.Log.LastIndex() == 0 { // the member has joined, and has received no data yet
+		return c, s.checkLogEnd(c)
+	}
+	return c, s.missingSnapshot(failed)
+}
+
+// commitInLog returns the last index that is committed and has a known term. Only committed entries are removed from a log.
+func commitInLog(log LogReader) uint64 {
+	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
+}
+
+func fitOf(m SnapshotMeta, log LogReader) (fit, error) {
+	if m.Index+1 < log.FirstIndex() {
+		return beforeLog, nil
+	}
+	if m.Index <= log.LastIndex() {
+		term, err := log.Term(m.Index)
+		if err != nil || term == m.Term {
+			return inLog, err
+		}
+	}
+	commit := commitInLog(log)
+	commitTerm, err := log.Term(commit)
+	if err != nil {
+		return 0, err
+	}
+	// Terms never decrease along one history. A snapshot with a lower term would undo a recovery, and the writes after it.
+	if m.Index <= commit || m.Term < commitTerm {
+		return contradicted, nil
+	}
+	return afterLog, nil
+}
+
+// missingSnapshot returns the error for a log that continues no loaded snapshot. failed contains the errors of the candidates.
+// They decide whether the data is damaged: a lack of memory or file descriptors is no reason to discard it.
+func (s Stored) missingSnapshot(failed error) error {
+	first, last := s.Log.FirstIndex(), s.Log.LastIndex()
+	switch {
+	case failed != nil:
+		return fmt.Errorf("no valid snapshot for the log, which has entries %d to %d: %w", first, last, failed)
+	case len(s.Snapshots) == 0:
+		return mismatch("the data directory contains a log, but its snap directory with the snapshots is missing")
+	}
+	return mismatch("no snapshot fits the log, which has entries %d to %d", first, last)
+}
+
+// checkLogEnd returns an error if the log must have had more entries than it has.
+func (s Stored) checkLogEnd(c Choice) error {
+	state, last := s.Log.State(), s.Log.LastIndex()
+	neverWritten := state == HardState{} && last == 0
+	switch {
+	case neverWritten && c.Snapshot.Index != 0:
+		return mismatch("the data directory contains snapshots, but its wal directory with the log is missing")
+	case state.Commit > last:
+		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
+	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
+		// No entry is committed without the only voter, so its log contained the entry. Another member can have received
+		// the snapshot, and crashed before it reset its log.
+		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
+	}
+	return nil
+}
+
+func isOnlyVoter(id uint64, m SnapshotMeta) bool {
+	info, err := snapshotInfo(m)
+	return err == nil && slices.Equal(info.ConfState.GetVoters(), []uint64{id}) && len(info.ConfState.GetVotersOutgoing()) == 0
+}
+
+// RestoreState restores cfg.Machine from the snapshot that [ChooseSnapshot] selects, and prepares the storage for [NewCore].
+// It uses only the fields ID, Cluster, Machine, Log, Snapshots and Logger. It writes nothing if ChooseSnapshot fails.
+func RestoreState(cfg Config) (SnapshotInfo, error) {
+	logger := cfg.Logger
+	if logger == nil {
+		logger = slog.New(slog.DiscardHandler)
+	}
+	var info SnapshotInfo
+	stored := Stored{ID: cfg.ID, Cluster: cfg.Cluster, Log: cfg.Log, Snapshots: cfg.Snapshots.List()}
+	choice, err := ChooseSnapshot(stored, func(m SnapshotMeta) (err error) {
+		info, err = snapshotInfo(m)
+		if err == nil {
+			err = restore(cfg, m.Index)
+		}
+		if err != nil {
+			logger.Error("cannot restore snapshot", "index", m.Index, "error", err)
+		}
+		return err
+	})
+	if err != nil {
+		return SnapshotInfo{}, err
+	}
+	// The removal of old snapshots compares only indexes, so it would keep such a snapshot instead of one that fits.
+	for _, m := range choice.Contradicted {
+		logger.Warn("removing a snapshot that contradicts the log", "index", m.Index, "term", m.Term)
+		if err := cfg.Snapshots.Remove(m.Index); err != nil {
+			return SnapshotInfo{}, err
+		}
+	}
+	if choice.ReplacesLog {
+		logger.Info("installing a snapshot that was received before the last stop", "index", info.Index)
+		if err := cfg.Log.Append(ResetBatch(cfg.Log.State(), LogPosition{Index: info.Index, Term: info.Term})); err != nil {
+			return SnapshotInfo{}, fmt.Errorf("reset the log to snapshot %d: %w", info.Index, err)
+		}
+	}
+	return info, nil
+}
+
+// ResetBatch returns the batch that replaces a log with the given hard state by the snapshot at a position.
+func ResetBatch(state HardState, at LogPosition) Batch {
+	if at.Term > state.Term {
+		state = HardState{Term: at.Term} // the vote belongs to the old term
+	}
+	state.Commit = at.Index
+	return Batch{State: state, Snapshot: at, Reset: true}
+}
