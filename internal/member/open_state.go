@@ -42,9 +42,6 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return n.corruptionError(fmt.Errorf("open log: %w", err))
 	}
 	n.onClose("log", n.wal.Close)
-	if err := checkComplete(n.wal, n.snapshots); err != nil {
-		return n.dataLossError(err)
-	}
 	n.machine = machine.New(machine.Options{
 		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
 	})
@@ -80,7 +77,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		cfg.Rank = func(voter uint64) int { return n.Rank(voter) } // the membership needs the replica, so it does not exist yet
 	}
 	if n.replica, err = replica.New(cfg); err != nil {
-		return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
+		return n.restoreError(id, err)
 	}
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
@@ -90,10 +87,6 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.rules = n.newRulesHost()
 	n.Keys = n.newKeyHost()
 	n.doctor = n.newDoctor()
-	if cluster := n.machine.Cluster(); cluster != 0 && uint64(cluster) != id.ClusterID {
-		return kv.Errorf(kv.DataLoss, "the snapshots in the data directory belong to cluster %v, but member.json to cluster %x: "+
-			"one of them was copied from another directory", cluster, id.ClusterID)
-	}
 	if err := n.checkSecret(); err != nil {
 		return err
 	}
@@ -107,19 +100,14 @@ func awaitViews(closed func() bool) {
 	}
 }
 
-// checkComplete returns an error if the log or the snapshots are missing. A member without its log
-// has lost its votes and the entries that it has acknowledged, so it must not continue with the
-// same ID.
-//
-// Missing snapshots are valid in one case: the member has joined the cluster but has received no
-// data yet. Its log then contains only a term.
-func checkComplete(log *wal.Log, snaps *snapshot.Store) error {
-	empty := log.State() == wal.State{} && log.LastIndex() == 0
-	switch count := len(snaps.List()); {
-	case empty && count > 0:
-		return errors.New("the data directory contains snapshots, but its wal directory with the log is missing")
-	case log.FirstIndex() > 1 && count == 0:
-		return errors.New("the data directory contains a log, but its snap directory with the snapshots is missing")
+// restoreError explains why the replica could not restore the state.
+func (n *Node) restoreError(id memberfile.File, err error) error {
+	if _, lost := errors.AsType[*replica.MismatchError](err); lost {
+		return n.dataLossError(err)
 	}
-	return nil
+	if errors.Is(err, replica.ErrOtherCluster) { // no damage: healing would discard the data of that cluster
+		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
+			err, id.ClusterID)
+	}
+	return n.corruptionError(fmt.Errorf("cannot restore the state from disk: %w", err))
 }
