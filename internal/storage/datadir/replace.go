@@ -32,8 +32,24 @@ const KeysDir = "rotated-keys"
 // DiagnosisDir contains the record of events. It remains when the data is replaced, because it explains why.
 const DiagnosisDir = "diagnosis"
 
+// isData reports whether name belongs to the data of a member. An application can keep other files in the directory.
+func isData(name string) bool {
+	switch name {
+	case memberfile.Name, memberfile.Name + ".tmp", memberfile.BranchesName, memberfile.BranchesName + ".tmp", memberfile.ReserveName,
+		"wal", "snap", "history", "recover":
+		return true
+	}
+	return false
+}
+
 // DataNames lists the files and directories in dir that belong to the current data of its member.
 func DataNames(fsys vfs.FS, dir string) ([]string, error) {
+	names, err := fsys.ReadDir(dir)
+	return slices.DeleteFunc(names, func(name string) bool { return !isData(name) }), err
+}
+
+// Contents lists the data in dir and the files of other programs. It omits the files that stay when the data is replaced.
+func Contents(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
 	return slices.DeleteFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, "aside-") || name == DiagnosisDir ||
@@ -135,11 +151,7 @@ func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	if names, err := fsys.ReadDir(old); err != nil || len(names) == 0 {
 		return "", errors.Join(err, fsys.Remove(old))
 	}
-	prefixes := []string{filepath.Clean(dir) + ".aside-", filepath.Join(dir, "aside-")}
-	if strings.HasSuffix(filepath.Clean(dir), ".") { // "." and ".." have no name
-		prefixes = prefixes[1:]
-	}
-	for _, prefix := range prefixes {
+	for _, prefix := range asidePrefixes(dir) {
 		for i := 1; ; i++ {
 			aside = fmt.Sprintf("%s%d", prefix, i)
 			if _, err = fsys.ReadDir(aside); err != nil {
@@ -154,6 +166,15 @@ func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 		}
 	}
 	return "", fmt.Errorf("rename the old data: %w", err)
+}
+
+// asidePrefixes returns the paths for the old data of dir without their number, the preferred one first.
+func asidePrefixes(dir string) []string {
+	inside := filepath.Join(dir, "aside-")
+	if strings.HasSuffix(filepath.Clean(dir), ".") { // "." and ".." have no name
+		return []string{inside}
+	}
+	return []string{filepath.Clean(dir) + ".aside-", inside}
 }
 
 // SetAside moves the data in dir to a new directory, and returns its path. The member can then start

@@ -18,6 +18,9 @@ import (
 // Name is the name of the file in a data directory.
 const Name = "member.json"
 
+// ReserveName is the name of a file that only reserves disk space for [Save].
+const ReserveName = "reserve"
+
 // Format is the format version that Save writes, and the newest one that Load accepts.
 const Format = 1
 
@@ -50,8 +53,8 @@ type File struct {
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
-	// LogLost is set if acknowledged entries were missing in the log at the last start.
-	// A member that rejoins then discards the data in this directory.
+	// LogLost is set if a leader has shown that acknowledged entries are missing in the log. It stays until the
+	// data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
 	// HealedAt is when the member last discarded damaged data by itself, in seconds since 1970. It needs feature level 4.
 	HealedAt int64 `json:"healed_at,omitempty"`
@@ -124,7 +127,7 @@ func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 
 // ProbeDisk writes and syncs one byte of the file DIR/reserve. A full disk is no error.
 func ProbeDisk(fs vfs.FS, dir string) error {
-	f, err := fs.OpenFile(filepath.Join(dir, "reserve"), os.O_RDWR|os.O_CREATE)
+	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
 	if err == nil {
 		_, err = f.WriteAt([]byte{0}, 0)
 		err = errors.Join(err, f.Sync(), f.Close())
@@ -206,7 +209,7 @@ func Save(fs vfs.FS, dir string, f File) error {
 	if err == nil {
 		err = write(fs, path+".tmp", b)
 	}
-	reserve := filepath.Join(dir, "reserve")
+	reserve := filepath.Join(dir, ReserveName)
 	if vfs.IsNoSpace(err) && fs.Remove(reserve) == nil {
 		err = write(fs, path+".tmp", b)
 	}
