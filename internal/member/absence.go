@@ -137,14 +137,3 @@ func (a *absence) otherAddrs() (addrs []string) {
 	}
 	return addrs
 }
-
-// prepareRejoin renames the data directory of a member that was removed while it was absent. The new identity
-// keeps the addresses of the cluster, because the settings of the member may contain none that is still valid.
-func prepareRejoin(cfg *Config) error {
-	old, err := memberfile.Load(cfg.Hooks.Files, cfg.Dir)
-	if err != nil {
-		return err
-	}
-	next := memberfile.File{Name: old.Name, ClusterName: old.ClusterName, RejoinAt: old.RejoinAt, HealedAt: old.HealedAt}
-	return cfg.discardData(next, "the cluster removed this member while it was absent; joining with a new member ID", nil)
-}

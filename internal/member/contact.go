@@ -126,9 +126,3 @@ func (c *Config) seekOtherHistory() {
 		}
 	}
 }
-
-// hasDiscardableHistory reports whether the member had found another history of its cluster before it stopped.
-func hasDiscardableHistory(c *Config) bool {
-	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // openContacts reports the error
-	return saved.Discardable
-}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -186,7 +188,7 @@ func TestRejoinFromBeforeConflictIsExplained(t *testing.T) {
 			}
 			f.openMember(i, serveConflict)
 			eventually(t, func() error {
-				if n := f.nodes[i]; !n.savedMemberFile().DataMismatch && !hasDiscardableHistory(&n.cfg) {
+				if n := f.nodes[i]; !n.savedMemberFile().DataMismatch && !isDiscardable(n.cfg.Dir) {
 					return errors.New("the member has not saved the conflict")
 				}
 				return nil
@@ -422,4 +424,9 @@ func TestSalvagedMemberIsRecoveredHistory(t *testing.T) {
 	f.openMember(1, Rejoin(), noSeeds)
 	f.waitPut(1, true)
 	f.waitConflict(0, "")
+}
+
+func isDiscardable(dir string) bool {
+	saved, _ := memberfile.LoadBranches(vfs.OS(), dir)
+	return saved.Discardable
 }

@@ -4,17 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
@@ -27,6 +26,8 @@ var ErrLostEntries = replica.ErrLostEntries
 var errCopy = kv.Errorf(kv.FailedPrecondition, "the data directory is a copy of that of a running member, as on a cloned machine: "+
 	"start this member with another name and an empty data directory")
 
+var errNoAnswer = errors.New("no other member with a leader responds, so this data may be needed")
+
 const (
 	// healPause is the time in which a second damage needs an operator, because the disk is probably broken.
 	healPause = 24 * time.Hour
@@ -38,12 +39,6 @@ const (
 type damageError struct{ error }
 
 func (e *damageError) Unwrap() error { return e.error }
-
-// healingError makes Open discard the data, and continue with the identity next.
-type healingError struct {
-	error
-	next memberfile.File
-}
 
 type (
 	failureRequest struct {
@@ -93,43 +88,33 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	return false
 }
 
-// heal returns a *healingError if cause is damage that the member may repair by joining again. Otherwise it returns cause,
-// with the obstacle.
-func (n *Node) heal(ctx context.Context, id memberfile.File, peers *peerHandler, cause error) error {
-	cfg := &n.cfg
-	damage, damaged := errors.AsType[*damageError](cause)
-	if !damaged || !cfg.Heal || cfg.Rejoin || cfg.KeepData || !cfg.hasPeers() || cfg.OperatorManaged {
-		return cause
-	}
-	if id.ID == 0 {
-		id, _ = memberfile.LoadPrevious(cfg.Hooks.Files, cfg.Dir)
-		id.StartCount++
-		cfg.Name = cmp.Or(cfg.Name, id.Name)
-	}
-	branches, err := memberfile.LoadBranches(cfg.Hooks.Files, cfg.Dir)
-	if err != nil || id.ClusterID == 0 || id.DataMismatch || len(branches.Others) > 0 {
-		return cause
+// askOthers finds out whether the other members can replace the damaged data.
+func (s *startup) askOthers(ctx context.Context, cause error) error {
+	n, id := s.node, s.facts.File
+	branches, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
+	if err != nil {
+		return errors.Join(cause, err)
 	}
 	if n.transport == nil {
-		if err := n.startTransport(id, peers); err != nil {
+		id.StartCount++
+		n.cfg.Name = cmp.Or(n.cfg.Name, id.Name)
+		if err := n.startTransport(id, s.peers); err != nil {
 			return errors.Join(cause, err)
 		}
 	}
-	n.log.Error("the data is damaged; asking the other members whether they can replace it", "error", damage)
 	request := newFailureRequest(id, cause)
 	request.Committed, request.Recovery = n.lastReadableCommit(), lastRecovery(branches.Recoveries)
-	response, err := n.askToHeal(ctx, request, peers)
+	n.log.Error("the data is damaged; asking the other members whether they can replace it", "error", request.Cause)
+	response, err := n.askToHeal(ctx, request, s.peers)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w; it does not do this by itself: %v", cause, err)
+		s.facts.Answer, s.answerErr = start.MayBeNeeded, err
 	case response.Copy:
-		return errCopy
-	case healedRecently(id.HealedAt):
-		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
+		s.facts.Answer = start.OriginalRuns
+	default:
+		s.facts.Answer, s.addrs = start.Replaceable, response.Addrs
 	}
-	return &healingError{damage, memberfile.File{
-		Name: id.Name, ClusterName: id.ClusterName, RejoinAt: response.Addrs, JoinOnly: true, HealedAt: time.Now().Unix(),
-	}}
+	return nil
 }
 
 func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healPause }
@@ -137,10 +122,12 @@ func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healP
 func (n *Node) lastReadableCommit() *wal.Position {
 	log, _ := wal.Verify(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal")) // covers the part before the damage
 	last := wal.Position{Index: log.State.Commit, Term: log.CommitTerm}
-	if n.snapshots != nil {
-		if list := n.snapshots.List(); len(list) > 0 && list[0].Index > last.Index {
-			last = wal.Position{Index: list[0].Index, Term: list[0].Term}
-		}
+	snapshots, err := snapshot.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "snap"), snapshot.Options{})
+	if err != nil {
+		return &last
+	}
+	if list := snapshots.List(); len(list) > 0 && list[0].Index > last.Index {
+		last = wal.Position{Index: list[0].Index, Term: list[0].Term}
 	}
 	return &last
 }
@@ -158,7 +145,7 @@ func (n *Node) askToHeal(ctx context.Context, request failureRequest, peers *pee
 		}
 		select {
 		case <-ctx.Done():
-			return response, errors.New("no other member with a leader responds, so this data may be needed")
+			return response, errNoAnswer
 		case <-time.After(n.cfg.ElectionTimeout / 2):
 		}
 	}
@@ -195,19 +182,4 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 		return response, kv.Errorf(kv.FailedPrecondition, "it has committed entries that the cluster lacks; save its data first")
 	}
 	return response, nil
-}
-
-// discardData renames the data, and saves the identity next with a new ID. cause may be nil.
-func (c *Config) discardData(next memberfile.File, message string, cause error) error {
-	renamed, err := datadir.SetAside(c.Hooks.Files, c.Dir)
-	if err != nil {
-		return err
-	}
-	log := c.Logger
-	if cause != nil {
-		log = log.With("error", cause)
-	}
-	log.Warn(message, "old-data", renamed)
-	next.ID = membership.RandomID()
-	return memberfile.Save(c.Hooks.Files, c.Dir, next)
 }

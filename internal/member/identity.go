@@ -4,36 +4,23 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
+	"path/filepath"
 
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
+	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
-// loadIdentity loads the member's identity from the data directory, or creates one, and increments the start
-// counter.
-func (n *Node) loadIdentity() (memberfile.File, error) {
-	f, err := memberfile.Load(n.cfg.Hooks.Files, n.cfg.Dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		if err := n.checkNoData(); err != nil {
-			return f, &damageError{err}
-		}
+// saveStart returns the identity with which the member runs, and saves it with a higher start count.
+func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
+	f := facts.File
+	if facts.Identity != start.Valid {
 		f = memberfile.File{ID: membership.RandomID()}
-	case err != nil:
-		return f, memberFileError(err)
-	case n.cfg.Rejoin && (f.DataMismatch || hasDiscardableHistory(&n.cfg)):
-		return f, kv.Errorf(kv.DataLoss, "the data in %s differs from the data of the other members", n.cfg.Dir)
-	case f.LogLost && n.cfg.Rejoin:
-		return f, kv.Errorf(kv.DataLoss, "the log in %s has lost entries, so the member cannot continue with this data", n.cfg.Dir)
-	case f.Left && len(f.RejoinAt) > 0:
-		return f, ErrRemovedWhileAbsent
-	case f.Left:
-		return f, n.removedError()
 	}
-	if err := cmp.Or(n.checkClusterName(&f), n.checkMemberName(&f)); err != nil {
-		return f, err
+	if f.ClusterName == "" || f.ClusterID == 0 {
+		f.ClusterName = n.cfg.Cluster.Name
 	}
 	if n.cfg.Name == "" && f.Name == "" {
 		l, err := n.peerListener()
@@ -44,22 +31,31 @@ func (n *Node) loadIdentity() (memberfile.File, error) {
 	}
 	f.Name = cmp.Or(n.cfg.Name, f.Name)
 	n.cfg.Name = f.Name
-	lost := f.LogLost && n.cfg.Heal && n.cfg.hasPeers()
-	f.LogLost = false // if entries are missing, the replica finds that again
 	f.StartCount++
-	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f); err != nil || !lost {
-		return f, err
-	}
-	return f, n.dataLossError(ErrLostEntries)
+	return f, memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, f)
 }
 
-// checkClusterName returns an error if the data directory belongs to another cluster. If the directory
-// contains no cluster name, checkClusterName saves the configured name.
-func (n *Node) checkClusterName(f *memberfile.File) error {
+// saveJoined saves the identity of a member that a cluster has admitted. It first creates the log, so that a later start
+// can tell a lost log from one that was never written.
+func (n *Node) saveJoined(id memberfile.File) error {
+	log, err := wal.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal"), wal.Options{})
+	if err == nil {
+		err = log.Close()
+	}
+	if err != nil {
+		return n.corruptionError(fmt.Errorf("create log: %w", err))
+	}
+	return memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id)
+}
+
+func (n *Node) checkOwner(f memberfile.File) error {
+	return cmp.Or(n.checkClusterName(f), n.checkMemberName(f))
+}
+
+// checkClusterName returns an error if the data directory belongs to another cluster.
+func (n *Node) checkClusterName(f memberfile.File) error {
 	switch name := n.cfg.Cluster.Name; {
-	case f.ClusterName == name:
-	case f.ClusterName == "" || f.ClusterID == 0:
-		f.ClusterName = name
+	case f.ClusterName == name, f.ClusterName == "", f.ClusterID == 0:
 	case name == "" && n.cfg.Peers == nil:
 		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q: set the name and the secret of that cluster",
 			n.cfg.Dir, f.ClusterName)
@@ -73,28 +69,12 @@ func (n *Node) checkClusterName(f *memberfile.File) error {
 // checkMemberName returns an error if the data directory belongs to another member in the list of
 // peers. If two members ran with each other's directories, their Raft votes would not reach the
 // right member.
-func (n *Node) checkMemberName(f *memberfile.File) error {
+func (n *Node) checkMemberName(f memberfile.File) error {
 	if f.Name == n.cfg.Name || n.cfg.Peers[f.Name] == "" || f.StartCount == 0 || f.ClusterID == 0 || n.cfg.OperatorManaged {
 		return nil
 	}
 	return kv.Errorf(kv.FailedPrecondition, "%s is the data directory of member %q, not of %q: start each member with its own directory; "+
 		"for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
-}
-
-// checkNoData returns an error if the data directory contains data but no member.json. Otherwise the member
-// would start as a new one and lose this data.
-func (n *Node) checkNoData() error {
-	names, err := n.cfg.Hooks.Files.ReadDir(n.cfg.Dir)
-	if err != nil {
-		return fmt.Errorf("read the data directory: %w", err)
-	}
-	for _, name := range names {
-		if name == "wal" || name == "snap" {
-			return kv.Errorf(kv.DataLoss, "%s contains a directory %s, but no %s: restore that file or a backup, or use an empty data directory",
-				n.cfg.Dir, name, memberfile.Name)
-		}
-	}
-	return nil
 }
 
 func memberFileError(err error) error {

@@ -35,7 +35,7 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}
 	id.ClusterID, id.Bootstrap, id.RejoinAt, id.JoinOnly = uint64(response.Cluster), nil, nil, false
-	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
+	if err := n.saveJoined(id); err != nil {
 		return id, err
 	}
 	n.transport.SetCluster(id.ClusterID)
@@ -129,15 +129,16 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 			return id, nil, err
 		}
 		id.ClusterID, id.Bootstrap = uint64(response.Cluster), nil
-		if response.Cluster == 0 {
-			if len(response.Members) != 1 || response.Members[0].ID == 0 {
-				return id, nil, kv.Errorf(kv.Internal, "invalid response with %d members to the request for the member ID of %s: "+
-					"run the same version on all members", len(response.Members), self.PeerAddrs[0])
-			}
-			id.ID = uint64(response.Members[0].ID)
+		if id.ClusterID != 0 {
+			return id, response.Members, n.saveJoined(id)
 		}
-		if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil || id.ClusterID != 0 {
-			return id, response.Members, err
+		if len(response.Members) != 1 || response.Members[0].ID == 0 {
+			return id, nil, kv.Errorf(kv.Internal, "invalid response with %d members to the request for the member ID of %s: "+
+				"run the same version on all members", len(response.Members), self.PeerAddrs[0])
+		}
+		id.ID = uint64(response.Members[0].ID)
+		if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
+			return id, nil, err
 		}
 	}
 }

@@ -38,26 +38,20 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("open member: %w", err)
 	}
+	discarded := false
 	for {
-		var healing *healingError
 		n, err := openMember(ctx, cfg)
-		switch exists := (*bootstrap.ClusterExistsError)(nil); {
+		discard, mustDiscard := errors.AsType[*discardError](err)
+		_, clusterExists := errors.AsType[*bootstrap.ClusterExistsError](err)
+		switch {
 		case err == nil:
 			return n, nil
-		case errors.As(err, &healing):
-			if err := cfg.discardData(healing.next, "the data is damaged; joining with a new member ID", err); err != nil {
+		case mustDiscard && !discarded: // a broken disk can also damage the new data
+			discarded = true
+			if err := cfg.discardData(discard); err != nil {
 				return nil, err
 			}
-		case errors.Is(err, ErrRemovedWhileAbsent):
-			if err := prepareRejoin(&cfg); err != nil {
-				return nil, err
-			}
-		case errors.Is(err, ErrRemoved) && (cfg.Cluster.Name != "" || cfg.Rejoin), cfg.Rejoin && kv.CodeOf(err) == kv.DataLoss:
-			cfg.seekOtherHistory()
-			if err := cfg.discardData(memberfile.File{JoinOnly: true}, "the data directory cannot be used; renaming it", err); err != nil {
-				return nil, err
-			}
-		case errors.As(err, &exists) && !cfg.JoinExisting:
+		case clusterExists && !cfg.JoinExisting:
 			// The other members have formed the cluster without this member. An operator may have
 			// added this member later, so try to join the cluster.
 			cfg.JoinExisting = true
@@ -88,57 +82,85 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
-	id, err := n.loadIdentity()
+	s, err := n.inspect(peers)
 	if err != nil {
-		return nil, n.heal(ctx, id, peers, err)
-	}
-	n.logStart(id)
-	var members []kv.Member
-	if id.ClusterID == 0 && cfg.JoinExisting {
-		if id, members, err = n.claimMembership(ctx, id); err != nil {
-			return nil, err
-		}
-	}
-	if cfg.hasPeers() {
-		if err := n.startTransport(id, peers); err != nil {
-			return nil, err
-		}
-	}
-	if id.ClusterID == 0 {
-		if id, err = n.bootstrapCluster(ctx, id, peers); err == nil && cfg.Heal {
-			err = memberfile.Save(cfg.Hooks.Files, cfg.Dir, id) // heal needs the cluster in the previous version too
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	if err := n.openState(id); err != nil {
-		return nil, n.heal(ctx, id, peers, err)
-	}
-	if err := n.loadConflicts(ctx, id); err != nil {
 		return nil, err
 	}
-	loops := n.commonLoops()
-	if n.transport != nil {
-		watchDuplicates, err := n.answerBootstraps(id, peers)
-		if err != nil {
-			return nil, err
-		}
-		n.addPeers(members)
-		peers.serve(n)
-		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill)
+	if err := s.proceed(ctx); err != nil {
+		return nil, err
 	}
-	n.start(loops...)
-	n.searchHistories(ctx)
-	if n.transport != nil && !cfg.ServeConflict {
-		if err := n.searchConflict(ctx); err != nil {
-			return nil, err
-		}
+	id, err := n.saveStart(s.facts)
+	if err != nil {
+		return nil, err
+	}
+	n.logStart(id)
+	id, members, err := n.enterCluster(ctx, id, peers)
+	if err == nil {
+		err = n.openState(id)
+	}
+	if kv.CodeOf(err) == kv.DataLoss {
+		return nil, s.fail(ctx, id, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := n.startServing(ctx, id, members, peers); err != nil {
+		return nil, err
 	}
 	if env := testhooks.FromContext(ctx); env != nil {
 		env.Member = hooks{n}
 	}
 	return n, nil
+}
+
+// enterCluster starts the transport. A member without a cluster then forms or joins one, and may learn its members.
+func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (_ memberfile.File, members []kv.Member, err error) {
+	if _, err := loadRecord(id); err != nil {
+		return id, nil, err
+	}
+	if id.ClusterID == 0 && n.cfg.JoinExisting {
+		id, members, err = n.claimMembership(ctx, id)
+		if err != nil {
+			return id, nil, err
+		}
+	}
+	if n.cfg.hasPeers() {
+		if err := n.startTransport(id, peers); err != nil {
+			return id, nil, err
+		}
+	}
+	if id.ClusterID != 0 {
+		return id, members, nil
+	}
+	id, err = n.bootstrapCluster(ctx, id, peers)
+	if err == nil && n.cfg.Heal {
+		err = memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id) // healing needs the cluster in the previous version too
+	}
+	return id, nil, err
+}
+
+// startServing starts the loops of a member whose state is open.
+func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
+	if err := n.loadConflicts(ctx, id); err != nil {
+		return err
+	}
+	loops := n.commonLoops()
+	if n.transport != nil {
+		watchDuplicates, err := n.answerBootstraps(id, peers)
+		if err != nil {
+			return err
+		}
+		n.addPeers(members)
+		peers.serve(n)
+		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill,
+			n.removeOlderCopies)
+	}
+	n.start(loops...)
+	n.searchHistories(ctx)
+	if n.transport != nil && !n.cfg.ServeConflict {
+		return n.searchConflict(ctx)
+	}
+	return nil
 }
 
 func (n *Node) commonLoops() []func(context.Context) error {
@@ -256,11 +278,13 @@ func (n *Node) dataLossError(err error) error {
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
+		// Only this leader can show the loss, so the member saves it before anything else.
+		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		if n.announceFailure(ctx, err) {
-			return errCopy
+			err = errCopy
 		}
-		return errors.Join(err, n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true }))
+		return errors.Join(err, saveErr)
 	}
 	if err != nil {
 		n.announceFailure(ctx, err)

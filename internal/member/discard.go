@@ -1,0 +1,82 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/membership"
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
+)
+
+// discardError makes Open discard the data when all its files are closed, and start again.
+type discardError struct {
+	error     // the cause
+	message   string
+	cluster   uint64 // of the discarded data
+	automatic bool
+	next      memberfile.File
+}
+
+func (e *discardError) Unwrap() error { return e.error }
+
+// discard describes the directory after the action [start.Discard].
+func (s *startup) discard(d start.Decision) *discardError {
+	old := s.facts.File
+	e := &discardError{
+		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
+		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
+	}
+	// A member that joins by itself keeps its name. It also keeps the addresses of the cluster, because its settings may
+	// contain none that is still valid.
+	switch {
+	case d.State == start.RemovedWhileAbsent:
+		e.message = "the cluster removed this member while it was absent; joining with a new member ID"
+		e.next.Name, e.next.ClusterName = old.Name, old.ClusterName
+		e.next.RejoinAt, e.next.HealedAt = old.RejoinAt, old.HealedAt
+	case s.facts.Answer == start.Replaceable:
+		e.message = "the data is damaged; joining with a new member ID"
+		e.next.Name, e.next.ClusterName = old.Name, old.ClusterName
+		e.next.RejoinAt, e.next.HealedAt = s.addrs, time.Now().Unix()
+	}
+	return e
+}
+
+// discardData is the only function with which a member discards its data.
+func (c *Config) discardData(e *discardError) error {
+	if len(e.next.RejoinAt) == 0 {
+		c.seekOtherHistory()
+	}
+	aside, err := datadir.Discard(c.Hooks.Files, c.Dir, e.next)
+	if err != nil {
+		return dirError("discard the data in "+c.Dir, err)
+	}
+	c.Logger.Warn(e.message, "error", e.error, "old-data", aside)
+	if !e.automatic {
+		return nil
+	}
+	if err := datadir.MarkAutomatic(c.Hooks.Files, aside, e.cluster, e.next.ID); err != nil {
+		c.Logger.Warn("the old data will not be deleted automatically", "old-data", aside, "error", err)
+	}
+	return nil
+}
+
+// removeOlderCopies deletes the copies from earlier automatic discards when this member has caught up.
+func (n *Node) removeOlderCopies(ctx context.Context) error {
+	files := n.cfg.Hooks.Files
+	older := func() []string {
+		return datadir.OlderCopies(files, n.absoluteDir(), n.savedMemberFile().ClusterID, uint64(n.id))
+	}
+	if len(older()) == 0 || n.Ready(ctx) != nil {
+		return nil
+	}
+	for _, aside := range older() { // an operator may have used one during the wait
+		if err := datadir.RemoveCopy(files, aside); err != nil {
+			n.log.Warn("cannot delete the data of an earlier automatic rejoin", "old-data", aside, "error", err)
+			continue
+		}
+		n.log.Info("deleted the data of an earlier automatic rejoin", "old-data", aside)
+	}
+	return nil
+}

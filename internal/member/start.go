@@ -1,0 +1,124 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
+	"github.com/concord-kv/concord/kv"
+)
+
+// startup collects the facts for [start.Decide] during one attempt to open a member, and executes the decision.
+type startup struct {
+	node  *Node
+	peers *peerHandler
+	facts start.Facts
+
+	// These errors explain the facts Identity, OtherOwner, Damage and Answer.
+	identityErr, ownerErr, damageErr, answerErr error
+	// addrs are the peer addresses that came with the answer.
+	addrs []string
+}
+
+// inspect reads the locked data directory.
+func (n *Node) inspect(peers *peerHandler) (*startup, error) {
+	facts, identityErr, err := start.Inspect(n.cfg.Hooks.Files, n.cfg.Dir)
+	if err != nil {
+		return nil, memberFileError(err)
+	}
+	s := &startup{node: n, peers: peers, facts: facts, identityErr: identityErr, ownerErr: n.checkOwner(facts.File)}
+	s.facts.OtherOwner = s.ownerErr != nil
+	s.facts.HealedRecently = healedRecently(facts.File.HealedAt)
+	return s, nil
+}
+
+func (s *startup) decide() start.Decision {
+	c := &s.node.cfg
+	return start.Decide(s.facts, start.Options{
+		Rejoin: c.Rejoin, Heal: c.Heal, KeepData: c.KeepData,
+		HasPeers: c.hasPeers(), Discovers: c.Cluster.Name != "", OperatorManaged: c.OperatorManaged,
+	})
+}
+
+// proceed returns nil if the member may open its data, or join its cluster. It returns a *discardError if the data must be
+// discarded.
+func (s *startup) proceed(ctx context.Context) error {
+	d := s.decide()
+	if d.Action == start.Wait && d.State != start.Joining {
+		if err := s.askOthers(ctx, s.cause(d.State)); err != nil {
+			return err
+		}
+		d = s.decide()
+	}
+	switch d.Action {
+	case start.Refuse:
+		return s.refusal(d.State)
+	case start.Discard:
+		return s.discard(d)
+	}
+	return nil
+}
+
+// fail decides again after the error err has shown that the data cannot be used.
+func (s *startup) fail(ctx context.Context, id memberfile.File, err error) error {
+	s.facts.Identity, s.facts.File, s.facts.HasLog = start.Valid, id, true
+	s.facts.Damage, s.damageErr = start.MixedFiles, err
+	if _, damaged := errors.AsType[*damageError](err); damaged {
+		s.facts.Damage = start.DamagedFiles
+	}
+	if decided := s.proceed(ctx); decided != nil {
+		return decided
+	}
+	return err
+}
+
+// cause describes a state in which the member cannot run, and the next step.
+func (s *startup) cause(state start.State) error {
+	n := s.node
+	switch state {
+	case start.Joining:
+		return kv.Errorf(kv.FailedPrecondition, "this member has discarded its data to join its cluster again: "+
+			"set the cluster name or the list of peers; for a new cluster, use an empty data directory")
+	case start.Removed:
+		return n.removedError()
+	case start.RemovedWhileAbsent:
+		// ErrRemovedWhileAbsent would make the caller repeat a start that cannot succeed.
+		return kv.Errorf(kv.FailedPrecondition, "%w while it was absent; with the cluster name or the list of peers, it joins again", ErrRemoved)
+	case start.OtherOwner:
+		return s.ownerErr
+	case start.Differs:
+		return kv.Errorf(kv.DataLoss, "the data in %s differs from the data of the other members", n.cfg.Dir)
+	case start.LostIdentity:
+		if s.facts.Identity == start.Unreadable {
+			return memberFileError(s.identityErr)
+		}
+		return &damageError{kv.Errorf(kv.DataLoss, "%s contains files of a member, but no %s: restore that file or a backup, "+
+			"or use an empty data directory", n.cfg.Dir, memberfile.Name)}
+	case start.LostLog:
+		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
+	case start.LostEntries:
+		// The text does not wrap ErrLostEntries, because programs open the member again after that error; see refusal.
+		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
+	}
+	return s.damageErr
+}
+
+// refusal adds the reason why the member has not healed.
+func (s *startup) refusal(state start.State) error {
+	cause := s.cause(state)
+	switch s.facts.Answer {
+	case start.OriginalRuns:
+		return errCopy
+	case start.Replaceable:
+		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
+	case start.MayBeNeeded:
+		refusal := kv.Errorf(kv.DataLoss, "%w; it does not do this by itself: %v", cause, s.answerErr)
+		if state == start.LostEntries && errors.Is(s.answerErr, errNoAnswer) { // only then can another attempt succeed
+			return withCause(ErrLostEntries, refusal)
+		}
+		return refusal
+	}
+	return cause
+}
