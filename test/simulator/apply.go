@@ -109,6 +109,7 @@ func (p *process) runTask(t *replica.Task) (replica.Applied, error) {
 	if last := t.Entries[len(t.Entries)-1]; err == nil {
 		if done.ConfChanged {
 			p.member.trackConfChange(last)
+			p.mayCrashSoon(p.member.sim.settings.crashes.appliedChange)
 		}
 	}
 	return done, err

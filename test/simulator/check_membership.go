@@ -59,7 +59,7 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 		if slices.ContainsFunc(a.Promote, func(id kv.MemberID) bool { return s.memberByID(uint64(id)).name() == m.name() }) {
 			minSilence = 2 * s.settings.election
 		}
-		if float64(silence) < 0.9*float64(minSilence) && !m.stopping {
+		if float64(silence) < 0.9*float64(minSilence) && !m.announcedStop {
 			violate("%s removes %s, which sent its last message %v ago (leader since %v)", p.member, m, silence, time.Duration(p.member.contacts.leaderSince))
 		}
 	}

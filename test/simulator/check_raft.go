@@ -52,11 +52,27 @@ func (m *member) checkWrite(b *replica.Batch) {
 			m.sim.raft.recordEntry(m.id, entryID{e.Index, e.Term}, entryContent{hashBytes(e.Data) ^ uint64(e.Type), before})
 		}
 		before, known = e.Term, true
-		if m.sim.settings.autopilot.enabled && raftpb.EntryType(e.Type) != raftpb.EntryNormal {
-			m.sim.membership.proposedConfs[entryID{e.Index, e.Term}] = true
+		if raftpb.EntryType(e.Type) != raftpb.EntryNormal {
+			m.sim.raft.confChanges[entryID{e.Index, e.Term}] = true
 		}
 	}
 	logs.write(b)
+}
+
+// checkStartCommit reports a violation if more than one configuration change follows the commit index with which Raft starts.
+// The member could then win an election among voters that have no member in common with a majority of the current voters.
+func (m *member) checkStartCommit(commit uint64) {
+	var changes []uint64
+	log := &m.expectedLog.written
+	for index := commit + 1; index < log.end(); index++ {
+		term, _ := log.termAt(index)
+		if m.sim.raft.confChanges[entryID{index, term}] {
+			changes = append(changes, index)
+		}
+	}
+	if len(changes) > 1 {
+		violate("%s starts with the commit index %d, which the configuration changes %v follow", m, commit, changes)
+	}
 }
 
 // pendingVote is a vote that becomes effective when the write with number seq is durable.

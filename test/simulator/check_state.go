@@ -115,6 +115,7 @@ func (m *member) checkState() {
 	}
 	m.checkAuth()
 	m.checkQuotas()
+	m.checkLevel()
 	leases, _ := v.Leases() // a call without a caller has all permissions and cannot fail
 	if len(leases.IDs) != len(s.model.leases) {
 		violate("%s has leases %v, but the model has %d leases", m, leases.IDs, len(s.model.leases))

@@ -46,6 +46,7 @@ func (s *checkedMachine) Apply(at replica.Position, commands [][]byte, results [
 		sim.model.applyCommand(sim, at.Term, bytes, results[i])
 	}
 	s.member.checkQuotas()
+	s.member.checkLevel()
 }
 
 func (s *checkedMachine) ApplyMembers(at replica.Position, change []byte) any {

@@ -30,11 +30,9 @@ func (s *simulation) bootstrap() {
 	}
 	m := machine.New(machine.Options{})
 	defer m.Close()
+	m.SetInitialLevel(s.settings.level)
+	s.model.level = s.settings.level
 	s.enableHistory(m)
-	s.enableQuotas(m)
-	if shape := s.settings.autopilot.shape; shape != nil {
-		m.SetInitialLevel(shape.level)
-	}
 	m.Bootstrap(clusterID, members)
 	for _, member := range s.members {
 		if err := member.writeInitialState(m); err != nil {
@@ -62,6 +60,7 @@ func (s *simulation) addMember() *member {
 func memberRecord(m *member, learner bool) kv.Member {
 	return kv.Member{
 		ID: kv.MemberID(m.id), Name: m.name(), PeerAddrs: []string{m.addr()}, Learner: learner, Zone: m.place.zone, NeverVote: m.place.neverVote,
+		Level: machine.ProgramLevel,
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 // command is a command for the state machine. It contains the encoded command for the members, and
 // the decoded command for the reference model. Exactly one of the fields txn, piece, grant,
-// keepAlive, revoke, compact, expire, quota, authChange and tokenChange is set.
+// keepAlive, revoke, compact, expire, quota, level, authChange and tokenChange is set.
 type command struct {
 	encoded []byte
 
@@ -21,6 +21,7 @@ type command struct {
 	compact     kv.Revision
 	expire      *expiry
 	quota       *kv.QuotaChange
+	level       uint32 // the new feature level; the member encodes this command
 	authChange  *auth.Change
 	tokenChange *tokenChange
 	caller      *kv.Caller // nil: the embedding program, which has all permissions

@@ -37,6 +37,7 @@ func drawFaults(r random, names []string) []fault {
 		{name: "transfer", inject: (*simulation).faultTransfer},
 		{name: "snapshot", inject: (*simulation).faultSnapshot},
 		{name: "conf-change", inject: (*simulation).faultConfChange},
+		{name: "stop", inject: (*simulation).faultStop},
 	}
 	if slices.Contains(names, "slow-disk") { // only if requested by name
 		kinds = append(kinds, fault{name: "slow-disk", inject: (*simulation).faultSlowDisk})

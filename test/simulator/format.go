@@ -27,6 +27,8 @@ func describeCommand(c *command) string {
 		return fmt.Sprintf("compact %d", c.compact)
 	case c.quota != nil:
 		return "quota of " + c.quota.Prefix
+	case c.level != 0:
+		return fmt.Sprintf("feature level %d", c.level)
 	case c.authChange != nil:
 		return fmt.Sprintf("auth %+v", *c.authChange)
 	case c.tokenChange != nil:

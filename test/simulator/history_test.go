@@ -85,6 +85,23 @@ func TestLeaderCompleteness(t *testing.T) {
 	}
 }
 
+func TestStartCommitPrecedesAtMostOneChange(t *testing.T) {
+	for commit, wantViolation := range map[uint64]bool{1: true, 2: false, 4: false} {
+		m := &member{sim: new(simulation)}
+		m.sim.raft = newRaftHistory()
+		m.sim.raft.confChanges = map[entryID]bool{{2, 1}: true, {3, 1}: true, {4, 2}: true} // a leader has replaced entry 3
+		m.expectedLog.written = logTerms{first: 1, terms: []uint64{1, 1, 2, 2}}
+		func() {
+			defer func() {
+				if r := recover(); (r != nil) != wantViolation {
+					t.Errorf("a start with the commit index %d: got %v", commit, r)
+				}
+			}()
+			m.checkStartCommit(commit)
+		}()
+	}
+}
+
 func commit(h *raftHistory, index uint64) {
 	h.recordEntry(1, entryID{index, 1}, entryContent{})
 	h.recordCommit(1, entryID{index, 1})

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 )
@@ -36,7 +37,7 @@ var injectedBugs = []struct {
 	{Bug{Name: "command skipped on one member", Machine: wrapMachine(func(b *buggyMachine) { b.skipLast = b.member.number == 0 })}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "snapshot without leases", Settings: manySnapshots, Machine: wrapMachine(func(b *buggyMachine) { b.dropLeases = true })}, 1, 30 * time.Minute, nil},
 	{Bug{Name: "snapshot of an older state", Settings: manySnapshots, Machine: wrapMachine(func(b *buggyMachine) { b.previousSnapshot = true })}, 1, 30 * time.Minute, nil},
-	{Bug{Name: "snapshot without a sync of the journal", Settings: manySnapshots, replica: replicaBug{skipJournalSync: true}}, 2, 2 * time.Hour, []string{"power"}},
+	{Bug{Name: "snapshot without a sync of the journal", Settings: manySnapshotsWithHistory, replica: replicaBug{skipJournalSync: true}}, 2, 2 * time.Hour, []string{"power"}},
 	{Bug{Name: "fsync retried after an error", Disk: wrapDisk(func(d *buggyFS) { d.retrySync = true })}, 1, 30 * time.Minute, nil},
 	{Bug{Name: "directory without fsync", Settings: smallSegments, Disk: wrapDisk(func(d *buggyFS) { d.skipDir = true })}, 1, time.Hour, nil},
 	{Bug{Name: "log without fsync", Disk: wrapDisk(func(d *buggyFS) { d.skipSync = true })}, 1, 6 * time.Minute, nil},
@@ -76,6 +77,11 @@ func TestInjectedBugs(t *testing.T) {
 }
 
 func manySnapshots(set *runSettings) { set.replica.snapshotBytes, set.replica.catchUpBytes = 1<<10, 1 }
+
+func manySnapshotsWithHistory(set *runSettings) {
+	manySnapshots(set)
+	set.level = machine.HistoryLevel
+}
 
 func manyLeases(set *runSettings) { set.workload.leaseHolders = 5 }
 

@@ -20,10 +20,11 @@ type journalState struct {
 	random  random
 }
 
-// enableHistory enables history in the initial state of two thirds of the runs.
+// enableHistory enables history in the initial state of most runs whose feature level permits it.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
-	if s.options.Bug == nil && s.journal.random.chance(2.0/3) || s.bug().replica.skipJournalSync {
+	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
+	if wanted && s.settings.level >= machine.HistoryLevel {
 		initial.EnableHistory()
 		s.journal.encoder = initial
 	}

@@ -127,7 +127,7 @@ func (s *simulation) checkConcurrentChanges() {
 	s.requireWrites("progress", majority, len(majority), progressLimit)
 	s.wait(truthLimit)
 	op := machine.RemoveMember
-	if s.settings.autopilot.shape.level >= machine.Level3 && s.faultRand.chance(0.5) {
+	if s.model.level >= machine.Level3 && s.faultRand.chance(0.5) {
 		op = machine.DemoteMember
 	}
 	for range 12 {
@@ -145,7 +145,7 @@ func (s *simulation) checkConcurrentChanges() {
 // checkDeployment replaces all members by new ones, one at a time or all at once.
 func (s *simulation) checkDeployment() {
 	old := slices.Clone(s.members)
-	if s.settings.autopilot.shape.level < machine.Level3 || len(old) > 5 {
+	if s.model.level < machine.Level3 || len(old) > 5 {
 		s.checkTruth()
 		return
 	}
@@ -159,29 +159,11 @@ func (s *simulation) checkDeployment() {
 		}
 		s.requireWrites("a new member", added, len(added), 30)
 		for _, m := range batch {
-			m.stopCleanly(s.loop.now + stopLimit*int64(s.settings.election))
+			m.process.stop(m.loseData)
 		}
 		s.require(stopLimit+1, "a stop does not end", func() bool { return !slices.ContainsFunc(batch, (*member).running) })
 		s.requireWrites("clean stops", added, len(added), progressLimit)
 	}
-}
-
-// stopCleanly does the work of Membership.Depart, and then deletes the data.
-func (m *member) stopCleanly(deadline int64) {
-	s, needed := m.sim, true
-	m.stopping = true
-	m.process.step(replica.Input{Kind: replica.InputDeparture, ID: uint64(replica.Stopping)})
-	if leader := s.leader(); leader != nil {
-		v, leads := leader.process.autopilotView()
-		needed = !leads || v.Needs(kv.MemberID(m.id))
-		leader.process.stepAutopilot()
-	}
-	if needed && s.loop.now < deadline {
-		s.loop.after(s.settings.election/20, func() { m.stopCleanly(deadline) })
-		return
-	}
-	m.crash(crashKill)
-	m.retired = true
 }
 
 // checkSlowCluster checks that a cluster whose disks are all slow keeps its leader.

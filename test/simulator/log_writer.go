@@ -3,6 +3,7 @@ package simulator
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/wal"
@@ -98,6 +99,9 @@ func (p *process) acknowledgeWrites(done []replica.Write) {
 			if s := done[i].Batch.State; s != (replica.HardState{}) {
 				p.member.expectedLog.acknowledgedState = s
 			}
+		}
+		if slices.ContainsFunc(done, containsConfChange) {
+			p.mayCrashSoon(p.member.sim.settings.crashes.storedChange)
 		}
 		last := done[len(done)-1].Seq
 		wr.queue = wr.queue[len(done):]

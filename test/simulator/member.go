@@ -15,13 +15,13 @@ type member struct {
 	clockRate  float64 // speed of its clock, relative to virtual time
 	clockStart int64   // its clock at the start of the run, in nanoseconds
 
-	generation uint64 // incremented when a process starts or ends; events of earlier processes are discarded
-	process    *process
-	retired    bool // never starts again, because its disk is damaged or lost, or because it was removed
-	paused     bool
-	failed     bool // has a failure that lasts
-	stopping   bool // has announced a clean stop
-	deferred   []func()
+	generation    uint64 // incremented when a process starts or ends; events of earlier processes are discarded
+	process       *process
+	retired       bool // never starts again, because its disk is damaged or lost, or because it was removed
+	paused        bool
+	failed        bool // has a failure that lasts
+	announcedStop bool // has announced a clean stop; the leader can remember this after a restart
+	deferred      []func()
 
 	// state is the last state that the running process has published.
 	state       replica.State
@@ -96,8 +96,8 @@ func (m *member) crash(kind crashKind) {
 	m.process, m.deferred, m.paused = nil, nil, false
 	m.state = replica.State{}
 	m.generation++
-	p.close()
 	m.disk.crash(kind, m.sim.faultRand)
+	p.close() // after the crash, so that the log cannot record a clean stop
 	m.sim.network.closeAll(m.number, kind == crashKill)
 }
 
@@ -121,6 +121,8 @@ func (m *member) start() {
 	m.checkRecoveredLog(p)
 	m.sim.logf("%s starts (generation %d): term %d vote %x commit %d, log %d-%d, snapshot %d", m, m.generation,
 		m.expectedLog.writtenState.Term, m.expectedLog.writtenState.Vote, m.expectedLog.writtenState.Commit, p.log.FirstIndex(), p.log.LastIndex(), p.startIndex)
+	p.processOutput() // publishes the state with which Raft starts
+	m.checkStartCommit(m.state.Commit)
 	p.startLoops()
 	m.stopIfFailed()
 }

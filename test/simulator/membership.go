@@ -33,12 +33,9 @@ func (s *simulation) configureAutopilot() {
 		}
 	}
 	s.options.HealthyTime = max(s.options.HealthyTime, 35*s.settings.election)
-	s.membership.proposedConfs = map[entryID]bool{}
 }
 
 type membershipState struct {
-	// proposedConfs contains all log entries with a configuration change, committed or not.
-	proposedConfs map[entryID]bool
 	// joinsEnd is the virtual time after which no member joins.
 	joinsEnd int64
 }
@@ -122,7 +119,7 @@ func (s *simulation) canLose(m *member) bool {
 
 // confChangePending reports whether a proposed configuration change can still be committed.
 func (s *simulation) confChangePending() bool {
-	for id := range s.membership.proposedConfs {
+	for id := range s.raft.confChanges {
 		if id.index > s.confIndex && (id.index > s.raft.lastCommitted() || s.raft.committed[id.index].term == id.term) {
 			return true
 		}
@@ -201,8 +198,7 @@ func (p *process) watchRemoval() {
 		return
 	}
 	for _, peer := range s.members {
-		if peer != m && peer.running() && !peer.paused && s.network.cuts[m.number][peer.number] == cutNone && s.network.cuts[peer.number][m.number] == cutNone &&
-			peer.process.machine.Removed(kv.MemberID(m.id)) {
+		if peer != m && m.reaches(peer) && peer.process.machine.Removed(kv.MemberID(m.id)) {
 			s.logf("%s detects that it was removed", m)
 			m.contacts.knowsRemoval = true
 			m.retireRemoved(m.rejoin)

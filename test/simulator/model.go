@@ -51,6 +51,7 @@ type clientRequests struct {
 type model struct {
 	revision, compacted kv.Revision
 	now                 kv.Time
+	level               uint32 // feature level
 	keys                map[string]kv.KeyValue
 	history             map[string][]keyVersion // by key, oldest version first
 	changes             [][]keyChange           // by revision

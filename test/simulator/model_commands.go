@@ -72,6 +72,8 @@ func (m *model) execute(s *simulation, c *command, term kv.Term) any {
 		m.expire(s, c.expire)
 	case c.quota != nil:
 		return m.changeQuota(c.quota)
+	case c.level != 0:
+		m.level = max(m.level, c.level)
 	case c.authChange != nil:
 		next, err := m.auth.With(c.authChange)
 		if err != nil {

@@ -44,6 +44,8 @@ type Result struct {
 	// Starts counts process starts. CheckedOps is the number of operations whose linearizability
 	// was checked.
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
+	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
+	FirstLevel, LastLevel uint32
 	// Stats contains more counters, as text.
 	Stats string
 	// Settings contains the settings that the seed has selected, as text.

@@ -33,6 +33,7 @@ type process struct {
 	nextTick         int64       // on the member's clock; 0 means that no tick is scheduled
 	startIndex       uint64      // index of the snapshot that the process has started from
 	outputScheduled  bool        // an event that calls processOutput is scheduled
+	stopping         bool        // a clean stop has begun
 	failure          error       // the error that ends the process
 	lastEventualRead kv.Revision // highest revision that an eventual read has returned
 

@@ -15,11 +15,10 @@ type quotaAdmin struct {
 	random random
 }
 
-// enableQuotas gives half of the runs without autopilot feature level 3 and a quotaAdmin. checkMembership expects the
-// autopilot of the lower levels, which removes a dead learner at once.
-func (s *simulation) enableQuotas(initial *machine.Machine) {
-	if r := newRandom(s.options.Seed, "quotas"); s.options.Bug == nil && !s.settings.autopilot.enabled && r.chance(0.5) {
-		initial.SetInitialLevel(machine.Level3)
+// startQuotaAdmin gives half of the runs with many requests a quotaAdmin.
+func (s *simulation) startQuotaAdmin() {
+	r := newRandom(s.options.Seed, "quotas")
+	if s.options.Bug == nil && !s.options.Shape && r.chance(0.5) {
 		s.loop.after(s.settings.election, (&quotaAdmin{client{sim: s, id: 400}, r}).change)
 	}
 }
@@ -27,6 +26,10 @@ func (s *simulation) enableQuotas(initial *machine.Machine) {
 func (a *quotaAdmin) change() {
 	s := a.sim
 	if s.clientsStopped {
+		return
+	}
+	if s.model.level < machine.Level3 {
+		s.loop.after(s.settings.election, a.change)
 		return
 	}
 	a.switchMember()

@@ -33,6 +33,8 @@ type raftHistory struct {
 	leaders map[uint64]uint64 // by term
 	votes   map[voteID]uint64
 	entries map[entryID]entryContent
+	// confChanges contains all entries with a configuration change, committed or not.
+	confChanges map[entryID]bool
 	// commits contains the last index that the leader of each term has committed.
 	commits map[uint64]uint64
 
@@ -47,7 +49,8 @@ type raftHistory struct {
 func newRaftHistory() *raftHistory {
 	return &raftHistory{
 		leaders: map[uint64]uint64{}, votes: map[voteID]uint64{}, entries: map[entryID]entryContent{}, commits: map[uint64]uint64{},
-		committed: make([]committedEntry, 1), stateHashes: make([]uint64, 1), clusterTimes: make([]int64, 1), resultHashes: make([]uint64, 1),
+		confChanges: map[entryID]bool{},
+		committed:   make([]committedEntry, 1), stateHashes: make([]uint64, 1), clusterTimes: make([]int64, 1), resultHashes: make([]uint64, 1),
 	}
 }
 

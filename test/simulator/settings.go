@@ -10,6 +10,8 @@ import (
 
 type runSettings struct {
 	members   int
+	level     uint32 // feature level at the start
+	crashes   timedCrashes
 	election  time.Duration
 	tick      time.Duration
 	replica   replicaSettings
@@ -106,20 +108,23 @@ func drawWorkload(r random) workloadSettings {
 }
 
 func (set *runSettings) String() string {
-	return fmt.Sprintf("members=%d election=%v skew=%g apply=%v net=%+v disk=%+v replica=%+v workload=%+v autopilot=%+v",
-		set.members, set.election, set.clockSkew, set.applyTime, set.network, set.disk, set.replica, set.workload, set.autopilot)
+	return fmt.Sprintf("members=%d level=%d crashes=%+v election=%v skew=%g apply=%v net=%+v disk=%+v replica=%+v workload=%+v autopilot=%+v",
+		set.members, set.level, set.crashes, set.election, set.clockSkew, set.applyTime,
+		set.network, set.disk, set.replica, set.workload, set.autopilot)
 }
 
 // autopilotSettings configures the autopilot, which manages the cluster membership. If the
 // autopilot is disabled, the simulator changes the membership at random (the fault "conf-change").
 type autopilotSettings struct {
-	enabled   bool
-	deadAfter time.Duration
-	shape     *shapeSettings // nil without Options.Shape
+	enabled     bool
+	deadAfter   time.Duration
+	removeAfter time.Duration  // has an effect from feature level 3
+	shape       *shapeSettings // nil without Options.Shape
 }
 
 func (set *runSettings) drawAutopilot(o *Options) {
 	r := newRandom(o.Seed, "steward")
 	set.autopilot.enabled = o.Bug == nil && (r.chance(0.5) || slices.ContainsFunc(membershipFaults(r), func(f fault) bool { return slices.Contains(o.Faults, f.name) }))
 	set.autopilot.deadAfter = time.Duration(3+r.IntN(4)) * set.election
+	set.autopilot.removeAfter = pick[time.Duration](r, 1, 2) * set.autopilot.deadAfter
 }

@@ -15,10 +15,8 @@ import (
 
 // shapeSettings is the planned shape. Below level 3, there are no zones, and dead members are removed at once.
 type shapeSettings struct {
-	level                 uint32
 	zones, voters, spares int
 	leaderZone            string
-	removeAfter           time.Duration
 }
 
 // place describes the machine of a member. A member that joins again keeps it.
@@ -36,21 +34,23 @@ func (set *runSettings) drawShape(o *Options) {
 		return
 	}
 	r := newRandom(o.Seed, "shape")
-	shape := &shapeSettings{level: 1, voters: 3, spares: r.IntN(4)}
+	shape := &shapeSettings{voters: 3, spares: r.IntN(4)}
 	set.members, set.election, set.tick = pick(r, 3, 3, 5), time.Second, 100*time.Millisecond
 	set.autopilot = autopilotSettings{enabled: true, deadAfter: time.Duration(3+r.IntN(4)) * set.election, shape: shape}
 	if o.Lasting {
 		set.members = pick(r, 3, 3, 3, 5, 5, 7)
 	}
-	if shape.voters = set.members; r.chance(0.8) {
-		shape.level, shape.zones, shape.voters = machine.Level3, pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
-		shape.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
+	shape.voters = set.members
+	set.level = pick[uint32](r, 1, 2, 3, 3, 3, 4, 4, 4, 4, 4)
+	if set.level >= machine.Level3 {
+		shape.zones, shape.voters = pick(r, 0, 2, 3, 3, 4), pick(r, 3, 3, 5)
+		set.autopilot.removeAfter = pick[time.Duration](r, 2, 4) * set.autopilot.deadAfter
 		if shape.zones > 0 {
 			shape.leaderZone = pick(r, "", "a", "b")
 		}
 	}
 	if o.Lasting {
-		shape.voters, shape.spares, shape.removeAfter = set.members, pick(r, 0, 0, 1, 2), time.Hour
+		shape.voters, shape.spares, set.autopilot.removeAfter = set.members, pick(r, 0, 0, 1, 2), time.Hour
 	}
 	l := &set.workload
 	l.clients, l.pause, l.watchers, l.leaseHolders, l.valueBytes, l.compactInterval, l.authInterval = 1, 2*time.Second, 0, 0, 0, 0, 0
@@ -72,7 +72,7 @@ func (s *simulation) configureShape() {
 
 func (s *simulation) newPlace(number int) (p place) {
 	shape := s.settings.autopilot.shape
-	if shape == nil || shape.level < machine.Level3 {
+	if shape == nil || s.settings.level < machine.Level3 {
 		return p
 	}
 	if shape.zones > 0 {

@@ -49,7 +49,8 @@ type observations struct {
 
 // runStats counts events that show how much a run has tested.
 type runStats struct {
-	starts, elections, acknowledged, reads, snapshots, receivedSnapshots, watchEvents, expired, rejected, confChanges, failedProcesses, autopilotChanges, canceledWatches int
+	starts, cleanStops, timedCrashes, failedProcesses, elections, confChanges, autopilotChanges        int
+	snapshots, receivedSnapshots, acknowledged, reads, watchEvents, canceledWatches, expired, rejected int
 }
 
 // Run runs one simulation. It is deterministic: equal options give equal results. Several
@@ -91,6 +92,8 @@ func newSimulation(o Options) *simulation {
 		latencyRand:  newRandom(o.Seed, "latency"),
 		observations: observations{raft: newRaftHistory(), model: newModel(), clientHistory: newClientHistory(150)},
 	}
+	s.settings.drawLevel(&o)
+	s.settings.drawTimedCrashes(&o)
 	s.settings.drawAutopilot(&o)
 	s.settings.drawShape(&o)
 	if bug := s.bug(); bug.Settings != nil {
@@ -168,6 +171,7 @@ func (s *simulation) result() Result {
 	return Result{
 		Seed: s.options.Seed, Hash: s.trace.hash, Events: s.loop.executed, Virtual: time.Duration(s.loop.now),
 		Committed: int(s.raft.lastCommitted()), Acknowledged: s.stats.acknowledged, Starts: s.stats.starts, Elections: s.stats.elections,
+		FirstLevel: s.settings.level, LastLevel: s.model.level,
 		CheckedOps: s.workload.checkedOps, Settings: s.summary(), Stats: fmt.Sprintf("%+v %+v", s.stats, s.network.stats),
 	}
 }

@@ -131,6 +131,7 @@ func (p *process) receiveSnapshot(from uint64, header, stream []byte) bool {
 		return false
 	}
 	p.member.sim.stats.receivedSnapshots++
+	p.mayCrashSoon(p.member.sim.settings.crashes.receivedSnapshot)
 	p.step(replica.Input{Kind: replica.InputSnapshotReceived, Peer: from, Payload: header, Snapshot: p.snapshotInfo(m)})
 	return true
 }

@@ -36,6 +36,8 @@ func (s *simulation) startWorkload() {
 	if l.authInterval > 0 {
 		s.loop.after(s.clientRand.exponential(l.authInterval), (&authAdmin{client: client{sim: s, id: 300}}).changeAuth)
 	}
+	s.startQuotaAdmin()
+	s.startLevelAdmin()
 	if l.compactInterval > 0 {
 		s.loop.after(s.clientRand.exponential(l.compactInterval), (&compactor{client{sim: s, id: 200}}).compact)
 	}

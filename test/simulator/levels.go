@@ -1,0 +1,81 @@
+package simulator
+
+import (
+	"context"
+	"errors"
+
+	"github.com/concord-kv/concord/internal/member/levels"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// drawLevel selects the feature level with which the cluster starts. New clusters have the highest level, so it is the most frequent.
+func (set *runSettings) drawLevel(o *Options) {
+	set.level = 1
+	if o.Bug == nil {
+		set.level = min(1+newRandom(o.Seed, "level").Uint32N(machine.ProgramLevel+1), machine.ProgramLevel)
+	}
+}
+
+// levelAdmin is a client that raises the feature level while the faults occur.
+type levelAdmin struct {
+	client
+	random random
+}
+
+func (s *simulation) startLevelAdmin() {
+	if s.options.Bug == nil {
+		admin := &levelAdmin{client: client{sim: s, id: 500}, random: newRandom(s.options.Seed, "level changes")}
+		admin.raiseLater()
+	}
+}
+
+// raiseLater waits so long that about a third of the runs keep their level.
+func (a *levelAdmin) raiseLater() {
+	a.sim.loop.after(a.random.exponential(a.sim.options.FaultTime), a.raise)
+}
+
+func (a *levelAdmin) raise() {
+	s := a.sim
+	if s.faultsEnded || s.model.level == machine.ProgramLevel {
+		return
+	}
+	a.switchMember()
+	level := s.model.level + 1 + a.random.Uint32N(machine.ProgramLevel-s.model.level)
+	encoded := a.member.raiseCommand(level)
+	if encoded == nil {
+		s.loop.after(s.settings.election, a.raise)
+		return
+	}
+	s.logf("%s raises the feature level to %d", a.member, level)
+	a.propose(&command{level: level, encoded: encoded}, func(bool) { a.raiseLater() })
+}
+
+// raiseCommand returns the command with which the member raises the feature level, or nil if it cannot do that now.
+func (m *member) raiseCommand(level uint32) (encoded []byte) {
+	// This stands for the linearizable read with which the request starts.
+	if !m.running() || m.process.applyLoop.applied < m.sim.modelIndex {
+		return nil
+	}
+	intercepted := errors.New("the simulator proposes the command")
+	admin := levels.Admin{
+		Machine:   m.process.machine,
+		Barrier:   func(context.Context, kv.ReadLevel) error { return nil },
+		Authorize: func(context.Context, kv.Right) error { return nil },
+		Propose: func(_ context.Context, encode func([]byte) []byte) (kv.Header, error) {
+			encoded = encode(nil)
+			return kv.Header{}, intercepted
+		},
+	}
+	if err := admin.RaiseLevel(context.Background(), level); !errors.Is(err, intercepted) {
+		violate("%s does not raise the feature level to %d: %v", m, level, err)
+	}
+	return encoded
+}
+
+// checkLevel compares the feature level of a member with that of the model.
+func (m *member) checkLevel() {
+	if got := m.process.machine.ClusterLevel(); got != m.sim.model.level {
+		violate("%s has the feature level %d, but the model has %d", m, got, m.sim.model.level)
+	}
+}

@@ -1,0 +1,72 @@
+package simulator
+
+import (
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/kv"
+)
+
+// faultStop stops a member cleanly, as SIGTERM does, and starts it again later.
+func (s *simulation) faultStop() {
+	if m := s.faultTarget(); m.running() && !m.paused && !m.process.stopping {
+		m.process.stop(func() { s.restartLater(m) })
+	}
+}
+
+// stop takes the steps of Node.Close: the member hands over its vote and its leadership, and ends. It then calls stopped,
+// unless the process has crashed in the meantime.
+func (p *process) stop(stopped func()) {
+	m, s := p.member, p.member.sim
+	s.logf("%s begins to stop", m)
+	p.stopping = true
+	end := func() {
+		s.stats.cleanStops++
+		m.crash(crashKill)
+		stopped()
+	}
+	yield := func() {
+		if m.isLeader() {
+			p.step(replica.Input{Kind: replica.InputTransferLeader})
+		}
+		p.await(0.5, func() bool { return !m.isLeader() }, end)
+	}
+	if !s.settings.autopilot.enabled {
+		yield()
+		return
+	}
+	m.announcedStop = true
+	p.step(replica.Input{Kind: replica.InputDeparture, ID: uint64(replica.Stopping)})
+	p.await(stopLimit, func() bool { return !m.isNeeded() }, yield)
+}
+
+// await calls next as soon as done returns true, or after this number of election timeouts.
+func (p *process) await(timeouts float64, done func() bool, next func()) {
+	s := p.member.sim
+	deadline := s.loop.now + int64(timeouts*float64(s.settings.election))
+	var poll func()
+	poll = func() {
+		if done() || s.loop.now >= deadline {
+			next()
+			return
+		}
+		p.after(s.settings.election/20, poll)
+	}
+	p.after(0, poll)
+}
+
+// isNeeded asks the autopilot of the leader whether the member should delay its stop.
+func (m *member) isNeeded() bool {
+	leader := m.sim.leader()
+	if leader == nil || !m.reaches(leader) {
+		return true
+	}
+	v, leads := leader.process.autopilotView()
+	needed := !leads || v.Needs(kv.MemberID(m.id))
+	leader.process.after(0, leader.process.stepAutopilot)
+	return needed
+}
+
+// reaches reports whether a peer responds to a request of this member.
+func (m *member) reaches(peer *member) bool {
+	cuts := &m.sim.network.cuts
+	return peer.running() && !peer.paused && cuts[m.number][peer.number] == cutNone && cuts[peer.number][m.number] == cutNone
+}

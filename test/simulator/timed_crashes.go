@@ -1,0 +1,50 @@
+package simulator
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/replica"
+)
+
+// timedCrashes contains the probabilities of a crash directly after certain events. The disk of a member is then between two
+// states for a few milliseconds, so a crash at a random time would rarely test them.
+type timedCrashes struct {
+	storedChange     float64 // a member has stored a configuration change
+	appliedChange    float64 // a member has applied a configuration change
+	receivedSnapshot float64 // a member has stored a snapshot of the leader, and has not reset its log yet
+}
+
+func (set *runSettings) drawTimedCrashes(o *Options) {
+	if o.Bug != nil || o.Shape || len(o.Faults) > 0 {
+		return
+	}
+	r := newRandom(o.Seed, "timed crashes")
+	set.crashes = timedCrashes{
+		storedChange:     pick(r, 0, 0.1, 0.3),
+		appliedChange:    pick(r, 0, 0.1, 0.3),
+		receivedSnapshot: pick(r, 0, 0.2, 0.5),
+	}
+}
+
+// mayCrashSoon ends the process with this probability, at the latest after one heartbeat interval.
+func (p *process) mayCrashSoon(probability float64) {
+	m, s := p.member, p.member.sim
+	if s.faultsEnded || !s.faultRand.chance(probability) {
+		return
+	}
+	p.after(s.faultRand.logUniform(time.Microsecond, s.settings.election/10), func() {
+		if s.faultsEnded {
+			return
+		}
+		s.stats.timedCrashes++
+		m.crash(pick(s.faultRand, crashKill, crashPowerLoss))
+		s.restartLater(m)
+	})
+}
+
+func containsConfChange(w replica.Write) bool {
+	return slices.ContainsFunc(w.Batch.Entries, func(e replica.Entry) bool { return raftpb.EntryType(e.Type) != raftpb.EntryNormal })
+}
