@@ -143,7 +143,7 @@ func Occupied(what string) error {
 		"if these files are not needed any more, stop their member and move them away; otherwise use another directory or machine")
 }
 
-// MakeDir creates a directory with its parents. The service owns those that did not exist.
+// MakeDir durably creates a directory with its parents. The service owns those that did not exist.
 func (l Layout) MakeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -151,7 +151,7 @@ func (l Layout) MakeDir(dir string) error {
 	if err := l.MakeDir(filepath.Dir(dir)); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := vfs.OS().MkdirAll(dir); err != nil {
 		return err
 	}
 	return l.GiveToService(dir)

@@ -129,7 +129,7 @@ func (l Layout) SaveState(s *State) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(l.Dir, 0o700); err != nil {
+	if err := vfs.OS().MkdirAll(l.Dir); err != nil {
 		return err
 	}
 	return atomicfile.ReplaceSecret(l.StateFile(), append(data, '\n'))

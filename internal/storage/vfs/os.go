@@ -40,13 +40,18 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 	return osFile{f}, nil
 }
 
-// MkdirAll implements FS. It syncs the parent of each new directory.
-func (o osFS) MkdirAll(dir string) error {
+// MkdirAll implements FS. It syncs the parent of dir and of each new directory.
+func (o osFS) MkdirAll(dir string) error { return mkdirAll(dir, o.SyncDir) }
+
+func mkdirAll(dir string, syncDir func(string) error) error {
 	info, err := os.Stat(dir)
 	if err == nil {
 		if !info.IsDir() {
 			return &os.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
 		}
+		// An operator or an interrupted call can have created dir just now, and a power failure would lose it with all its files.
+		// The parent of an existing directory can be unreadable or on a read-only file system, so the sync may fail.
+		_ = syncDir(dir + string(filepath.Separator) + "..")
 		return nil
 	}
 	if !errors.Is(err, os.ErrNotExist) {
@@ -58,7 +63,7 @@ func (o osFS) MkdirAll(dir string) error {
 	}
 	parent := filepath.Dir(filepath.Clean(dir))
 	if parent != dir {
-		if err := o.MkdirAll(parent); err != nil {
+		if err := mkdirAll(parent, syncDir); err != nil {
 			return err
 		}
 	}
@@ -68,7 +73,7 @@ func (o osFS) MkdirAll(dir string) error {
 	if err := os.Chmod(dir, dirMode); err != nil {
 		return err
 	}
-	return o.SyncDir(parent)
+	return syncDir(parent)
 }
 
 func (osFS) ReadDir(dir string) ([]string, error) {

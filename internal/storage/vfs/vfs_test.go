@@ -147,6 +147,25 @@ func TestMkdirAllOfMissingTarget(t *testing.T) {
 	}
 }
 
+func TestMkdirAllSyncsTheNameOfAnExistingDirectory(t *testing.T) {
+	parent := t.TempDir()
+	dir, link := filepath.Join(parent, "data"), filepath.Join(t.TempDir(), "link")
+	must(t, errors.Join(os.Mkdir(dir, 0o700), os.Symlink(dir, link)))
+	want, err := os.Stat(parent)
+	must(t, err)
+	for _, path := range []string{dir, link} {
+		synced := false
+		must(t, mkdirAll(path, func(name string) error {
+			got, _ := os.Stat(name)
+			synced = synced || os.SameFile(got, want)
+			return fs.ErrPermission
+		}))
+		if !synced {
+			t.Errorf("MkdirAll(%q) has not synced %s", path, parent)
+		}
+	}
+}
+
 // TestExchange exchanges two directories, if the file system supports it.
 func TestExchange(t *testing.T) {
 	a, b := filepath.Join(t.TempDir(), "a"), filepath.Join(t.TempDir(), "b")
