@@ -7,6 +7,9 @@
 // The journal is not synced for each record, because a restart replays the Raft log, and the journal skips
 // the records that it has. It must be synced before a snapshot replaces that log.
 //
+// A journal that is ahead of the log proves that the log has lost entries; see [CheckFit]. A record that differs
+// from the one that the state machine announces is removed, with all later ones. Files of another history are never read.
+//
 // No error of a file stops the journal. It logs the error, and the affected records become a gap, which
 // [Journal.Fill] copies from other members.
 //

@@ -61,6 +61,8 @@ type series struct {
 	segments []*segment
 	// active receives new records; it can be nil. During a replay, it can be older than other segments.
 	active *builder
+	// marks contains the marks of the block that storedMark has read last.
+	marks []machine.Mark
 }
 
 // New returns the journal in dir. It reads the files when it first receives events or a query. The state
@@ -134,12 +136,22 @@ func (j *Journal) follow(p machine.FeedPosition) {
 	if j.position.History == nil || j.position.History.ID != p.History.ID {
 		j.load(p.History.ID)
 	}
+	before := j.position
 	j.position = p
+	for series := range machine.SeriesCount {
+		// After a snapshot or dropped events, it is unknown where a difference starts.
+		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
+			j.dropContradicted(series, 0)
+		}
+	}
 }
 
 // write appends a record, unless the journal has it or must not grow.
 func (j *Journal) write(batch *machine.Batch, e *machine.Event, hurry bool) {
 	s, h := &j.series[e.Series], j.position.History
+	if j.contradicts(e.Series, e.Mark) {
+		j.dropContradicted(e.Series, e.Prev.Seq)
+	}
 	if j.failed || j.space.Budget <= 0 || e.Mark.Seq <= j.progress.Expired[e.Series].Seq || s.has(e.Mark.Seq) {
 		return
 	}

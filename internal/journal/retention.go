@@ -3,7 +3,6 @@ package journal
 import (
 	"errors"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -145,25 +144,14 @@ func (j *Journal) DropUnapplied() error {
 	} else if err != nil {
 		return err
 	}
-	for _, g := range slices.Concat(s.segments[:]...) {
-		last := s.Last[g.series].Seq
-		if g.last.Seq <= last {
-			continue
-		}
-		j.mu.Lock()
-		old := j.find(g.name)
-		j.mu.Unlock()
-		if old == nil {
-			continue
-		}
-		parts, err := j.rewrite(old, 0, last, nil)
-		if err != nil && !isDamage(err) {
-			return err
-		}
-		j.replace(old, parts)
-	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	defer j.publishStats()
+	for series := range machine.SeriesCount {
+		if err := j.dropAfter(series, s.Last[series].Seq); err != nil {
+			return err
+		}
+	}
 	j.progress.Purged = min(j.progress.Purged, s.History.PurgeCount)
 	for series, last := range s.Last {
 		if j.progress.Expired[series].Seq > last.Seq {

@@ -1,0 +1,140 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// AheadError means that the journal has a record of an entry that the log lacks. A member applies only entries that are
+// committed and durable in its own log, so it has lost acknowledged entries.
+type AheadError struct {
+	// File is the path of the segment with the record.
+	File     string
+	Revision kv.Revision
+}
+
+func (e *AheadError) Error() string {
+	return fmt.Sprintf("the log has lost entries: it ends before the change at revision %d, which %s contains", e.Revision, e.File)
+}
+
+// CheckFit returns an [*AheadError] if the journal in dir is ahead of a log, and otherwise nil. It changes nothing. id is the
+// ID of the history in the snapshot. logEnd is the cluster time after the whole log, because the stored commit index can lag.
+//
+// Records contain no log index, and revisions are known only after a replay, so CheckFit compares cluster times. It misses lost
+// entries within the last millisecond of the log, and those of a history that started after the snapshot. The journal drops
+// such records when the state machine announces others with their numbers.
+func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
+	// An unreadable file is no evidence, and must not prevent a start: its records become a gap.
+	names, _ := fsys.ReadDir(dir)
+	j := &Journal{fs: fsys, dir: dir}
+	var newest *segment
+	for _, name := range names {
+		series, owner, _, ok := parseSegmentName(name)
+		if !ok || owner != id {
+			continue
+		}
+		s, err := j.loadSegment(name, id, series)
+		if err == nil && s.last.Time > logEnd && (newest == nil || s.last.Revision > newest.last.Revision) {
+			newest = s
+		}
+	}
+	if newest == nil {
+		return nil
+	}
+	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
+}
+
+// contradicts reports whether the journal has another record with the number of m. That record belongs to entries that the
+// log has lost, or to a copy of the cluster. A query must not show it, because an undo would write its values.
+func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
+	stored, found := j.storedMark(series, m.Seq)
+	return found && stored != m
+}
+
+// storedMark returns the mark of a record, or false if the record is missing or unreadable.
+func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, bool) {
+	s := &j.series[series]
+	if !s.has(seq) {
+		return machine.Mark{}, false
+	}
+	if s.active != nil && s.active.last().Seq == seq {
+		return s.active.last(), true
+	}
+	cached := len(s.marks) > 0 && s.marks[0].Seq <= seq && seq <= s.marks[len(s.marks)-1].Seq
+	if !cached {
+		s.marks = j.readMarks(s.all(true), seq)
+	}
+	if len(s.marks) == 0 {
+		return machine.Mark{}, false
+	}
+	return s.marks[seq-s.marks[0].Seq], true
+}
+
+// readMarks returns the marks of the block in which a record ends. It ignores errors, because queries and Verify report them.
+func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
+	i := slices.IndexFunc(segments, func(g *segment) bool { return g.endsRecord(seq) })
+	if i < 0 {
+		return nil
+	}
+	r, err := j.openReader(segments[i])
+	if err != nil {
+		return nil
+	}
+	defer r.close()
+	if err := r.loadHeaders(); err != nil {
+		return nil
+	}
+	var b block
+	i = slices.IndexFunc(r.table, func(h header) bool { return h.endsRecord(seq) })
+	if i < 0 || r.readBlock(&b, i) != nil {
+		return nil
+	}
+	marks := make([]machine.Mark, len(b.records))
+	for k := range b.records {
+		marks[k] = b.records[k].Mark
+	}
+	return marks
+}
+
+func (e *extent) endsRecord(seq uint64) bool { return e.prev.Seq < seq && seq <= e.last.Seq }
+
+// dropContradicted removes the records after kept. If that fails, it stops using the series, whose records become a gap.
+func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
+	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
+	if err := j.dropAfter(series, kept); err != nil {
+		j.report("cannot remove records of the journal", err)
+		j.series[series].segments = nil
+	}
+}
+
+// dropAfter removes the records of a series after the record kept. The caller must hold mu.
+func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
+	s := &j.series[series]
+	s.marks = nil
+	if s.active != nil && s.active.last().Seq > kept {
+		j.seal(series)
+	}
+	// A running Purge does not see the new files, so they must not contain its values.
+	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
+	for _, g := range s.segments {
+		if g.last.Seq <= kept {
+			continue
+		}
+		parts, err := j.rewrite(g, 0, kept, purges)
+		if err != nil && !isDamage(err) {
+			return err
+		}
+		if !j.remove(g.name) {
+			j.removeAll(parts)
+			return errors.New("the file " + g.name + " remains")
+		}
+		others := slices.DeleteFunc(slices.Clone(s.segments), func(other *segment) bool { return other == g })
+		s.segments = withSegments(others, parts...)
+	}
+	return nil
+}

@@ -1,0 +1,23 @@
+package replica
+
+import (
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// LastTime returns the cluster time that a state machine has after the entry last of log, without applying an entry.
+// The state machine starts with the snapshot from, of which only Index and Time are used.
+func LastTime(log LogReader, from SnapshotMeta, last uint64) (int64, error) {
+	for i := last; i > from.Index; i-- {
+		entries, err := log.Entries(i, i+1, 0)
+		if err != nil {
+			return 0, fmt.Errorf("read entry %d: %w", i, err)
+		}
+		e := entries[0]
+		if time, ok := entryTime(&raftpb.Entry{Type: raftpb.EntryType(e.Type).Enum(), Data: e.Data}); ok {
+			return max(time, from.Time), nil
+		}
+	}
+	return from.Time, nil
+}
