@@ -125,10 +125,11 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.conf.set(conf)
+	c.setConfiguration(conf, cfg.Snapshot.Index)
 	c.writes.hardState = HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}
 	c.writes.lastIndex = c.storage.last
 	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
+	c.writes.durableCommit = c.writes.savedCommit
 	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index}
 	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
 	if c.clock.logged, err = c.lastLogTime(); err != nil {
@@ -199,10 +200,12 @@ func (c *Core) Take() Output {
 	c.offerSnapshot()
 	c.observeRaft()
 	c.checkHealth()
+	c.updateCompletion()
 	for {
 		c.propose()
 		c.forwardGroups()
 		c.proposeChange()
+		c.retryLeaveJoint()
 		c.startRead()
 		if !c.node.HasReady() {
 			break
@@ -324,7 +327,7 @@ func (c *Core) leaderChanged(old State) {
 	c.resetElectionTimeout()
 	switch {
 	case c.isLeader():
-		c.conf.lastChange = c.writes.lastIndex
+		c.conf.lastChange, c.conf.takesOwnVote = c.writes.lastIndex, false
 		c.startClock()
 		c.startTenure()
 	case c.state.Role == Candidate && c.election.campaignAt == 0 && !c.conf.isOnlyVoter(c.id):
@@ -407,8 +410,10 @@ func (c *Core) send(m *raftpb.Message) {
 		ch = transport.Append
 	case raftpb.MsgHeartbeat:
 		header = c.heartbeatHeader(m)
+		c.addCompletion(m)
 	case raftpb.MsgHeartbeatResp:
 		header = c.heartbeatRespHeader(m)
+		c.addCompletion(m)
 	}
 	payload := encodeRaft(header, m)
 	c.noteSize(payload)

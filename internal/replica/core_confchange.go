@@ -18,7 +18,10 @@ type configuration struct {
 	state   *raftpb.ConfState
 	voters  quorum.JointConfig
 	members []uint64 // voters and learners, sorted
-	index   uint64   // of the last change that this process has applied
+	index   uint64   // of the change or the snapshot that contains this configuration
+	setAt   int64    // when this member switched to it
+	// complete is an index up to which all changes are known to be complete. It can exceed the applied index.
+	complete uint64
 	// local contains the configuration changes that were requested on this member and
 	// are not applied yet.
 	local []localChange
@@ -29,6 +32,7 @@ type configuration struct {
 	// lastChange is the index of the last configuration change in the log. When a
 	// member becomes leader, it sets lastChange to its last index, as raft does.
 	lastChange   uint64
+	takesOwnVote bool // this member is no voter after the change at lastChange
 	transferring bool // a leadership transfer is in progress
 }
 
@@ -61,6 +65,11 @@ func (f *configuration) set(cs *raftpb.ConfState) {
 		return m
 	}
 	f.voters = quorum.JointConfig{majority(cs.GetVoters()), majority(cs.GetVotersOutgoing())}
+}
+
+func (c *Core) setConfiguration(cs *raftpb.ConfState, index uint64) {
+	c.conf.set(cs)
+	c.conf.index, c.conf.setAt = index, c.now
 }
 
 func (f *configuration) isJoint() bool { return len(f.voters[1]) > 0 }
@@ -363,6 +372,24 @@ func (c *Core) proposeChange() {
 	}
 	p.stepped = true
 }
+
+// retryLeaveJoint appends an empty entry if an idle leader is in a joint configuration. raft proposes to leave it when
+// an entry is applied, but drops that proposal during a leadership transfer. If the transfer then failed, all further
+// changes would wait for the next write.
+func (c *Core) retryLeaveJoint() {
+	if !c.conf.isJoint() || !c.isLeader() || c.conf.transferring {
+		return
+	}
+	isIdle := c.state.Applied == c.writes.lastIndex && !c.node.HasReady()
+	if isIdle {
+		_ = c.node.Propose(nil) // the next Take tries again
+	}
+}
+
+// isLosingVote reports whether the log of this leader ends with a change that takes its vote. It must then append no
+// commands. Voters that miss the commit of the change still need its vote, which it would refuse if its log were longer
+// than theirs; and it could not campaign itself.
+func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
 // checkProposedChange is called after entries were appended to the log. It fails the proposed
 // configuration change if raft has received the change but has not appended it. In that case, raft

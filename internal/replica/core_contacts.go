@@ -19,7 +19,7 @@ type Peers struct {
 	// ChangePending means that no configuration change can be proposed now, because
 	// another change or a leadership transfer is in progress.
 	ChangePending bool
-	// Settled means that all working voters have applied the last configuration change.
+	// Settled means that the last configuration change is complete, and that all working voters have applied it.
 	Settled bool
 	// Tolerance is the number of voters that can stop, whichever they are, so that the others still commit entries.
 	// It is -1 if this leader cannot commit.
@@ -56,7 +56,7 @@ func (c *Core) Peers() (p Peers) {
 	if c.state.LeaderSince == 0 || c.state.DiskStalled {
 		return p
 	}
-	p = Peers{Term: c.state.Term, ChangePending: c.changePending(), Settled: true, Tolerance: c.tolerance()}
+	p = Peers{Term: c.state.Term, ChangePending: c.changePending(), Settled: c.state.Complete >= c.conf.index, Tolerance: c.tolerance()}
 	working := filter(c.conf.state.GetVoters(), func(id uint64) bool { return c.faultOf(id) == NoFault })
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		peer, h := Peer{ID: id, Fault: c.faultOf(id), Departure: c.departureOf(id)}, c.peer(id)

@@ -44,8 +44,9 @@ type peerHealth struct {
 	report                    report
 
 	// Only the leader uses these fields.
-	stores   pace
-	workedAt int64
+	stores       pace
+	workedAt     int64
+	storedCommit uint64 // the commit index on its disk
 }
 
 var unknownPeer = peerHealth{

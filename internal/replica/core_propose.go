@@ -47,7 +47,7 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 
 // mayPropose reports whether the leader may now propose a log entry with count commands.
 func (c *Core) mayPropose(count int, bytes int64) bool {
-	if c.state.DiskStalled || c.conf.transferring || c.flow.awaitingAppend || c.awaitingOldTerm() {
+	if c.state.DiskStalled || c.conf.transferring || c.flow.awaitingAppend || c.awaitingOldTerm() || c.isLosingVote() {
 		return false
 	}
 	return c.flow.allows(len(c.flow.uncommitted), count, bytes, c)
@@ -147,7 +147,8 @@ func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 		switch {
 		case e.GetType() != raftpb.EntryNormal:
 			if proposed {
-				c.conf.lastChange = e.GetIndex()
+				voters, _ := c.votersAfter(decodeChange(e))
+				c.conf.lastChange, c.conf.takesOwnVote = e.GetIndex(), !slices.Contains(voters, c.id)
 				if len(e.GetData()) > 0 { // otherwise, raft leaves a joint configuration
 					c.conf.proposal = nil
 				}

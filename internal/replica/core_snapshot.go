@@ -35,7 +35,7 @@ const maxReceived = 8
 
 // snapshotDue reports whether the caller must start a snapshot now. A member that was removed from
 // the cluster takes no snapshots. A snapshot would record the removal as committed on its disk, and
-// logWrites.maxCommit explains why that must not happen.
+// logWrites.storableCommit explains why that must not happen.
 func (c *Core) snapshotDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 ||
@@ -209,7 +209,7 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 	c.storage.reset(LogPosition{Index: s.Index, Term: s.Term})
 	c.storage.snapshot = s
 	c.writes.committed, c.writes.removal = s.Index, 0
-	c.conf.set(s.ConfState)
+	c.setConfiguration(s.ConfState, s.Index)
 	c.updateContacts()
 	c.clock.logged = max(c.clock.logged, s.Time)
 	c.tasks.waiting = append(c.tasks.waiting, Task{Install: s})

@@ -106,8 +106,8 @@ func (c *Core) taskDone(done *Applied) {
 		if q.changing && task.endsWithChange() {
 			q.changing = false
 			if done.ConfChanged {
-				c.conf.set(c.node.ApplyConfChange(decodeChange(last)))
-				c.conf.index = last.GetIndex()
+				c.setConfiguration(c.node.ApplyConfChange(decodeChange(last)), last.GetIndex())
+				c.saveConfiguration()
 				c.updateContacts()
 				if c.conf.isOnlyVoter(c.id) && !c.isLeader() { // the leader has handed over the only vote
 					c.election.campaignAt = max(c.now, 1)

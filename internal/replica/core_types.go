@@ -224,6 +224,10 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
+	// Complete is the highest applied index up to which all configuration changes are complete. A change is complete
+	// when its joint configuration has ended, and a majority of the new voters has stored its commit index. From then
+	// on, no restart brings back the need for the previous voters. A removed member does not learn this.
+	Complete uint64
 	// Campaign is the reason why this member last asked for votes, or "".
 	Campaign string
 	// TermCommitted means that this member is the leader and has committed an entry of

@@ -52,11 +52,13 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 					ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
 			}
 			c.heartbeatReceived(m, pm)
+			c.recordCompletion(m)
 		}
 	case raftpb.MsgTimeoutNow:
 		c.state.Campaign = "the previous leader has handed over"
 	case raftpb.MsgHeartbeatResp:
 		c.heartbeatRespReceived(m, pm)
+		c.recordStoredCommit(m, int64(pm.fields[0]))
 		c.recordAck(m)
 	case raftpb.MsgAppResp:
 		c.recordAck(m)

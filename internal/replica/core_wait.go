@@ -65,7 +65,7 @@ func (c *Core) hasShortTimer() bool {
 
 // isRemoved reports whether this member has applied the entry that removes it from the cluster. A
 // removed member does not wait for a leader. The commit index on its disk stays below that entry;
-// see logWrites.maxCommit.
+// see logWrites.storableCommit.
 func (c *Core) isRemoved() bool { return c.writes.removal != 0 && c.state.Applied >= c.writes.removal }
 
 func (c *Core) heartbeatTicks() int {

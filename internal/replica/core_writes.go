@@ -12,8 +12,9 @@ import (
 type logWrites struct {
 	// hardState is the newest hard state. The commit index on disk may be older; see
 	// saveCommitIndex.
-	hardState   HardState
-	savedCommit uint64 // commit index in the last log write
+	hardState     HardState
+	savedCommit   uint64 // commit index in the last log write
+	durableCommit uint64 // commit index in the last durable log write
 	// committed is the highest index that raft has reported as committed. removal is the index of
 	// the committed entry that removes this member, or 0.
 	committed, removal uint64
@@ -29,6 +30,7 @@ type logWrites struct {
 type pendingWrite struct {
 	seq       uint64
 	started   int64
+	commit    uint64
 	entries   []*raftpb.Entry
 	install   SnapshotInfo      // received snapshot that replaces the log, if Index is not 0
 	truncates bool              // the write records a snapshot, after which the log can be truncated
@@ -94,18 +96,21 @@ func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
 	})
 }
 
-// maxCommit returns the highest commit index that may be written to disk. If an entry removes this
-// member from the cluster, the result stays below the index of that entry.
+// maxCommit returns the commit index for the next log write.
+func (w *logWrites) maxCommit() uint64 { return max(w.storableCommit(), w.savedCommit) }
+
+// storableCommit returns the highest index that is committed, durable, and may be written to disk as the commit index.
+// If an entry removes this member from the cluster, the result stays below the index of that entry.
 //
 // The reason is that a removed member may hold the only copy of the newest entries. After a
 // restart, it must be able to vote and to replicate these entries. It can do so only if its disk
 // does not show the removal as committed.
-func (w *logWrites) maxCommit() uint64 {
+func (w *logWrites) storableCommit() uint64 {
 	commit := min(w.hardState.Commit, w.committed)
 	if w.removal != 0 {
 		commit = min(commit, w.removal-1)
 	}
-	return max(commit, w.savedCommit)
+	return commit
 }
 
 func (c *Core) startWrite(w pendingWrite, b Batch) {
@@ -114,7 +119,7 @@ func (c *Core) startWrite(w pendingWrite, b Batch) {
 	}
 	c.writes.lastSeq++
 	c.writes.savedCommit = b.State.Commit
-	w.seq = c.writes.lastSeq
+	w.seq, w.commit = c.writes.lastSeq, b.State.Commit
 	c.writes.pending = append(c.writes.pending, w)
 	if len(w.entries) > 0 && c.isLeader() {
 		c.comparison.start(&w)
@@ -135,6 +140,27 @@ func (c *Core) saveCommitIndex() {
 	}
 }
 
+// saveConfiguration writes the commit index of an applied configuration change without delay. The change is not
+// complete before that.
+func (c *Core) saveConfiguration() {
+	w := &c.writes
+	if w.savedCommit < c.conf.index && w.maxCommit() >= c.conf.index {
+		c.startWrite(pendingWrite{started: c.now}, Batch{State: w.hardState})
+	}
+}
+
+// FinalWrite returns the write with which a clean stop stores the commit index, and whether it is necessary. Call it
+// when no log write is running; it does not depend on the writes that were never started. Do not call Step afterwards.
+func (c *Core) FinalWrite() (b Batch, necessary bool) {
+	b.State = c.storage.log.State()
+	commit := c.writes.storableCommit()
+	if commit <= b.State.Commit {
+		return Batch{}, false
+	}
+	b.State.Commit = commit
+	return b, true
+}
+
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))
@@ -143,7 +169,7 @@ func (c *Core) writesDone(seq uint64) {
 		w := c.writes.pending[0]
 		c.writes.pending[0] = pendingWrite{}
 		c.writes.pending = c.writes.pending[1:]
-		c.writes.lastDone = c.now
+		c.writes.lastDone, c.writes.durableCommit = c.now, w.commit
 		c.writes.averageDuration += (c.now - w.started - c.writes.averageDuration) / 8
 		c.finishComparison(w.seq)
 		if w.install.Index != 0 {

@@ -7,8 +7,8 @@ import (
 )
 
 // ProposeConfChange changes the Raft configuration of the cluster. When this member has applied the
-// change, it returns the result of Machine.ApplyMembers. If the change uses joint consensus, the
-// cluster may remain in the joint configuration for a short time after the call returns.
+// change, it returns the result of Machine.ApplyMembers. The change may not be complete yet; see
+// [Replica.WaitComplete].
 func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any, error) {
 	w, id, err := r.proposals.addChange()
 	if err != nil {
@@ -16,6 +16,31 @@ func (r *Replica) ProposeConfChange(ctx context.Context, change ConfChange) (any
 	}
 	r.inbox.put(Input{Kind: InputConfChange, ID: id, Change: &change})
 	return w.wait(ctx)
+}
+
+// WaitComplete returns when all configuration changes up to index are complete; see [State.Complete]. Its errors wrap
+// ErrOutcomeUnknown.
+func (r *Replica) WaitComplete(ctx context.Context, index uint64) error {
+	for r.state.Load().Complete < index {
+		select {
+		case <-time.After(r.cfg.Options.TickInterval):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ErrTimeout, context.Cause(ctx))
+		case <-r.stopped():
+			return ErrStopped
+		}
+	}
+	return nil
+}
+
+// StoreCommitIndex writes the commit index to the log, so that the next start continues with the same configuration and
+// data. Call it only after Run has returned nil.
+func (r *Replica) StoreCommitIndex() error {
+	b, necessary := r.core.FinalWrite()
+	if !necessary || r.Fault() == FaultNoDirectory {
+		return nil
+	}
+	return r.cfg.Log.Append(b)
 }
 
 // TransferLeader transfers leadership to a voter. The argument to is the ID of this

@@ -20,6 +20,8 @@ import (
 //	change          term u64 | incarnation u64 | id u64 | raftpb.ConfChangeV2
 //	changeRejected  term u64 | incarnation u64 | id u64 | reason u8
 //	transfer        term u64 | new leader u64
+//
+// Heartbeats and their responses use two more fields of raftpb.Message than raft does; see Core.addCompletion.
 type wireKind uint8
 
 const (

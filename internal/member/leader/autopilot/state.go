@@ -35,7 +35,7 @@ type View struct {
 	LastPromoted kv.MemberID
 	// ChangePending means that an earlier membership change is still in progress.
 	ChangePending bool
-	// Unsettled means that a working voter has not applied the last change yet.
+	// Unsettled means that the last change is not complete, or that a working voter has not applied it yet.
 	Unsettled bool
 	Members   []Member
 }
