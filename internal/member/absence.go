@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
@@ -68,19 +67,23 @@ func (a *absence) length(now time.Time) time.Duration {
 	return max(a.gap, now.Sub(a.lastContact), now.Round(0).Sub(a.lastContact.Round(0)))
 }
 
-// end saves that this member was removed, and returns the error that ends it. It returns nil if no member has
-// responded with the cause.
+// end waits until the removal of this member is complete, saves it, and returns the error that ends the member. It
+// returns nil if ctx ends first.
 func (a *absence) end(ctx context.Context) error {
-	n, length := a.node, a.length(time.Now())
-	r := a.askCause(ctx)
-	if r.Cause == machine.NotRemoved {
+	n, length := a.node, a.length(time.Now()) // the wait is not part of the absence
+	if n.awaitRemoval(ctx) != nil {
 		return nil
 	}
+	if n.cfg.OperatorManaged {
+		return kv.Errorf(kv.FailedPrecondition, "%w; the old data directory of this member cannot be used any more: "+
+			"to add the member again, start it with an empty data directory", ErrRemoved)
+	}
+	r := n.closing.removal.Load()
 	// The member notices the start of an absence later than the leader, so half the time is sufficient.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
 	var addrs []string
 	if (r.Cause == machine.RemovedWhileAbsent || r.Cause == machine.RemovedForUnknownCause && wasDead) && !n.closing.left.Load() {
-		addrs = a.otherAddrs()
+		addrs = n.otherAddrs()
 	}
 	if err := n.updateMemberFile(func(f *memberfile.File) { f.Left, f.RejoinAt = true, addrs }); err != nil {
 		return err
@@ -91,31 +94,12 @@ func (a *absence) end(ctx context.Context) error {
 	return n.removedError()
 }
 
-// askCause returns the cause of the removal from the local state, or else from a member that has rejected this one.
-func (a *absence) askCause(ctx context.Context) removalResponse {
-	n := a.node
-	local := removalResponse{Cause: n.machine.RemovalOf(n.id), DeadAfter: n.machine.Settings().DeadAfter}
-	if local.Cause != machine.NotRemoved {
-		return local
-	}
-	for _, rejected := range a.rejections() {
-		var r removalResponse
-		short, cancel := context.WithTimeout(ctx, peercall.Timeout(n.cfg.ElectionTimeout))
-		err := n.callPeer(short, rejected.Addr, removalRequest{n.id}, &r)
-		cancel()
-		switch {
-		case kv.CodeOf(err) == kv.Unsupported: // an older program
-			local.Cause = machine.RemovedForUnknownCause
-		case err == nil && r.Cause != machine.NotRemoved:
-			return r
-		}
-	}
-	return local
-}
-
 // rejections returns the errors with which other members have reported the removal of this member.
-func (a *absence) rejections() (all []*transport.RejectedError) {
-	for _, p := range a.node.transport.Peers() {
+func (n *Node) rejections() (all []*transport.RejectedError) {
+	if n.transport == nil {
+		return nil
+	}
+	for _, p := range n.transport.Peers() {
 		if rejected, ok := errors.AsType[*transport.RejectedError](p.Err); ok && rejected.Reason == transport.Removed {
 			all = append(all, rejected)
 		}
@@ -124,13 +108,13 @@ func (a *absence) rejections() (all []*transport.RejectedError) {
 }
 
 // otherAddrs returns the addresses of the other members, first those that have responded.
-func (a *absence) otherAddrs() (addrs []string) {
-	for _, rejected := range a.rejections() {
+func (n *Node) otherAddrs() (addrs []string) {
+	for _, rejected := range n.rejections() {
 		addrs = append(addrs, rejected.Addr)
 	}
-	for _, m := range a.node.machine.Members() {
-		for _, addr := range a.node.peerAddrs(m) {
-			if m.ID != a.node.id && !slices.Contains(addrs, addr) {
+	for _, m := range n.machine.Members() {
+		for _, addr := range n.peerAddrs(m) {
+			if m.ID != n.id && !slices.Contains(addrs, addr) {
 				addrs = append(addrs, addr)
 			}
 		}

@@ -3,10 +3,13 @@ package member
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,6 +58,32 @@ func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
 			c.put(heirs[0], "after")
 			checkValue(t, c.nodes[heirs[0]], "before", "1")
 		})
+	}
+}
+
+// The only voter stops for good, and its heir crashes at once.
+func TestHeirRestartsAfterHandover(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1)
+	c.openAll()
+	c.put(0, "k")
+	heir := c.openNew()
+	c.waitLearner(heir)
+	c.close(0)
+	c.kill(heir)
+	c.checkOnlyVoter(heir)
+}
+
+func TestCleanStopStoresCommitIndex(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1)
+	c.openAll()
+	c.put(0, "k")
+	commit := c.nodes[0].replica.Status().Commit
+	c.close(0)
+	report, err := wal.Verify(vfs.OS(), filepath.Join(c.dirs[0], "wal"))
+	if err != nil || report.State.Commit < commit {
+		t.Errorf("the stored commit index is %d (%v), want at least %d", report.State.Commit, err, commit)
 	}
 }
 

@@ -95,6 +95,8 @@ type Node struct {
 		repair      func()
 		left        atomic.Bool // the member leaves its cluster, or has left it
 		killed      atomic.Bool // a test ends the member without handing over leadership
+		// removal is the confirmation that the removal of this member is complete, or nil.
+		removal atomic.Pointer[removalResponse]
 	}
 }
 
@@ -217,6 +219,7 @@ func (n *Node) Close() error {
 			n.handOver()
 			n.stopLoops()
 			<-n.done
+			n.storeCommitIndex()
 		}
 		var errs []error
 		for i := len(n.closers) - 1; i >= 0; i-- {
@@ -228,6 +231,16 @@ func (n *Node) Close() error {
 		n.closing.err = errors.Join(errs...)
 	})
 	return n.closing.err
+}
+
+// storeCommitIndex ends a clean stop. A failure loses nothing: the next start is like one after a crash.
+func (n *Node) storeCommitIndex() {
+	if n.closing.killed.Load() || n.closing.failed != nil {
+		return
+	}
+	if err := n.replica.StoreCommitIndex(); err != nil {
+		n.log.Warn("cannot store the commit index before this member stops", "error", err)
+	}
 }
 
 func (n *Node) handOver() {

@@ -69,7 +69,7 @@ func (n *Node) newMembership() *membership.Membership {
 		Machine: n.machine, Replica: n.replica, Transport: n.transport, Events: n.events, Log: n.log,
 		Access: n.Access, Reports: n.Reporter, Peers: n.peerClient(),
 		Barrier: n.barrier, Propose: n.proposeHeader, ChangeSettings: n.changeSettings, MapError: mapError, PeerAddr: n.peerAddr,
-		AwaitHandover: n.journal.AwaitHandover, Conflict: n.conflictError,
+		AwaitHandover: n.journal.AwaitHandover, AwaitRemoval: n.awaitRemoval, Conflict: n.conflictError,
 	})
 }
 

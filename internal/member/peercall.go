@@ -60,7 +60,7 @@ type (
 		Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
 	}
 
-	// removalRequest asks why a member was removed.
+	// removalRequest asks whether the removal of a member is complete, and why it was removed.
 	removalRequest struct {
 		Member kv.MemberID `json:"removal,string"`
 	}
@@ -108,9 +108,7 @@ var peerMethods = []struct {
 	{"depart", handler((*Node).ServeDeparture)},
 	{"failure", handler((*Node).serveFailure)},
 	{"lead", handler((*Node).ServeLead)},
-	{"removal", handler(func(n *Node, _ context.Context, r removalRequest) (removalResponse, error) {
-		return removalResponse{n.machine.RemovalOf(r.Member), n.machine.Settings().DeadAfter}, nil
-	})},
+	{"removal", handler((*Node).serveRemoval)},
 	{"contact", handler((*Node).serveContact)},
 	{"claim", handler((*Node).confirmClaim)},
 	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {

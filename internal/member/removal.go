@@ -1,36 +1,41 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
 
 // ErrRemoved is the error of a member that has left the cluster or was removed from it.
 var ErrRemoved = kv.Errorf(kv.FailedPrecondition, "this member was permanently removed from the cluster")
 
-// endWhenRemoved returns an error when this member has been removed. A removed member may never receive the
-// log entry about its removal. It then detects the removal when other members reject its connections.
+// errIncompleteRemoval means that a member is being removed, and continues to vote.
+var errIncompleteRemoval = &kv.Error{
+	Code: kv.Unavailable, Err: kv.ErrUnavailable,
+	Message: "the outcome is unknown: no remaining member has confirmed that a majority has stored the removal; " +
+		"keep this member running until it ends by itself, because the others may still need its vote",
+}
+
+// endWhenRemoved returns an error when the removal of this member is complete.
 func (n *Node) endWhenRemoved(ctx context.Context) error {
 	away := absence{node: n}
 	for {
 		changed := n.replica.Changed()
 		away.observe(time.Now(), away.inContact())
-		switch {
-		case !n.machine.Removed(n.id) && len(away.rejections()) == 0:
-		case n.cfg.OperatorManaged:
-			return kv.Errorf(kv.FailedPrecondition, "%w; the old data directory of this member cannot be used any more: "+
-				"to add the member again, start it with an empty data directory", ErrRemoved)
-		default:
-			if err := away.end(ctx); err != nil {
-				return err
-			}
+		if n.isRemoved() {
+			return away.end(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -39,6 +44,76 @@ func (n *Node) endWhenRemoved(ctx context.Context) error {
 		case <-time.After(n.cfg.ElectionTimeout):
 		}
 	}
+}
+
+// isRemoved reports whether the removal of this member is committed. The member may never receive that log entry. It
+// then detects the removal when other members reject its connections.
+func (n *Node) isRemoved() bool {
+	return n.machine.Removed(n.id) || n.closing.removal.Load() != nil || len(n.rejections()) > 0
+}
+
+// awaitRemoval returns when a remaining member has confirmed that the removal of this member is complete. This member
+// must not end for good before that: voters that restart with the previous configuration would lack its vote.
+func (n *Node) awaitRemoval(ctx context.Context) error {
+	for pause := time.Duration(0); !n.confirmRemoval(ctx); {
+		pause = backoff.Next(pause, n.cfg.Heartbeat, n.cfg.ElectionTimeout)
+		select {
+		case <-time.After(pause):
+			continue
+		case <-ctx.Done():
+		case <-n.done:
+		}
+		if n.closing.removal.Load() == nil { // another caller may have received the confirmation
+			return errIncompleteRemoval
+		}
+	}
+	return nil
+}
+
+// confirmRemoval asks all other members, unless one has already confirmed the removal. It sets closing.removal.
+func (n *Node) confirmRemoval(ctx context.Context) bool {
+	if n.closing.removal.Load() != nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(n.cfg.ElectionTimeout))
+	defer cancel()
+	var group sync.WaitGroup
+	for _, addr := range n.otherAddrs() {
+		group.Go(func() {
+			if r := n.askRemoval(ctx, addr); r.Cause != machine.NotRemoved {
+				n.closing.removal.CompareAndSwap(nil, &r)
+				cancel()
+			}
+		})
+	}
+	group.Wait()
+	return n.closing.removal.Load() != nil
+}
+
+// askRemoval returns the cause NotRemoved unless the member at addr confirms the removal of this member.
+func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) {
+	err := n.callPeer(ctx, addr, removalRequest{n.id}, &r)
+	if err == nil {
+		return r
+	}
+	// An older program confirms a removal only by rejecting the connections.
+	hasRejected := slices.ContainsFunc(n.rejections(), func(e *transport.RejectedError) bool { return e.Addr == addr })
+	if kv.CodeOf(err) == kv.Unsupported && hasRejected {
+		return removalResponse{Cause: machine.RemovedForUnknownCause, DeadAfter: n.machine.Settings().DeadAfter}
+	}
+	return removalResponse{}
+}
+
+// serveRemoval responds with the cause NotRemoved until the removal is complete.
+func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalResponse, error) {
+	cause := n.machine.RemovalOf(r.Member)
+	commit := n.replica.Status().Commit // includes the removal, unlike the applied index
+	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
+	defer cancel()
+	if cause == machine.NotRemoved || n.replica.WaitComplete(ctx, commit) != nil {
+		return removalResponse{}, nil
+	}
+	return removalResponse{Cause: cause, DeadAfter: n.machine.Settings().DeadAfter}, nil
 }
 
 func (n *Node) removedError() error {
@@ -77,25 +152,32 @@ func (n *Node) retire(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
 		defer cancel()
 	}
+	var unknown error // of an attempt that may have removed this member; later errors say "nothing was done"
 	for {
 		unfinished := n.Depart(ctx, replica.Leaving)
 		err := kv.Retire(ctx, n, n.id)
-		// The response to an earlier request may have been lost.
-		if err == nil || errors.Is(err, kv.ErrMemberNotFound) || n.machine.Removed(n.id) || n.savedMemberFile().Left {
+		switch {
+		case err == nil:
 			return nil
+		case errors.Is(err, kv.ErrMemberNotFound) || n.isRemoved(): // the response to an earlier request may have been lost
+			return n.awaitRemoval(ctx)
+		case errors.Is(err, kv.ErrUnavailable):
+			unknown = err
 		}
-		if code := kv.CodeOf(err); code != kv.Unavailable && code != kv.Internal && !unfinished || n.replica.Status().Leaderless {
-			return err
+		code := kv.CodeOf(err)
+		isTemporary := code == kv.Unavailable || code == kv.Internal || unfinished
+		if !isTemporary || n.replica.Status().Leaderless {
+			return cmp.Or(unknown, err)
 		}
 		select {
-		case <-ctx.Done():
-			return err
-		case <-n.done:
-			if n.savedMemberFile().Left {
-				return nil
-			}
-			return err
 		case <-time.After(n.cfg.Heartbeat):
+			continue
+		case <-ctx.Done():
+		case <-n.done:
 		}
+		if n.closing.removal.Load() != nil {
+			return nil
+		}
+		return cmp.Or(unknown, err)
 	}
 }

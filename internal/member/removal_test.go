@@ -3,12 +3,18 @@ package member
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // TestRemovedMemberStops checks that a removed member stops, either immediately or at its next start.
@@ -107,4 +113,115 @@ func TestFormerMemberFormsNoCluster(t *testing.T) {
 	if got, want := f.nodes[1].Status().Cluster, f.nodes[0].Status().Cluster; got != want {
 		t.Errorf("the member has joined the cluster %v, want %v", got, want)
 	}
+}
+
+// One of two voters leaves or is removed, and the other ends at once. It must start as the only voter.
+func TestRestartAfterLeave(t *testing.T) {
+	t.Parallel()
+	leave := func(ctx context.Context, leaver, _ *Node) error { return leaver.Leave(ctx) }
+	removeSelf := func(ctx context.Context, leaver, _ *Node) error { return leaver.RemoveMember(ctx, leaver.id) }
+	remove := func(ctx context.Context, leaver, other *Node) error { return other.RemoveMember(ctx, leaver.id) }
+	const leader, follower = 0, 1
+	for name, tc := range map[string]struct {
+		leaver int
+		remove func(ctx context.Context, leaver, other *Node) error
+	}{
+		"follower leaves": {follower, leave}, "follower removes itself": {follower, removeSelf}, "follower is removed": {follower, remove},
+		"leader leaves": {leader, leave}, "leader removes itself": {leader, removeSelf}, "leader is removed": {leader, remove},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, stays := newTestCluster(t, 2), 1-tc.leaver
+			c.openAll()
+			c.lead(leader)
+			c.put(stays, "k")
+			checkErr(t, "removal", tc.remove(t.Context(), c.nodes[tc.leaver], c.nodes[stays]), nil)
+			c.kill(stays)
+			c.kill(tc.leaver)
+			c.checkOnlyVoter(stays)
+		})
+	}
+}
+
+// checkOnlyVoter starts a member, which must serve the key k without the others.
+func (c *testCluster) checkOnlyVoter(i int) {
+	c.t.Helper()
+	c.start(i)
+	c.waitFor(func() error {
+		_, err := c.nodes[i].Get(c.t.Context(), "k", kv.Strong)
+		return err
+	})
+}
+
+// The remaining voter has applied a removal, but cannot store its commit index.
+func TestIncompleteRemoval(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	const stays, leaver = 0, 1
+	c := newTestCluster(t, 2)
+	c.openAll()
+	c.close(stays)
+	disk := &stallingDisk{FS: vfs.OS(), resume: make(chan struct{})}
+	c.open(stays, withFS(disk), withMachine(func(m replica.Machine) replica.Machine { return stallAtRemoval{m, disk} }))
+	resume := sync.OnceFunc(func() { close(disk.resume) })
+	defer resume()
+	c.lead(stays)
+	c.put(stays, "k")
+	removed := c.nodes[leaver]
+	disk.armed.Store(true)
+
+	attempt := func(what string, remove func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		checkErr(t, what, remove(ctx), kv.ErrUnavailable)
+	}
+	attempt("leave", removed.Leave)
+	attempt("second leave", removed.Leave)
+	attempt("remove", func(ctx context.Context) error { return c.nodes[stays].RemoveMember(ctx, removed.id) })
+	if removed.savedMemberFile().Left || removed.replica.Stopped() {
+		t.Fatal("the member has ended before its removal was complete")
+	}
+
+	resume()
+	poll.Until(t, "the removed member has ended", func() bool { return errors.Is(removed.Err(), ErrRemoved) })
+	checkErr(t, "remove again", c.nodes[stays].RemoveMember(t.Context(), removed.id), kv.ErrMemberNotFound)
+	c.kill(stays)
+	c.checkOnlyVoter(stays)
+}
+
+// stallingDisk blocks the writes of the log from the first change of the members after it was armed, until resume is closed.
+type stallingDisk struct {
+	vfs.FS
+	armed, stalled atomic.Bool
+	resume         chan struct{}
+}
+
+func (d *stallingDisk) OpenFile(name string, flag int) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag)
+	if err != nil || filepath.Base(filepath.Dir(name)) != "wal" {
+		return f, err
+	}
+	return stallingFile{f, d}, nil
+}
+
+type stallingFile struct {
+	vfs.File
+	disk *stallingDisk
+}
+
+func (f stallingFile) WriteAt(b []byte, offset int64) (int, error) {
+	if f.disk.stalled.Load() {
+		<-f.disk.resume
+	}
+	return f.File.WriteAt(b, offset)
+}
+
+type stallAtRemoval struct {
+	replica.Machine
+	disk *stallingDisk
+}
+
+func (m stallAtRemoval) ApplyMembers(at replica.Position, change []byte) any {
+	m.disk.stalled.Store(m.disk.armed.Load())
+	return m.Machine.ApplyMembers(at, change)
 }

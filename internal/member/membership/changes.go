@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -114,12 +115,15 @@ func (ms *Membership) ChangeMembers(ctx context.Context, changes ...machine.Memb
 func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.MemberChange, tryHere func() bool) error {
 	for {
 		if tryHere() {
-			if err := ms.changeAsLeader(ctx, 0, changes); !errors.Is(err, kv.ErrNotLeader) {
+			if err := ms.changeAndComplete(ctx, changes); !errors.Is(err, kv.ErrNotLeader) {
 				return err
 			}
 		}
 		if addr := ms.leaderAddr(); addr != "" {
 			err := ms.host.Peers.Call(ctx, addr, ChangeRequest{changes, ms.host.Access.Caller(ctx), kv.AuthorOf(ctx)}, new(struct{}))
+			if _, responded := errors.AsType[*kv.Error](err); err != nil && !responded {
+				return kv.Errorf(kv.Unavailable, "%v: %w", err, kv.ErrUnavailable)
+			}
 			if err == nil || kv.CodeOf(err) != kv.FailedPrecondition || ms.leaderAddr() == addr {
 				return err
 			}
@@ -146,6 +150,41 @@ func (ms *Membership) leaderAddr() string {
 		}
 	}
 	return ""
+}
+
+// errIncomplete means that a change is committed, but a restart of the new voters could bring back the previous ones.
+var errIncomplete = &kv.Error{
+	Code: kv.Unavailable, Err: kv.ErrUnavailable,
+	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +
+		"keep the previous members running, because the others may still need their votes",
+}
+
+// changeAndComplete changes the membership. After a removal or a demotion, the caller may destroy the member, so
+// changeAndComplete waits until such a change is complete. Other changes do not wait, because a new voter may not run yet.
+func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.MemberChange) error {
+	err := ms.changeAsLeader(ctx, 0, changes)
+	releasesMember := slices.ContainsFunc(changes, func(c machine.MemberChange) bool {
+		return c.Op != machine.AddMember && c.Op != machine.PromoteMember
+	})
+	isApplied := err == nil || errors.Is(err, kv.ErrMemberNotFound) // callers that repeat a removal take this for success
+	if !releasesMember || !isApplied {
+		return err
+	}
+	return cmp.Or(ms.awaitComplete(ctx), err)
+}
+
+// awaitComplete waits until the changes that this member has applied are complete.
+func (ms *Membership) awaitComplete(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
+	defer cancel()
+	if ms.host.Machine.Removed(ms.host.ID) { // it receives no more heartbeats
+		return ms.host.AwaitRemoval(ctx)
+	}
+	applied, _ := ms.host.Machine.Hash()
+	if ms.host.Replica.WaitComplete(ctx, applied) != nil {
+		return errIncomplete
+	}
+	return nil
 }
 
 // changeAsLeader changes the membership. It returns ErrNotLeader unless this member is the leader of the

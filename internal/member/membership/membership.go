@@ -43,6 +43,8 @@ type Host struct {
 	PeerAddr func(kv.Member) string
 	// AwaitHandover waits until the history can do without a member.
 	AwaitHandover func(context.Context, kv.MemberID) error
+	// AwaitRemoval waits until another member confirms that the removal of this member is complete.
+	AwaitRemoval func(context.Context) error
 	// Conflict returns an error while a conflict of clusters stops the writes.
 	Conflict func() error
 }

@@ -49,5 +49,5 @@ func (ms *Membership) ServeChange(ctx context.Context, r ChangeRequest) (struct{
 		ctx = kv.WithCaller(ctx, *r.Caller)
 	}
 	ctx = kv.WithAuthor(ctx, *cmp.Or(r.Author, &kv.Author{Interface: kv.InterfaceEmbedded}))
-	return struct{}{}, ms.changeAsLeader(ctx, 0, r.Changes)
+	return struct{}{}, ms.changeAndComplete(ctx, r.Changes)
 }
