@@ -1,0 +1,165 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// EntriesAfter returns the entries that follow the entry at start in the damaged log in dir. It skips damaged writes and
+// segments, and ends at the first entry that is missing, or that it cannot prove to follow the previous one. It changes
+// no file, and keeps the result in memory.
+func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
+	names, err := fs.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	s := salvage{start: start, buf: make([]byte, maxScanBuffer)}
+	for _, name := range names { // sorted by name, and so by number
+		if number, ok := parseSegmentName(name); ok {
+			if err := s.readSegment(fs, segmentPath(dir, number)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s.entries, nil
+}
+
+// salvage collects the entries after start from the intact writes of a log.
+type salvage struct {
+	start   Position
+	entries []Entry
+	buf     []byte
+
+	logID uint64 // of the first readable segment
+	chain uint64 // after the last intact write
+	// current is true if the log is known to have ended with start and entries after the last intact write.
+	current bool
+}
+
+// intactWrite is the content of a write whose checksums are valid.
+type intactWrite struct {
+	chainBefore uint64
+	records     []intactRecord
+}
+
+// intactRecord is an entry, or the position in a record of a reset or a snapshot.
+type intactRecord struct {
+	kind byte
+	Entry
+}
+
+func isDamage(err error) bool {
+	_, corrupt := errors.AsType[*CorruptError](err)
+	return corrupt || err == errUnwritten
+}
+
+func (s *salvage) readSegment(fs vfs.FS, path string) (err error) {
+	seg, err := openSegment(fs, path, os.O_RDONLY)
+	if isDamage(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, seg.file.Close()) }()
+	if s.logID == 0 {
+		s.logID = seg.header.log
+	}
+	if seg.header.log != s.logID {
+		return nil
+	}
+	scan := newScanner(seg, s.buf)
+	for number := int64(1); number < seg.sectors(); number++ {
+		write, err := scan.readIntactWrite(number)
+		if isDamage(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if write.chainBefore != s.chain {
+			s.current = false // a missing write can have replaced entries
+		}
+		for _, r := range write.records {
+			s.add(r)
+		}
+		s.chain = scan.chain
+		number = scan.sector
+	}
+	return nil
+}
+
+// readIntactWrite reads the write that starts in a sector, without knowledge of the earlier writes.
+func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
+	sector, err := s.sectors.sector(number)
+	if err != nil {
+		return w, err
+	}
+	if err := s.startWrite(binary.LittleEndian.Uint64(sector[recordHeaderSize:]), number); err != nil {
+		return w, err
+	}
+	begin, err := s.nextRecord()
+	if err != nil {
+		return w, err
+	}
+	w.chainBefore = begin.numbers[1]
+	s.chain = w.chainBefore
+	var next Position
+	for {
+		r, err := s.nextRecord()
+		if err != nil {
+			return w, err
+		}
+		switch r.kind {
+		case kindCommit:
+			return w, nil
+		case kindPosition:
+			next = Position{Index: r.numbers[0], Term: r.numbers[1]}
+		case kindReset, kindSnapshot:
+			w.records = append(w.records, intactRecord{kind: r.kind, Entry: Entry{Index: r.numbers[0], Term: r.numbers[1]}})
+		case kindEntry:
+			e := Entry{Index: next.Index, Term: next.Term, Type: r.entryType, Data: make([]byte, s.dataLeft)}
+			if err := s.read(e.Data); err != nil {
+				return w, err
+			}
+			w.records = append(w.records, intactRecord{kind: kindEntry, Entry: e})
+			next.Index++
+		}
+	}
+}
+
+func (s *salvage) add(r intactRecord) {
+	isStart := Position{Index: r.Index, Term: r.Term} == s.start
+	switch {
+	case r.kind == kindSnapshot:
+		// The log contained start. Its next entry follows start, whichever term it has.
+		s.current = s.current || isStart && len(s.entries) == 0
+	case isStart:
+		s.entries = nil
+		s.current = true
+	case r.kind == kindEntry && r.Index > s.start.Index:
+		s.addEntry(r.Entry)
+	default:
+		s.current = false
+	}
+}
+
+func (s *salvage) addEntry(e Entry) {
+	before := e.Index - s.start.Index - 1 // number of entries between start and e
+	if before > uint64(len(s.entries)) {
+		s.current = false
+		return
+	}
+	previousTerm := s.start.Term
+	if before > 0 {
+		previousTerm = s.entries[before-1].Term
+	}
+	// Two consecutive entries of one term are from the log of one leader, so no missing write can have separated them.
+	if s.current || e.Term == previousTerm {
+		s.entries = append(s.entries[:before], e)
+		s.current = true
+	}
+}

@@ -1,0 +1,57 @@
+package wal
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+func TestEntriesAfter(t *testing.T) {
+	// write returns a batch with the entries from lo to hi-1.
+	write := func(lo, hi, term uint64) Batch { return Batch{Entries: entries(lo, hi, term, 20)} }
+	start := Position{Index: 4, Term: 1}
+	stateOnly := Batch{State: State{Term: 2}}
+	for name, c := range map[string]struct {
+		writes  []Batch
+		damaged []int
+		terms   []uint64 // of the entries from 5 on
+	}{
+		"no damage":                {[]Batch{write(1, 7, 1), write(6, 8, 2)}, nil, []uint64{1, 2, 2}},
+		"before the start":         {[]Batch{write(1, 3, 1), write(3, 5, 1), write(5, 7, 2)}, []int{0}, []uint64{2, 2}},
+		"at the start":             {[]Batch{write(1, 5, 1), write(5, 7, 1), write(7, 8, 2)}, []int{0}, []uint64{1, 1, 2}},
+		"snapshot, then new term":  {[]Batch{write(1, 5, 1), {Snapshot: start}, write(5, 7, 2)}, []int{0}, []uint64{2, 2}},
+		"reset, then new term":     {[]Batch{write(1, 3, 1), {Snapshot: start, Reset: true}, write(5, 7, 2)}, []int{0}, []uint64{2, 2}},
+		"before and after":         {[]Batch{write(1, 3, 1), write(3, 7, 1), write(7, 8, 1), write(8, 9, 1)}, []int{0, 2}, []uint64{1, 1}},
+		"write without entries":    {[]Batch{write(1, 6, 1), stateOnly, write(6, 7, 1)}, []int{1}, []uint64{1, 1}},
+		"replacement is missing":   {[]Batch{write(1, 7, 1), write(6, 7, 2), write(7, 8, 2)}, []int{1}, []uint64{1, 1}},
+		"other entry at the start": {[]Batch{write(1, 4, 1), write(4, 5, 2), write(5, 7, 2)}, []int{1}, nil},
+		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1}},
+	} {
+		fs := &vfs.Mem{}
+		l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Synchronous: true})
+		var offsets []int64
+		for _, b := range c.writes {
+			offsets = append(offsets, l.Size())
+			must(t, l.Append(b))
+		}
+		must(t, l.Close())
+		for _, i := range c.damaged {
+			must(t, fs.Flip(segmentPath("wal", 1), offsets[i]+40, 1))
+		}
+		got, err := EntriesAfter(fs, "wal", start)
+		must(t, err)
+		var terms []uint64
+		for i, e := range got {
+			want := entries(e.Index, e.Index+1, e.Term, 20)[0]
+			if e.Index != start.Index+1+uint64(i) || e.Type != want.Type || !bytes.Equal(e.Data, want.Data) {
+				t.Errorf("%s: element %d is %+v", name, i, e)
+			}
+			terms = append(terms, e.Term)
+		}
+		if !slices.Equal(terms, c.terms) {
+			t.Errorf("%s: got entries with the terms %v, want %v", name, terms, c.terms)
+		}
+	}
+}
