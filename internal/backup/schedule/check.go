@@ -56,6 +56,7 @@ func (t *term) list(ctx context.Context) error {
 	t.uploaded, t.logBytes = s.End(base)
 	t.linked = t.uploaded.Sum != 0 && t.uploaded.Sum == t.entrySum(t.uploaded.Last)
 	if cause := t.defect(s); cause != nil {
+		t.revokeChecksum(ctx, cause)
 		t.discard(cause)
 	} else if !t.linked {
 		t.discard(fmt.Errorf("the log no longer has the entry %d, with which the backups end", t.uploaded.Last))
@@ -96,6 +97,7 @@ func (t *term) check(ctx context.Context) error {
 		fallthrough
 	default:
 		if cause := t.defect(s); cause != nil {
+			t.revokeChecksum(ctx, cause)
 			t.discard(cause)
 		}
 	}
@@ -130,7 +132,7 @@ func (t *term) defect(s *series.Series) error {
 	for _, o := range chain {
 		name := o.Name()
 		if size, known := t.checks.sizes[name]; o.Size == 0 || known && o.Size != size {
-			return fmt.Errorf("%v/%s is damaged: its size has changed", t.Store, name)
+			return &damagedError{error: fmt.Errorf("%v/%s is damaged: its size has changed", t.Store, name), object: o}
 		}
 		if o.Keys != t.keys {
 			return errors.New("the recipients for the encryption have changed")

@@ -186,3 +186,40 @@ func TestVerifyNamesTheDamagedPeriod(t *testing.T) {
 		}
 	})
 }
+
+// Yesterday has two full backups. A new leader finds that the later one is damaged.
+func TestRetentionKeepsAnIntactBackupInsteadOfADamagedOne(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		f.stop[0]()
+		f.cfg.Interval = 10 * time.Second
+		f.run(0)
+		f.put("a", "2")
+		f.until("a second backup", func() bool { s := f.series(); return len(s.Fulls) > 1 && s.Fulls[1].Verified })
+		f.stop[0]()
+		fulls := f.series().Fulls
+		for i, o := range fulls {
+			fulls[i].To = o.To.Add(-time.Hour) // the virtual time starts at midnight
+			for _, suffix := range []string{"", series.ChecksumSuffix} {
+				must(t, os.Rename(f.path(o)+suffix, f.path(fulls[i])+suffix))
+			}
+		}
+		must(t, os.WriteFile(f.path(fulls[1]), make([]byte, fulls[1].Size), 0o600))
+		f.cfg.Interval, f.cfg.Retention = 6*time.Hour, &series.Retention{Daily: 7}
+		f.put("a", "3")
+		f.run(0)
+		f.until("a third backup", func() bool { o, _ := f.series().NewestVerified(); return o.Last > fulls[1].Last })
+		time.Sleep(5 * time.Second)
+		if _, err := os.Stat(f.path(fulls[0])); err != nil {
+			t.Errorf("the only intact backup of the day was deleted; the verification reports: %v", f.verify())
+		}
+	})
+}
+
+func TestTruncatedBackupIsNoLongerVerified(t *testing.T) {
+	withUploads(t, func(t *testing.T, f *fixture) {
+		f.awaitHealthy()
+		f.blockFulls()
+		must(t, os.Truncate(f.path(f.series().Fulls[0]), 9))
+		f.until("the deletion of the checksum", func() bool { return !f.series().Fulls[0].Verified })
+	})
+}

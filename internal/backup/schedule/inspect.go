@@ -20,7 +20,23 @@ type inspectionState struct {
 	inherited series.Object
 }
 
-var errDamaged = errors.New("no longer matches its checksum")
+// damagedError means that a stored object differs from the one that was written.
+type damagedError struct {
+	error
+	object series.Object
+}
+
+// revokeChecksum deletes the checksum of a full backup if cause reports its damage. With its checksum, the backup counts as
+// verified, and the retention would keep it instead of an intact one.
+func (t *term) revokeChecksum(ctx context.Context, cause error) {
+	damaged, ok := errors.AsType[*damagedError](cause)
+	if !ok || !damaged.object.Full {
+		return
+	}
+	if err := t.Store.Delete(ctx, damaged.object.Name()+series.ChecksumSuffix); err != nil {
+		t.Logger.Warn("cannot delete the checksum of a damaged backup; delete the backup", "object", damaged.object.Name(), "error", err)
+	}
+}
 
 // startInspection compares the checksum of an inherited backup, and deletes expired objects.
 func (t *term) startInspection(ctx context.Context) {
@@ -31,6 +47,7 @@ func (t *term) startInspection(ctx context.Context) {
 		var err error
 		if inherited {
 			err = t.compareChecksum(ctx, base)
+			t.revokeChecksum(ctx, err)
 		}
 		compared := err == nil
 		retention, known := t.retention(ctx)
@@ -42,7 +59,7 @@ func (t *term) startInspection(ctx context.Context) {
 			if compared {
 				t.inspection.inherited = series.Object{}
 			}
-			if errors.Is(err, errDamaged) {
+			if _, damaged := errors.AsType[*damagedError](err); damaged {
 				if t.verified == base {
 					t.discard(err)
 				}
@@ -67,7 +84,7 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 		return err
 	})
 	if err == nil && !bytes.Equal(stored, hex.AppendEncode(nil, sum)) {
-		return fmt.Errorf("%v/%s %w", t.Store, o.Name(), errDamaged)
+		return &damagedError{error: fmt.Errorf("%v/%s no longer matches its checksum", t.Store, o.Name()), object: o}
 	}
 	return err
 }
