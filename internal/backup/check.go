@@ -61,8 +61,10 @@ const (
 	nextSnapshot = "the member can start without it, from another snapshot and the log, and will write a new one later"
 )
 
+var errContradicted = errors.New("contradicts the log; the member removes it when it starts")
+
 // Check verifies all files in the data directory of a stopped member and replays the log from the
-// newest valid snapshot. It changes nothing. The returned error is the first damage found, and the
+// snapshot that a start would load. It changes nothing. The returned error is the first damage found, and the
 // report contains all damage. Check needs as much memory as the member.
 func Check(dir string) (r Report, err error) {
 	fsys := vfs.OS()
@@ -134,6 +136,9 @@ func (c *checker) damage(err error, next string) {
 // run checks the data directory. It adds damage to the report, and returns all other errors.
 func (c *checker) run() (err error) {
 	r := c.report
+	if err := datadir.FinishRecovery(c.fs, c.dir); err != nil {
+		return err
+	}
 	var damaged *memberfile.CorruptError
 	var newer *memberfile.FormatError
 	r.Member, err = loadMember(c.fs, c.dir)
@@ -172,7 +177,7 @@ func (c *checker) snapshots(snaps *snapshot.Store) {
 	}
 }
 
-// log verifies the Raft log and replays it from the newest valid snapshot.
+// log verifies the Raft log and replays it.
 func (c *checker) log(snaps *snapshot.Store) (err error) {
 	dir := filepath.Join(c.dir, "wal")
 	var corrupt *wal.CorruptError
@@ -188,32 +193,30 @@ func (c *checker) log(snaps *snapshot.Store) (err error) {
 	}
 	m := machine.New(machine.Options{})
 	defer m.Close()
-	for _, s := range c.report.Snapshots {
-		if s.Err != nil || s.Index+1 < log.FirstIndex() || s.Index > log.LastIndex() {
-			continue
-		}
-		if err := loadFrom(snaps, s.Meta, m); err != nil {
-			c.damage(fmt.Errorf("snapshot %d: %w", s.Index, err), nextSnapshot)
-			continue
-		}
-		c.report.From = s.Index
-		if err := replay(m, s.Meta, log, max(log.State().Commit, s.Index), func() {}); err != nil {
-			c.damage(fmt.Errorf("cannot apply the log entries after snapshot %d: %w", s.Index, err), nextRejoin)
-		}
-		c.report.Status = m.Status()
-		return log.Close()
-	}
-	c.damage(fmt.Errorf("no valid snapshot in the index range of the log, %d to %d", log.FirstIndex(), log.LastIndex()), nextRejoin)
+	c.replay(snaps, log, m)
 	return log.Close()
 }
 
-func loadFrom(snaps *snapshot.Store, meta snapshot.Meta, m *machine.Machine) error {
-	r, err := snaps.Open(meta.Index)
+// replay restores m as a start would.
+func (c *checker) replay(snaps *snapshot.Store, log *wal.Log, m *machine.Machine) {
+	r := c.report
+	data := stored{fs: c.fs, dir: c.dir, member: r.Member, snapshots: snaps, log: log}
+	state, choice, err := data.choose(m, func(err error) { c.damage(err, nextSnapshot) })
 	if err != nil {
-		return err
+		c.damage(err, nextRejoin)
+		return
 	}
-	if err := errors.Join(m.Restore(r), r.Close()); err != nil {
-		return err
+	if state == nil {
+		return // the member has joined, and has received no data yet
 	}
-	return checkStateHash(meta, m)
+	for i, s := range r.Snapshots {
+		if slices.ContainsFunc(choice.Contradicted, func(m snapshot.Meta) bool { return m.Index == s.Index }) {
+			r.Snapshots[i].Err = errContradicted
+		}
+	}
+	r.From = choice.Snapshot.Index
+	if err := state.replay(log, choice.Commit, func() {}); err != nil {
+		c.damage(err, nextRejoin)
+	}
+	r.Status = m.Status()
 }

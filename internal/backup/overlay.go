@@ -23,9 +23,12 @@ type overlay struct {
 	mu      sync.Mutex
 	files   map[string]*overlayFile // files that were opened or changed; nil if the name was removed
 	unnamed []*overlayFile          // files without a name that may still be open
+	created map[string]bool         // directories that base lacks
 }
 
-func newOverlay(base vfs.FS) *overlay { return &overlay{base: base, files: map[string]*overlayFile{}} }
+func newOverlay(base vfs.FS) *overlay {
+	return &overlay{base: base, files: map[string]*overlayFile{}, created: map[string]bool{}}
+}
 
 // close closes the files of base.
 func (o *overlay) close() (err error) {
@@ -80,17 +83,23 @@ func (o *overlay) find(name string) (*overlayFile, error) {
 	return n, nil
 }
 
-// MkdirAll implements vfs.FS, but only for existing directories.
+// MkdirAll implements vfs.FS. The parent of a new directory does not list it.
 func (o *overlay) MkdirAll(dir string) error {
 	_, err := o.base.ReadDir(dir)
-	return err
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.created[filepath.Clean(dir)] = true
+	return nil
 }
 
 func (o *overlay) ReadDir(dir string) ([]string, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	names, err := o.base.ReadDir(dir)
-	if err != nil {
+	if err != nil && !o.created[filepath.Clean(dir)] {
 		return nil, err
 	}
 	exists := map[string]bool{}

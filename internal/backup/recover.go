@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -37,18 +36,18 @@ type Recovered struct {
 
 // Recover turns the stopped member in dir into a cluster with one member. It is for
 // clusters that have permanently lost their majority.
-//   - The member retains its whole log, including entries that it does not know to be
+//   - The member retains what [Inspect] reports. This includes entries that it does not know to be
 //     committed, because they may have been acknowledged to clients.
 //   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule is paused.
-//   - If members are removed and now is not zero, the revision increases as with [Plan].Now, because
-//     they may have used higher revisions. Otherwise, the revision and the old revisions do not change.
+//   - If members are removed or the log has lost entries, and now is not zero, the revision increases as with [Plan].Now,
+//     because higher revisions may have been used. Otherwise, the revision and the old revisions do not change.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
 // The removed members can still form a majority of the old cluster. The recovery is therefore recorded in
 // [memberfile.Branches], with which both sides detect each other. Recover may be repeated, also after a crash.
-// A single durable write completes the recovery; before this write, the member is
-// unchanged.
+// It takes effect with a single durable write. Before this write, the member is unchanged. After it,
+// [datadir.FinishRecovery] does the remaining steps, also at the start of the member.
 func Recover(dir string, now time.Time) (Recovered, error) {
 	done, err := recoverFrom(vfs.OS(), dir, now)
 	return done, copyDirOwner(dir, err, "")
@@ -83,28 +82,39 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if _, err := datadir.FinishReplace(fsys, dir); err != nil {
 		return done, err
 	}
+	if err := datadir.FinishRecovery(fsys, dir); err != nil {
+		return done, err
+	}
 	if done.Member, err = memberfile.Load(fsys, dir); err != nil {
 		return done, err
 	}
 	if done.Member.ClusterID == 0 {
 		return done, errors.New("the member does not belong to a cluster yet; start it without recovery")
 	}
+	// An empty log would hide the loss: it looks like that of a member that has just joined.
+	hasLog, err := wal.Exists(fsys, filepath.Join(dir, "wal"))
+	if err != nil {
+		return done, err
+	}
+	if !hasLog {
+		return done, fmt.Errorf("the wal directory with the log is missing: %w", kv.ErrCorrupt)
+	}
 	// The log will contain only one record, so a small segment is enough.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return done, err
 	}
-	defer func() { err = errors.Join(err, log.Close()) }()
 	r := recovery{fs: fsys, dir: dir, log: log, now: now, done: &done}
-	if err := r.finishPending(); err != nil { // an interrupted earlier recovery
+	if err := errors.Join(r.run(), log.Close()); err != nil {
 		return done, err
 	}
-	return done, r.run()
+	if err := datadir.FinishRecovery(fsys, dir); err != nil {
+		return done, fmt.Errorf("%w; the recovery has taken effect, and the next start of the member completes it", err)
+	}
+	return done, nil
 }
 
-// recovery contains the state for recovering one data directory. The recovery writes a new
-// snapshot, which a member must not load before the Raft log is reset to the snapshot's index.
-// Until that reset, the snapshot therefore stays in a temporary directory (see tempDir).
+// recovery contains the state for recovering one data directory.
 type recovery struct {
 	fs   vfs.FS
 	dir  string
@@ -113,56 +123,6 @@ type recovery struct {
 	done *Recovered
 	// history receives the records that a crash has kept from the journal.
 	history *journal.Journal
-}
-
-func (r *recovery) tempDir() string { return filepath.Join(r.dir, "recover") }
-
-// finishPending completes an earlier recovery that a crash has interrupted. That recovery may have
-// left a snapshot in the temporary directory. If the Raft log was already reset to this snapshot,
-// finishPending copies the snapshot to the member's snapshot directory. It then removes the
-// temporary directory.
-func (r *recovery) finishPending() error {
-	_, err := r.fs.ReadDir(r.tempDir())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	store, err := snapshot.Open(r.fs, r.tempDir(), snapshot.Options{})
-	if err != nil {
-		return err
-	}
-	mark := r.log.Snapshot()
-	for _, m := range store.List() {
-		if m.Index != mark.Index || m.Term != mark.Term || r.log.LastIndex() < m.Index {
-			continue
-		}
-		if err := r.copySnapshot(store, m.Index); err != nil {
-			return err
-		}
-	}
-	if err := removeAll(r.fs, r.tempDir()); err != nil {
-		return err
-	}
-	return r.fs.SyncDir(r.dir)
-}
-
-func (r *recovery) copySnapshot(from *snapshot.Store, index uint64) error {
-	snaps, err := snapshot.Open(r.fs, filepath.Join(r.dir, "snap"), snapshot.Options{})
-	if err != nil {
-		return err
-	}
-	out, in := io.Pipe()
-	sent := make(chan error, 1)
-	go func() {
-		err := from.SendTo(index, in)
-		in.CloseWithError(err)
-		sent <- err
-	}()
-	_, err = snaps.Receive(out)
-	out.CloseWithError(err)
-	return errors.Join(err, <-sent)
 }
 
 func (r *recovery) run() (err error) {
@@ -176,23 +136,17 @@ func (r *recovery) run() (err error) {
 		}
 		r.history.Close()
 	}()
-	now, err := r.replay(m)
+	choice, err := r.replay(m)
 	if err != nil {
 		return err
 	}
-	if err := r.history.DropUnapplied(); err != nil {
-		return fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
-	}
-	r.history.Sync()
-	last, state := r.log.LastIndex(), r.log.State()
-	if last > state.Commit {
-		r.done.Uncommitted = last - state.Commit
-	}
-	term, err := r.log.Term(last)
+	r.done.Uncommitted = choice.Last - choice.Commit
+	lastTerm, err := r.log.Term(r.log.LastIndex())
 	if err != nil {
 		return err
 	}
-	at := wal.Position{Index: last + 1, Term: max(term, state.Term) + 1}
+	now := int64(m.Status().Time)
+	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
 	if err := r.saveBranch(m); err != nil {
 		return err
 	}
@@ -207,7 +161,7 @@ func (r *recovery) run() (err error) {
 	r.done.Status = m.Status()
 	r.done.Credentials = (&State{machine: m}).Credentials()
 	meta.Index, meta.Term, meta.Time, meta.Hash = at.Index, at.Term, int64(r.done.Status.Time), r.done.Status.Hash
-	store, err := snapshot.Open(r.fs, r.tempDir(), snapshot.Options{})
+	store, err := snapshot.Open(r.fs, filepath.Join(r.dir, datadir.RecoveryDir), snapshot.Options{})
 	if err != nil {
 		return err
 	}
@@ -219,11 +173,8 @@ func (r *recovery) run() (err error) {
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
-	// This write completes the recovery.
-	if err := r.log.Append(wal.Batch{State: wal.State{Term: at.Term, Commit: at.Index}, Snapshot: at, Reset: true}); err != nil {
-		return err
-	}
-	return r.finishPending()
+	// The recovery takes effect with this write.
+	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
 // saveBranch records the start of a new history, if the cluster has other members.
@@ -254,29 +205,30 @@ func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, nex
 	return b, nil
 }
 
-// replay restores m from the newest valid snapshot and the whole log, and returns the cluster time
-// of the last entry.
-func (r *recovery) replay(m *machine.Machine) (now int64, err error) {
+// replay restores m from a snapshot and all entries that follow it.
+func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 	snaps, err := snapshot.Open(r.fs, filepath.Join(r.dir, "snap"), snapshot.Options{})
 	if err != nil {
-		return 0, err
+		return replica.Choice{}, err
 	}
-	var failed error
-	for _, meta := range snaps.List() {
-		if meta.Index+1 < r.log.FirstIndex() || meta.Index > r.log.LastIndex() {
-			continue
-		}
-		if err := loadFrom(snaps, meta, m); err != nil {
-			failed = errors.Join(failed, err)
-			continue
-		}
-		if err := replay(m, meta, r.log, r.log.LastIndex(), r.history.Drain); err != nil {
-			return 0, fmt.Errorf("cannot apply the log entries after snapshot %d: %w", meta.Index, err)
-		}
-		return int64(m.Status().Time), nil
+	data := stored{fs: r.fs, dir: r.dir, member: r.done.Member, snapshots: snaps, log: r.log}
+	state, choice, err := data.choose(m, func(error) {})
+	if err != nil {
+		return choice, errors.Join(err, kv.ErrCorrupt)
 	}
-	return 0, fmt.Errorf("no valid snapshot in the index range of the log, %d to %d: %w",
-		r.log.FirstIndex(), r.log.LastIndex(), errors.Join(failed, kv.ErrCorrupt))
+	if state == nil {
+		return choice, kv.Errorf(kv.FailedPrecondition, "the member has not received any data yet; use the data directory of another member")
+	}
+	if err := state.replay(r.log, choice.Commit, r.history.Drain); err != nil {
+		return choice, err
+	}
+	if err := r.history.DropUnapplied(); err != nil {
+		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
+	}
+	r.history.Sync()
+	// The records of the other entries wait in the feed until the recovery has taken effect. If it fails, a leader of the old
+	// cluster can still replace these entries.
+	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
 // removeOtherMembers also skips the revisions that these members may have used.
@@ -304,7 +256,8 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 	}
 	old := m.Status().Revision
 	next := old
-	if len(r.done.Removed) > 0 {
+	mayLackRevisions := len(r.done.Removed) > 0 || r.done.Member.LogLost
+	if mayLackRevisions {
 		next = Plan{Now: r.now}.firstRevision(old)
 		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
 	}

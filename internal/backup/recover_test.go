@@ -1,22 +1,28 @@
 package backup
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // newDirWithUncommittedEntry returns a data directory whose last log entry is not known to be
@@ -232,5 +238,309 @@ func TestRecoverIncreasesRevision(t *testing.T) {
 	}
 	if got := start(t, dir).get(t, "key19"); string(got.Value) != "later 49" {
 		t.Errorf("got %q for key19", got.Value)
+	}
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func copyOf(t testing.TB, dir string) string {
+	t.Helper()
+	to := filepath.Join(t.TempDir(), "data")
+	must(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// receiveSnapshot leaves in the directory to what Replica.ReceiveStream leaves before the log is reset.
+func receiveSnapshot(t testing.TB, from *member, to string) snapshot.Meta {
+	t.Helper()
+	meta, err := from.Snapshot(t.Context())
+	must(t, err)
+	var stream bytes.Buffer
+	must(t, from.SendTo(meta.Index, &stream))
+	snaps, err := snapshot.Open(vfs.OS(), filepath.Join(to, "snap"), snapshot.Options{})
+	must(t, err)
+	_, err = snaps.Receive(&stream)
+	must(t, err)
+	return meta
+}
+
+// newDirWithReceivedSnapshot returns a member whose log has one key, and whose received snapshot has 21.
+func newDirWithReceivedSnapshot(t testing.TB) string {
+	t.Helper()
+	leader := filepath.Join(t.TempDir(), "data")
+	createMemberDir(t, leader, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
+	n := start(t, leader)
+	n.put(t, "first", "1", 0)
+	n.stop()
+	follower := copyOf(t, leader)
+	changeMemberFile(t, follower, func(f *memberfile.File) { f.ID = 8 })
+	n = start(t, leader)
+	for i := range 20 {
+		n.put(t, fmt.Sprint("committed", i), "1", 0)
+	}
+	receiveSnapshot(t, n, follower)
+	n.stop()
+	return follower
+}
+
+func TestRecoverKeepsWhatInspectReports(t *testing.T) {
+	for name, dir := range map[string]string{
+		"received snapshot": newDirWithReceivedSnapshot(t),
+		"uncommitted entry": newDirWithUncommittedEntry(t),
+	} {
+		found, err := Inspect(dir)
+		must(t, err)
+		done, err := Recover(dir, time.Time{})
+		must(t, err)
+		sameData := done.Status.Keys == found.Status.Keys && done.Status.Revision == found.Status.Revision
+		if !sameData || uint64(done.Status.Applied) != found.Last+1 || len(found.Damage) > 0 {
+			t.Errorf("%s: Inspect reports %+v, but Recover keeps %+v", name, found, done.Status)
+		}
+	}
+}
+
+func TestRecoveredMemberKeepsItsWritesAtARestart(t *testing.T) {
+	dir := newDirWithReceivedSnapshot(t)
+	done, err := Recover(dir, time.Now())
+	must(t, err)
+	n := start(t, dir)
+	for i := range 30 {
+		n.put(t, fmt.Sprint("new", i), "1", 0)
+	}
+	n.stop()
+	r, err := Check(dir)
+	must(t, err)
+	n = start(t, dir)
+	n.put(t, "last", "1", 0)
+	missing := 0
+	for i := range 30 {
+		if _, ok := n.m.Get(fmt.Append(nil, "new", i)); !ok {
+			missing++
+		}
+	}
+	if missing > 0 || len(n.m.Members()) != 1 || n.m.Status().Revision < done.Status.Revision {
+		t.Errorf("the start used snapshot %d: %d of 30 acknowledged keys are missing, there are %d members, and the revision fell from %d to %d",
+			r.From, missing, len(n.m.Members()), done.Status.Revision, n.m.Status().Revision)
+	}
+}
+
+// A former leader has entries that were never committed, and has received a snapshot of a newer term.
+func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
+	leader := filepath.Join(t.TempDir(), "data")
+	createMemberDir(t, leader, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
+	former := copyOf(t, leader)
+	n := start(t, former)
+	for range 10 {
+		n.put(t, "k", "never committed", 0)
+	}
+	n.stop()
+	changeMemberFile(t, former, func(f *memberfile.File) { f.ID = 8 }) // the only voter never receives a snapshot
+	log, err := wal.Open(vfs.OS(), filepath.Join(former, "wal"), wal.Options{Synchronous: true, Reserve: -1})
+	must(t, err)
+	state := log.State()
+	state.Commit = 1
+	must(t, errors.Join(log.Append(wal.Batch{State: state}), log.Close()))
+	for range 2 { // each start raises the term
+		n = start(t, leader)
+		n.put(t, "k", "acknowledged", 0)
+		n.stop()
+	}
+	n = start(t, leader)
+	n.put(t, "k", "acknowledged", 0)
+	receiveSnapshot(t, n, former)
+	n.stop()
+	for name, run := range map[string]func(dir string) error{
+		"Inspect": func(dir string) error {
+			if _, err := Inspect(dir); err != nil {
+				return err
+			}
+			_, err := Recover(dir, time.Now())
+			return err
+		},
+		"Recover": func(dir string) error { _, err := Recover(dir, time.Now()); return err },
+		"Salvage": func(dir string) error { _, err := Salvage(dir); return err },
+	} {
+		dir := copyOf(t, former)
+		if err := run(dir); err != nil {
+			t.Errorf("%s: %v", name, err)
+			continue
+		}
+		n = start(t, dir)
+		if got := string(n.get(t, "k").Value); got != "acknowledged" {
+			t.Errorf("after %s, the key has the value %q", name, got)
+		}
+		n.stop()
+	}
+}
+
+// noSpaceIn fails the writes to one directory, like a disk that has room for one more snapshot, but not for two.
+type noSpaceIn struct {
+	vfs.FS
+	dir string
+}
+
+func (f noSpaceIn) OpenFile(name string, flag int) (vfs.File, error) {
+	if flag&os.O_CREATE != 0 && filepath.Dir(name) == f.dir {
+		return nil, &os.PathError{Op: "write", Path: name, Err: syscall.ENOSPC}
+	}
+	return f.FS.OpenFile(name, flag)
+}
+
+func TestFailedRecoveryLeavesAUsableDirectory(t *testing.T) {
+	dir, _ := newUsedDir(t)
+	before, err := Inspect(dir)
+	must(t, err)
+	_, err = recoverFrom(noSpaceIn{vfs.OS(), filepath.Join(dir, "snap")}, dir, time.Time{})
+	must(t, err)
+	if _, err := Check(dir); err != nil {
+		t.Error(err)
+	}
+	after, err := Inspect(dir)
+	must(t, err)
+	if after.Status.Revision != before.Status.Revision || len(after.Damage) > 0 {
+		t.Errorf("Inspect reports revision %d instead of %d, and the damage %v", after.Status.Revision, before.Status.Revision, after.Damage)
+	}
+}
+
+func changeMemberFile(t testing.TB, dir string, change func(*memberfile.File)) {
+	t.Helper()
+	f, err := memberfile.Load(vfs.OS(), dir)
+	must(t, err)
+	change(&f)
+	must(t, memberfile.Save(vfs.OS(), dir, f))
+}
+
+// newDirOfRemovedMember returns the directory of a member with two keys that has learned of its removal.
+func newDirOfRemovedMember(t testing.TB) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "data")
+	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
+	n := start(t, dir)
+	n.put(t, "a", "1", 0)
+	n.put(t, "b", "2", 0)
+	n.stop()
+	changeMemberFile(t, dir, func(f *memberfile.File) {
+		f.Left, f.RejoinAt, f.DataMismatch = true, []string{"127.0.0.1:1"}, true
+	})
+	return dir
+}
+
+// checkOldOrNew checks the directory of newDirOfRemovedMember after an attempt to recover it. The preview, Check and the start
+// must all find the old state, or all the new one.
+func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
+	t.Helper()
+	preview := salvage{fs: disk, dir: dir}
+	found, err := preview.run(false)
+	must(t, err)
+	recovered = len(found.Others) == 0
+	o := newOverlay(disk)
+	c := checker{fs: o, dir: dir, report: new(Report)}
+	must(t, errors.Join(c.run(), o.close()))
+	must(t, errors.Join(append(found.Damage, c.report.Damage...)...))
+
+	must(t, datadir.FinishRecovery(disk, dir))
+	id, err := memberfile.Load(disk, dir)
+	must(t, err)
+	log, err := wal.Open(disk, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
+	must(t, err)
+	snaps, err := snapshot.Open(disk, filepath.Join(dir, "snap"), snapshot.Options{})
+	must(t, err)
+	m := machine.New(machine.Options{})
+	defer m.Close()
+	info, err := replica.RestoreState(replica.Config{ID: id.ID, Cluster: id.ClusterID, Machine: m, Log: log, Snapshots: snapshots{snaps}})
+	must(t, errors.Join(err, log.Close()))
+	if found.Status.Keys != 2 || info.Index != found.Snapshot || c.report.From != found.Snapshot || m.Removed(8) != recovered {
+		t.Fatalf("the start loads snapshot %d and Check %d, but the preview shows %+v", info.Index, c.report.From, found)
+	}
+	for _, f := range []memberfile.File{id, found.Member, c.report.Member} {
+		if slices.Contains([]bool{f.Left, len(f.RejoinAt) > 0, f.DataMismatch}, recovered) {
+			t.Fatalf("recovered: %v, but member.json is %+v", recovered, f)
+		}
+	}
+	if left, _ := disk.ReadDir(filepath.Join(dir, datadir.RecoveryDir)); len(left) > 0 {
+		t.Fatalf("the files %v remain", left)
+	}
+	return recovered
+}
+
+// TestRecoveryIsAtomic fails each operation of a recovery in turn.
+func TestRecoveryIsAtomic(t *testing.T) {
+	need.Long(t)
+	master := newDirOfRemovedMember(t)
+	for name, c := range map[string]struct {
+		err             error
+		lasting, reboot bool
+	}{
+		"power failure":       {err: errCrash, lasting: true, reboot: true},
+		"full disk":           {err: syscall.ENOSPC, lasting: true},
+		"one error, no space": {err: syscall.ENOSPC},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(1, 2))
+			failures := map[bool]int{} // by the state afterwards
+			for at := int64(1); ; at++ {
+				disk := copyToMemory(t, master)
+				var n atomic.Int64
+				disk.Hook = func(op vfs.Op) error {
+					if op.Kind == vfs.OpRead { // changes nothing
+						return nil
+					}
+					if i := n.Add(1); i == at || c.lasting && i > at {
+						return c.err
+					}
+					return nil
+				}
+				_, err := recoverFrom(disk, "data", time.Time{})
+				disk.Hook = nil
+				if c.reboot {
+					disk.Crash(rng)
+				}
+				recovered := checkOldOrNew(t, disk, "data")
+				if err == nil && !recovered {
+					t.Fatalf("operation %d: the recovery has succeeded without an effect", at)
+				}
+				if n.Load() < at {
+					break
+				}
+				failures[recovered]++
+			}
+			if failures[false] < 10 || failures[true] < 10 {
+				t.Errorf("too few failures before or after the recovery has taken effect: %v", failures)
+			}
+		})
+	}
+}
+
+// The file system in memory copies the snapshot. A real one renames it.
+func TestRecoveryIsAtomicOnDisk(t *testing.T) {
+	need.Long(t)
+	master := newDirOfRemovedMember(t)
+	for steps := int64(0); ; steps++ {
+		dir := copyOf(t, master)
+		fsys := crashingFS{vfs.OS(), new(atomic.Int64), ""}
+		fsys.steps.Store(steps)
+		_, err := recoverFrom(fsys, dir, time.Time{})
+		if recovered := checkOldOrNew(t, vfs.OS(), dir); err == nil && !recovered {
+			t.Fatalf("step %d: the recovery has succeeded without an effect", steps)
+		}
+		must(t, os.RemoveAll(dir))
+		if err == nil {
+			return
+		}
+	}
+}
+
+// An empty log would look like that of a member that has just joined, and the member would start with its old ID.
+func TestRecoverCreatesNoLog(t *testing.T) {
+	dir := newDirOfRemovedMember(t)
+	must(t, os.RemoveAll(filepath.Join(dir, "wal")))
+	_, err := Recover(dir, time.Time{})
+	if exists, _ := wal.Exists(vfs.OS(), filepath.Join(dir, "wal")); exists || !errors.Is(err, kv.ErrCorrupt) {
+		t.Errorf("Recover returned %v; the log exists: %v", err, exists)
 	}
 }

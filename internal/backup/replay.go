@@ -1,43 +1,85 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 
 	"go.etcd.io/raft/v3/confchange"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
 const replayBytes = 4 << 20
 
-// replay applies the log entries up to index last to the state machine m. Before the call, m
-// contains the state of the snapshot that meta describes. It calls applied after each few entries.
-func replay(m *machine.Machine, meta snapshot.Meta, log *wal.Log, last uint64, applied func()) error {
-	if last > log.LastIndex() {
-		return fmt.Errorf("the log ends at entry %d, but entry %d was committed", log.LastIndex(), last)
-	}
-	s, err := newState(m, meta)
-	if err != nil {
-		return err
-	}
-	for next := meta.Index + 1; next <= last; {
-		entries, err := log.Entries(next, last+1, replayBytes)
+// stored is the open data of a stopped member.
+type stored struct {
+	fs        vfs.FS
+	dir       string
+	member    memberfile.File
+	snapshots *snapshot.Store
+	log       *wal.Log
+}
+
+// choose loads the snapshot that a start would load into m, and returns an error if the start would fail; see
+// [replica.ChooseSnapshot]. It reports each snapshot that it cannot load to failed. The state is nil if it has loaded none.
+func (s stored) choose(m *machine.Machine, failed func(error)) (*State, replica.Choice, error) {
+	var state *State
+	data := replica.Stored{ID: s.member.ID, Cluster: s.member.ClusterID, Log: s.log, Snapshots: s.snapshots.List()}
+	choice, err := replica.ChooseSnapshot(data, func(meta snapshot.Meta) (err error) {
+		state, err = loadFrom(s.snapshots, meta, m)
 		if err != nil {
-			return err
+			failed(fmt.Errorf("snapshot %d: %w", meta.Index, err))
 		}
-		if err := s.Apply(entries...); err != nil {
-			return err
+		return err
+	})
+	if err != nil || state == nil {
+		return state, choice, err
+	}
+	end, err := replica.LastTime(s.log, choice.Snapshot, choice.Last)
+	if err != nil {
+		return state, choice, err
+	}
+	return state, choice, journal.CheckFit(s.fs, filepath.Join(s.dir, journal.DirName), m.History().ID, kv.Time(end))
+}
+
+func loadFrom(snaps *snapshot.Store, meta snapshot.Meta, m *machine.Machine) (*State, error) {
+	r, err := snaps.Open(meta.Index)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(m.Restore(r), r.Close()); err != nil {
+		return nil, err
+	}
+	if err := checkStateHash(meta, m); err != nil {
+		return nil, err
+	}
+	return newState(m, meta)
+}
+
+// replay applies the next entries of the log, up to index last. It calls applied after each few entries.
+func (s *State) replay(log *wal.Log, last uint64, applied func()) error {
+	for index, _ := s.Hash(); index < last; {
+		entries, err := log.Entries(index+1, last+1, replayBytes)
+		if err == nil {
+			err = s.Apply(entries...)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot apply the log entries after snapshot %d: %w", s.From.Index, err)
 		}
 		applied()
-		next += uint64(len(entries))
+		index += uint64(len(entries))
 	}
 	return nil
 }

@@ -133,14 +133,14 @@ func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) 
 		return done, errors.Join(err, unlock())
 	}
 	build := filepath.Join(dir, datadir.BuildingDir)
-	if err = removeAll(fsys, build); err == nil {
+	if err = datadir.RemoveAll(fsys, build); err == nil {
 		done, err = buildFromBackup(fsys, build, load, p)
 	}
 	if err == nil {
 		_, err = datadir.Replace(fsys, dir)
 	}
 	if err != nil {
-		err = errors.Join(err, removeAll(fsys, build))
+		err = errors.Join(err, datadir.RemoveAll(fsys, build))
 		if created {
 			_ = fsys.Remove(filepath.Join(dir, "LOCK"))
 			_ = fsys.Remove(dir) // fails if the new data is complete: datadir.FinishReplace then continues
@@ -251,22 +251,4 @@ func checkStateHash(meta snapshot.Meta, m *machine.Machine) error {
 			index, hash, meta.Index, meta.Hash, kv.ErrCorrupt)
 	}
 	return nil
-}
-
-// removeAll removes a directory tree if it exists.
-func removeAll(fsys vfs.FS, path string) error {
-	err := fsys.Remove(path)
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	names, lerr := fsys.ReadDir(path)
-	if lerr != nil {
-		return err
-	}
-	for _, name := range names {
-		if err := removeAll(fsys, filepath.Join(path, name)); err != nil {
-			return err
-		}
-	}
-	return fsys.Remove(path)
 }

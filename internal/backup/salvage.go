@@ -3,7 +3,6 @@ package backup
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"time"
 
@@ -37,8 +36,8 @@ type Salvaged struct {
 	Plan Plan
 }
 
-// Inspect returns what Salvage would recover from dir, without changing dir. There is one exception:
-// it completes an earlier Salvage that was interrupted while it moved files.
+// Inspect returns what [Recover] or, if there is damage, [Salvage] would recover from dir. It does not change dir, with one
+// exception: it completes an earlier Salvage that was interrupted while it moved files.
 func Inspect(dir string) (Salvaged, error) {
 	s := salvage{fs: vfs.OS(), dir: filepath.Clean(dir)}
 	return s.run(false)
@@ -46,8 +45,8 @@ func Inspect(dir string) (Salvaged, error) {
 
 // Salvage creates a new member from the readable data in dir. It is for a stopped member whose
 // directory is damaged, if this member cannot copy the data from other members. It recovers the
-// newest valid snapshot and the log up to the first damage. Later entries are lost, even if they
-// were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
+// newest valid snapshot and the entries after it, up to the first one that is missing. Later entries are lost,
+// even if they were acknowledged to clients. As after [Restore], the result is a new cluster with one member,
 // and its revision comes from the clock. The damaged directory is renamed, not deleted. As after
 // [Recover], the new cluster and the old one detect each other as two histories.
 //
@@ -103,11 +102,17 @@ func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 func (s *salvage) read() (err error) {
 	o := newOverlay(s.fs)
 	defer func() { err = errors.Join(err, o.close()) }()
+	if err := datadir.FinishRecovery(o, s.dir); err != nil {
+		return err
+	}
 	var damaged *memberfile.CorruptError
 	if s.done.Member, err = loadMember(o, s.dir); errors.As(err, &damaged) {
 		s.damage(err)
 	} else if err != nil {
 		return err
+	}
+	if s.done.Member.LogLost {
+		s.damage(errors.New("the log lacks entries that this member has acknowledged"))
 	}
 	snaps, err := snapshot.Open(o, filepath.Join(s.dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -116,61 +121,56 @@ func (s *salvage) read() (err error) {
 	for _, err := range snaps.Damaged() {
 		s.damage(err)
 	}
-	dir := filepath.Join(s.dir, "wal")
-	if _, err := o.ReadDir(dir); errors.Is(err, fs.ErrNotExist) {
-		s.damage(fmt.Errorf("log not found: %w", err))
-		return s.load(snaps, nil)
+	if err := s.load(o, snaps); err != nil {
+		return err
 	}
-	damage, err := wal.TruncateDamaged(o, dir)
+	s.done.Status = s.m.Status()
+	s.done.Last = uint64(s.done.Status.Applied)
+	s.done.Credentials = (&State{machine: s.m}).Credentials()
+	for _, member := range s.m.Members() {
+		if uint64(member.ID) != s.done.Member.ID {
+			s.done.Others = append(s.done.Others, member)
+		}
+	}
+	return nil
+}
+
+func (s *salvage) damage(err error) { s.done.Damage = append(s.done.Damage, err) }
+
+// load restores the state machine s.m from a snapshot and the log entries that follow it.
+func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
+	dir := filepath.Join(s.dir, "wal")
+	logDamage, err := wal.TruncateDamaged(o, dir)
 	if err != nil {
 		return err
 	}
-	if damage != nil {
-		s.damage(damage)
+	if logDamage != nil {
+		s.damage(logDamage)
 	}
 	log, err := wal.Open(o, dir, wal.Options{Synchronous: true, Reserve: -1})
 	if err != nil {
 		return err
 	}
-	if damage == nil && log.State() == (wal.State{}) && log.LastIndex() == 0 {
-		s.damage(errors.New("the log is empty")) // a member that started without its log has created an empty one
+	defer func() { err = errors.Join(err, log.Close()) }()
+	data := stored{fs: o, dir: s.dir, member: s.done.Member, snapshots: snaps, log: log}
+	state, choice, mismatch := data.choose(s.m, s.damage)
+	if mismatch != nil && logDamage == nil { // otherwise it is a result of the truncation
+		s.damage(mismatch)
 	}
-	return errors.Join(s.load(snaps, log), log.Close())
-}
-
-func (s *salvage) damage(err error) { s.done.Damage = append(s.done.Damage, err) }
-
-// load restores the state machine s.m from the newest valid snapshot, and then applies the log
-// entries after the snapshot. It applies no entries if there is a gap between the snapshot and the
-// log.
-func (s *salvage) load(snaps *snapshot.Store, log *wal.Log) error {
-	for _, meta := range snaps.List() {
-		if s.done.Member.ClusterID != 0 && meta.Cluster != s.done.Member.ClusterID {
-			s.damage(fmt.Errorf("snapshot %d belongs to another cluster", meta.Index))
-			continue
-		}
-		if err := loadFrom(snaps, meta, s.m); err != nil {
-			s.damage(fmt.Errorf("snapshot %d: %w", meta.Index, err))
-			continue
-		}
-		s.done.Snapshot, s.done.Last = meta.Index, meta.Index
-		if log != nil && meta.Index+1 >= log.FirstIndex() && meta.Index < log.LastIndex() {
-			s.done.Last = log.LastIndex()
-			if err := replay(s.m, meta, log, s.done.Last, func() {}); err != nil {
-				return fmt.Errorf("cannot apply the log entries after snapshot %d: %w", meta.Index, err)
-			}
-		}
-		s.done.Status = s.m.Status()
-		s.done.Credentials = (&State{machine: s.m}).Credentials()
-		for _, member := range s.m.Members() {
-			if uint64(member.ID) != s.done.Member.ID {
-				s.done.Others = append(s.done.Others, member)
-			}
-		}
-		return nil
+	if state == nil {
+		return fmt.Errorf("no valid snapshot; restore a backup with 'concord backup restore': %w",
+			errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 	}
-	return fmt.Errorf("no valid snapshot; restore a backup with 'concord backup restore': %w",
-		errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
+	s.done.Snapshot = choice.Snapshot.Index
+	if logDamage == nil {
+		return state.replay(log, choice.Last, func() {})
+	}
+	// The truncation has also removed the intact entries after the damage, so read the original files.
+	entries, err := wal.EntriesAfter(s.fs, dir, wal.Position{Index: choice.Snapshot.Index, Term: choice.Snapshot.Term})
+	if err != nil {
+		return err
+	}
+	return state.Apply(entries...)
 }
 
 func (s *salvage) replace() (err error) {
@@ -191,14 +191,14 @@ func (s *salvage) replace() (err error) {
 		return err
 	}
 	build := filepath.Join(s.dir, datadir.BuildingDir)
-	if err := removeAll(s.fs, build); err != nil {
+	if err := datadir.RemoveAll(s.fs, build); err != nil {
 		return err
 	}
 	if s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan); err == nil {
 		err = memberfile.SaveBranches(s.fs, build, branches)
 	}
 	if err != nil {
-		return errors.Join(err, removeAll(s.fs, build))
+		return errors.Join(err, datadir.RemoveAll(s.fs, build))
 	}
 	s.done.RenamedTo, err = datadir.Replace(s.fs, s.dir)
 	return err

@@ -234,6 +234,9 @@ func (n *Node) lockDir() error {
 	if _, err := datadir.FinishReplace(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return fmt.Errorf("finish an interrupted restore or recovery of the data directory: %w", err)
 	}
+	if err := datadir.FinishRecovery(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
+		return fmt.Errorf("finish an interrupted recovery of the member: %w", err)
+	}
 	return nil
 }
 

@@ -31,9 +31,18 @@ func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) 
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(file, atomicfile.Options{Suffix: PartialSuffix, Access: access}, func(f *os.File) error {
+	err = atomicfile.Write(file, atomicfile.Options{Suffix: PartialSuffix, Access: access}, func(f *os.File) error {
 		return write(&fileWriter{ctx: ctx, dir: d, file: f})
 	})
+	if err != nil {
+		return err
+	}
+	stored, err := vfs.OS().OpenFile(file, os.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	vfs.DropCache(stored) // a verification must read the disk, which can have lost the write
+	return stored.Close()
 }
 
 // groupDir is the mode of a directory that a group shares. New files in it belong to this group.

@@ -38,7 +38,7 @@ func newClusterRecoverCommand(std cmdutil.Streams) *cobra.Command {
 			"old cluster has a leader later, both sides report the conflict, and the recovered cluster\n" +
 			"rejects writes until you select the data with --rejoin or --keep-data.\n\n" +
 			"If the directory is damaged, it is renamed to DIR.aside-1. The newest valid snapshot and\n" +
-			"the log up to the damage become a new cluster in DIR.\n\n" +
+			"the log entries after it, up to the first missing one, become a new cluster in DIR.\n\n" +
 			"If the cluster still has a quorum, do not use this command for a damaged member. Start it\n" +
 			"with 'concord serve --rejoin'.",
 		Example:     "  concord cluster recover data\n  concord cluster recover data --yes",
@@ -195,6 +195,9 @@ func (r *recoveryResult) text(dir string) string {
 	case !r.done && len(r.Others) > 0:
 		fmt.Fprintf(&b, "Nothing was changed. If a quorum of the members can still be started, start them: no data is lost.\n"+
 			"Otherwise, 'concord cluster recover %s --yes' removes the other members.\n", dir)
+	case !r.done && (r.Member.Left || r.Member.DataMismatch):
+		fmt.Fprintf(&b, "Nothing was changed. This member was removed from its cluster, or its data differed from that of the others.\n"+
+			"'concord cluster recover %s --yes' lets it continue with this data.\n", dir)
 	case !r.done:
 		fmt.Fprintf(&b, "Nothing was changed, and no recovery is necessary. Start the member %s\n", r.startText(name, dir))
 	case r.RenamedTo != "":

@@ -213,8 +213,42 @@ func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	return m, nil
 }
 
-// readBack verifies a file that was just written.
+// MoveTo durably moves the snapshot at index to another store. It needs no disk space, unless the stores are on different
+// file systems.
+func (s *Store) MoveTo(to *Store, index uint64) error {
+	f, err := s.find(index)
+	if err != nil {
+		return err
+	}
+	target := to.path(index)
+	err = s.fs.Rename(f.path, target)
+	if errors.Is(err, syscall.EXDEV) {
+		err = s.copyTo(to, index)
+	}
+	if err == nil {
+		err = s.fs.SyncDir(to.dir)
+	}
+	if err != nil {
+		return fmt.Errorf("move snapshot: %w", err)
+	}
+	to.mu.Lock()
+	to.insert(file{meta: f.meta, path: target})
+	to.mu.Unlock()
+	return s.Remove(index)
+}
+
+func (s *Store) copyTo(to *Store, index uint64) error {
+	r, err := s.Open(index)
+	if err != nil {
+		return err
+	}
+	_, err = to.save(r.verify)
+	return errors.Join(err, r.Close())
+}
+
+// readBack verifies a file that was just written and synced.
 func (s *Store) readBack(f vfs.File, name string, want Meta) error {
+	vfs.DropCache(f) // the cache would hide a write that the disk has lost, and the older snapshot would then be removed
 	r, err := NewReader(f, name)
 	if err != nil {
 		return err

@@ -1,0 +1,88 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
+)
+
+// RecoveryDir contains the snapshot that a recovery from one member has written. The recovery takes effect with one write,
+// which resets the log to this snapshot. Before that write, no member may load the snapshot.
+const RecoveryDir = "recover"
+
+// FinishRecovery completes a recovery that has reset the log, and removes the files of one that has not. It must be called
+// before member.json is read. It may be repeated after a crash. dir must be locked, and its log must be closed.
+func FinishRecovery(fsys vfs.FS, dir string) error {
+	staging := filepath.Join(dir, RecoveryDir)
+	if _, err := fsys.ReadDir(staging); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	log, err := wal.Verify(fsys, filepath.Join(dir, "wal"))
+	if _, damaged := errors.AsType[*wal.CorruptError](err); damaged {
+		return nil // the outcome is unknown, and the caller reports the damage when it opens the log
+	}
+	if err != nil {
+		return err
+	}
+	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
+	if endsAtSnapshot {
+		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
+			return err
+		}
+	}
+	if err := RemoveAll(fsys, staging); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
+
+// installRecovered moves the snapshot at a position from RecoveryDir to the other snapshots, unless these contain it.
+func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
+	snaps, err := snapshot.Open(fsys, filepath.Join(dir, "snap"), snapshot.Options{})
+	if err != nil {
+		return err
+	}
+	staged, err := snapshot.Open(fsys, filepath.Join(dir, RecoveryDir), snapshot.Options{})
+	if err != nil {
+		return err
+	}
+	matches := func(m snapshot.Meta) bool { return m.Index == at.Index && m.Term == at.Term }
+	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
+		return nil
+	}
+	// After a failed sync, the reset can be in the page cache only. Open makes it durable.
+	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
+	if err != nil {
+		return err
+	}
+	if err := log.Close(); err != nil {
+		return err
+	}
+	// The move ends the recovery, so it is the last step.
+	if err := clearVerdicts(fsys, dir); err != nil {
+		return err
+	}
+	return staged.MoveTo(snaps, at.Index)
+}
+
+// clearVerdicts clears what member.json records about the old cluster. A start would otherwise refuse or discard the recovered data.
+func clearVerdicts(fsys vfs.FS, dir string) error {
+	f, err := memberfile.Load(fsys, dir)
+	if _, damaged := errors.AsType[*memberfile.CorruptError](err); damaged || errors.Is(err, fs.ErrNotExist) {
+		return nil // the caller reports this when it reads the file
+	}
+	if err != nil {
+		return err
+	}
+	f.Left = false
+	f.RejoinAt = nil
+	f.LogLost = false
+	f.DataMismatch = false
+	return memberfile.Save(fsys, dir, f)
+}
