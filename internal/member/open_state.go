@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/memlimit"
@@ -79,6 +80,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
+	if err := n.checkJournal(); err != nil { // before Close is registered, which can change the files
+		return err
+	}
 	n.onClose("journal", n.journal.Close)
 	n.events.OnTiming(n.replica.SetTiming)
 	n.Reporter = n.newReporter(kv.ClusterID(id.ClusterID))
@@ -91,6 +95,20 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return err
 	}
 	return n.openContacts(id)
+}
+
+// checkJournal returns an error if the journal proves that the log has lost entries. The state must be that of the snapshot.
+func (n *Node) checkJournal() error {
+	state := n.machine.Status()
+	end, err := replica.LastTime(n.wal, replica.SnapshotMeta{Index: uint64(state.Applied), Time: int64(state.Time)}, n.wal.LastIndex())
+	if err != nil {
+		return n.corruptionError(err)
+	}
+	dir := filepath.Join(n.cfg.Dir, journal.DirName)
+	if err := journal.CheckFit(n.cfg.Hooks.Files, dir, n.machine.History().ID, kv.Time(end)); err != nil {
+		return n.dataLossError(err)
+	}
+	return nil
 }
 
 // awaitViews gives a snapshot or a backup of the old state time to finish.
