@@ -68,7 +68,7 @@ type snapshots struct{ *snapshot.Store }
 
 func (s snapshots) Open(i uint64) (io.ReadCloser, error) { return s.Store.Open(i) }
 
-func start(t testing.TB, dir string) *member { return startAt(t, dir, nil) }
+func startMember(t testing.TB, dir string) *member { return startAt(t, dir, nil) }
 
 func startAt(t testing.TB, dir string, wall func() int64) *member {
 	t.Helper()
@@ -155,7 +155,7 @@ func restoreNew(t testing.TB, from []byte) (dir string, r Restored) {
 func newUsedDir(t testing.TB) (string, map[uint64]uint64) {
 	t.Helper()
 	dir, _ := restoreNew(t, emptyBackup(t))
-	n := start(t, dir)
+	n := startMember(t, dir)
 	n.propose(t, machine.EncodeGrant(nil, 5, time.Hour))
 	for i := range 50 {
 		n.put(t, fmt.Sprint("key", i%20), strings.Repeat("v", 10*i), kv.LeaseID(5*(i%2)))
@@ -179,7 +179,7 @@ func newUsedDir(t testing.TB) (string, map[uint64]uint64) {
 
 func TestBackupAndRestore(t *testing.T) {
 	dir, _ := restoreNew(t, emptyBackup(t))
-	n := start(t, dir)
+	n := startMember(t, dir)
 	n.propose(t, machine.EncodeGrant(nil, 5, time.Hour))
 	n.put(t, "a", "1", 5)
 	n.put(t, "b", "2", 0)
@@ -222,7 +222,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if r.Cluster == 0xc1 || r.Members[0].ID == 7 || r.Members[0].ID == 0 || r.From.Index != m.Index {
 		t.Errorf("restored %+v, want new IDs", r)
 	}
-	n2 := start(t, dir2)
+	n2 := startMember(t, dir2)
 	n2.put(t, "c", "4", 0)
 	if k := n2.get(t, "a"); string(k.Value) != "3" || k.Lease != 5 || k.Version != 2 {
 		t.Errorf("got %+v for key a", k)
@@ -246,7 +246,7 @@ func TestBackupAndRestore(t *testing.T) {
 // revisions are compacted. This also applies after a restart.
 func TestRevisionBump(t *testing.T) {
 	dir, _ := restoreNew(t, emptyBackup(t))
-	n := start(t, dir)
+	n := startMember(t, dir)
 	n.put(t, "a", "1", 0)
 	n.put(t, "a", "2", 0)
 	var b bytes.Buffer
@@ -263,7 +263,7 @@ func TestRevisionBump(t *testing.T) {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	for round := range kv.Revision(2) {
-		n := start(t, dir)
+		n := startMember(t, dir)
 		if k := n.get(t, "a"); k.ModRevision != rev && round == 0 {
 			t.Errorf("got %+v for key a", k)
 		}
@@ -533,7 +533,7 @@ func TestCheckOfInvalidDirectory(t *testing.T) {
 // An incomplete write after a power failure is not damage, and Check does not repair it.
 func TestCheckOfIncompleteWrite(t *testing.T) {
 	dir, _ := newUsedDir(t)
-	n := start(t, dir)
+	n := startMember(t, dir)
 	endFile := filepath.Join(dir, "wal", "end")
 	endAtStart, err := os.ReadFile(endFile)
 	if err != nil {

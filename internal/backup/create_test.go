@@ -28,7 +28,7 @@ func (f *replacedSource) SendTo(i uint64, w io.Writer) error {
 
 func TestCreateWithReplacedSnapshots(t *testing.T) {
 	dir, _ := restoreNew(t, emptyBackup(t))
-	n := start(t, dir)
+	n := startMember(t, dir)
 	n.put(t, "a", "1", 0)
 	var b bytes.Buffer
 	if _, err := backups.Create(t.Context(), &b, &replacedSource{n, backups.MaxAttempts - 1}); err != nil {

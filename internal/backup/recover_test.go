@@ -66,7 +66,7 @@ func TestRecover(t *testing.T) {
 	if _, err := Check(dir); err != nil {
 		t.Error(err)
 	}
-	n := start(t, dir)
+	n := startMember(t, dir)
 	if got := n.m.Members(); len(got) != 1 || uint64(got[0].ID) != r.Member.ID || got[0].Learner {
 		t.Errorf("got members %+v", got)
 	}
@@ -81,7 +81,7 @@ func TestRecover(t *testing.T) {
 	if again, err := Recover(dir, time.Time{}); err != nil || len(again.Removed) != 0 {
 		t.Errorf("second recovery: %+v, %v", again, err)
 	}
-	n = start(t, dir)
+	n = startMember(t, dir)
 	if got := n.get(t, "after"); string(got.Value) != "it" {
 		t.Errorf("got %q for key after", got.Value)
 	}
@@ -98,7 +98,7 @@ func TestRecoverLearner(t *testing.T) {
 			t.Fatalf("member %d: %+v, %v", self, r, err)
 		}
 		if ok {
-			start(t, dir).put(t, "a", "1", 0)
+			startMember(t, dir).put(t, "a", "1", 0)
 		}
 	}
 	empty := t.TempDir()
@@ -149,7 +149,7 @@ func createMemberDir(t testing.TB, dir string, self uint64, members []kv.Member)
 func TestInterruptedRecover(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
-	one := start(t, dir)
+	one := startMember(t, dir)
 	one.put(t, "a", "1", 0)
 	one.put(t, "b", "2", 0)
 	last := one.Replica.Status().LastIndex
@@ -236,7 +236,7 @@ func TestRecoverIncreasesRevision(t *testing.T) {
 	if _, err := Check(dir); err != nil {
 		t.Error(err)
 	}
-	if got := start(t, dir).get(t, "key19"); string(got.Value) != "later 49" {
+	if got := startMember(t, dir).get(t, "key19"); string(got.Value) != "later 49" {
 		t.Errorf("got %q for key19", got.Value)
 	}
 }
@@ -274,12 +274,12 @@ func newDirWithReceivedSnapshot(t testing.TB) string {
 	t.Helper()
 	leader := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, leader, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
-	n := start(t, leader)
+	n := startMember(t, leader)
 	n.put(t, "first", "1", 0)
 	n.stop()
 	follower := copyOf(t, leader)
 	changeMemberFile(t, follower, func(f *memberfile.File) { f.ID = 8 })
-	n = start(t, leader)
+	n = startMember(t, leader)
 	for i := range 20 {
 		n.put(t, fmt.Sprint("committed", i), "1", 0)
 	}
@@ -308,14 +308,14 @@ func TestRecoveredMemberKeepsItsWritesAtARestart(t *testing.T) {
 	dir := newDirWithReceivedSnapshot(t)
 	done, err := Recover(dir, time.Now())
 	must(t, err)
-	n := start(t, dir)
+	n := startMember(t, dir)
 	for i := range 30 {
 		n.put(t, fmt.Sprint("new", i), "1", 0)
 	}
 	n.stop()
 	r, err := Check(dir)
 	must(t, err)
-	n = start(t, dir)
+	n = startMember(t, dir)
 	n.put(t, "last", "1", 0)
 	missing := 0
 	for i := range 30 {
@@ -334,7 +334,7 @@ func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
 	leader := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, leader, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
 	former := copyOf(t, leader)
-	n := start(t, former)
+	n := startMember(t, former)
 	for range 10 {
 		n.put(t, "k", "never committed", 0)
 	}
@@ -346,11 +346,11 @@ func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
 	state.Commit = 1
 	must(t, errors.Join(log.Append(wal.Batch{State: state}), log.Close()))
 	for range 2 { // each start raises the term
-		n = start(t, leader)
+		n = startMember(t, leader)
 		n.put(t, "k", "acknowledged", 0)
 		n.stop()
 	}
-	n = start(t, leader)
+	n = startMember(t, leader)
 	n.put(t, "k", "acknowledged", 0)
 	receiveSnapshot(t, n, former)
 	n.stop()
@@ -370,7 +370,7 @@ func TestRecoveryIgnoresEntriesThatASnapshotHasReplaced(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		n = start(t, dir)
+		n = startMember(t, dir)
 		if got := string(n.get(t, "k").Value); got != "acknowledged" {
 			t.Errorf("after %s, the key has the value %q", name, got)
 		}
@@ -420,7 +420,7 @@ func newDirOfRemovedMember(t testing.TB) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
-	n := start(t, dir)
+	n := startMember(t, dir)
 	n.put(t, "a", "1", 0)
 	n.put(t, "b", "2", 0)
 	n.stop()

@@ -112,7 +112,7 @@ func (s *salvage) read() (err error) {
 		return err
 	}
 	if s.done.Member.LogLost {
-		s.damage(errors.New("the log lacks entries that this member has acknowledged"))
+		s.damage(errLostEntries)
 	}
 	snaps, err := snapshot.Open(o, filepath.Join(s.dir, "snap"), snapshot.Options{})
 	if err != nil {

@@ -86,7 +86,7 @@ func TestSalvage(t *testing.T) {
 			if _, err := Check(dir); err != nil {
 				t.Error(err)
 			}
-			n := start(t, dir)
+			n := startMember(t, dir)
 			if got := string(n.get(t, "key19").Value); !slices.Contains(c.want, got) {
 				t.Errorf("got %q for key19", got)
 			}
@@ -117,7 +117,7 @@ func TestSalvageWithoutSnapshot(t *testing.T) {
 
 func TestSalvageKeepsTheLogAfterDamageThatASnapshotCovers(t *testing.T) {
 	dir, _ := restoreNew(t, emptyBackup(t))
-	n := start(t, dir)
+	n := startMember(t, dir)
 	for range 30 { // fills two segments
 		n.put(t, "large", strings.Repeat("v", 100<<10), 0)
 	}
@@ -157,7 +157,7 @@ func TestLostFilesAreDamage(t *testing.T) {
 			return errors.Join(err, os.Remove(newest(dir)))
 		},
 		"older copy of the log": func(dir string) error {
-			n := start(t, copyOf(t, dir))
+			n := startMember(t, copyOf(t, dir))
 			n.put(t, "later", "1", 0)
 			receiveSnapshot(t, n, dir)
 			n.stop()

@@ -62,6 +62,9 @@ func checkText(dir string, r *backup.Report, err error) string {
 	if r.Member.ID != 0 {
 		fmt.Fprintf(&b, "member     %v (%s) of cluster %v\n", kv.MemberID(r.Member.ID), r.Member.Name, kv.ClusterID(r.Member.ClusterID))
 	}
+	if r.Member.Left {
+		fmt.Fprintln(&b, "           it was removed from the cluster, and does not run with this data again")
+	}
 	for _, s := range r.Snapshots {
 		result := "valid"
 		if s.Err != nil {
