@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/journal"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -38,4 +39,15 @@ func TestJournalAheadOfLogIsDamage(t *testing.T) {
 			t.Fatalf("the start returned %v, want an AheadError with the code %v", err, kv.DataLoss)
 		}
 	}
+	if _, err := backup.Check(c.dirs[0]); !errors.As(err, new(*journal.AheadError)) {
+		t.Errorf("Check returned %v, want an AheadError", err)
+	}
+	preview, err := backup.Inspect(c.dirs[0])
+	if err != nil || !errors.As(errors.Join(preview.Damage...), new(*journal.AheadError)) {
+		t.Errorf("Inspect returned the damage %v and the error %v, want an AheadError as damage", preview.Damage, err)
+	}
+	_, err = backup.Salvage(c.dirs[0])
+	checkErr(t, "salvage", err, nil)
+	c.open(0)
+	checkValue(t, c.nodes[0], "k", "1")
 }
