@@ -238,7 +238,7 @@ func (c *checker) repair(ctx context.Context) error {
 			c.damaged.Store(false)
 			h.Log.Warn("the damaged data was replaced; check the disk", "dir", h.Dir)
 		}
-		if !c.damaged.Load() || c.detached.Load() || c.lacks("wal") {
+		if !c.damaged.Load() || !c.trustsMemory() || c.detached.Load() || c.lacks("wal") {
 			pause = poll
 			continue
 		}
@@ -248,6 +248,9 @@ func (c *checker) repair(ctx context.Context) error {
 	}
 	return nil
 }
+
+// trustsMemory is false on a quarantined member. A repair would delete files that may be right, and keep the wrong state.
+func (c *checker) trustsMemory() bool { return !c.host.Quarantined() }
 
 func (c *checker) replaceFiles(ctx context.Context) error {
 	h := &c.host
@@ -265,7 +268,7 @@ func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)
 	defer cancel()
-	if c.logDir == nil || c.isDetached() {
+	if c.logDir == nil || !c.trustsMemory() || c.isDetached() {
 		return
 	}
 	c.sampleFiles()

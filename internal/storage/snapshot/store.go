@@ -338,11 +338,11 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	if err != nil {
 		return Meta{}, err
 	}
-	r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(known.path)))
-	if err == nil {
-		vfs.DropCache(r.file)
-		m, err = r.verify(w)
-		err = errors.Join(err, r.Close())
+	path := filepath.Join(dir, filepath.Base(known.path))
+	m, err = s.readFromDisk(path, w)
+	if _, damaged := errors.AsType[*CorruptError](err); damaged {
+		// Faulty memory can cause a checksum error. A repair would then replace an intact file with that memory.
+		m, err = s.readFromDisk(path, w)
 	}
 	if w != nil && (errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EIO)) {
 		err = &CorruptError{File: known.path, Reason: err.Error()}
@@ -355,6 +355,17 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 		}
 	}
 	return m, err
+}
+
+// readFromDisk verifies a file without the page cache.
+func (s *Store) readFromDisk(path string, w io.Writer) (Meta, error) {
+	r, err := openReader(s.fs, path)
+	if err != nil {
+		return Meta{}, err
+	}
+	vfs.DropCache(r.file)
+	m, err := r.verify(w)
+	return m, errors.Join(err, r.Close())
 }
 
 // Retain removes the snapshots that are older than the newest n intact ones; n is at least

@@ -80,6 +80,10 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
+		if _, damaged := errors.AsType[*CorruptError](err); damaged {
+			// Faulty memory can cause a checksum error. A repair would then replace an intact file with that memory.
+			err = l.checkSectors(seg, path, 1, seg.used.Load(), w)
+		}
 		if err == nil || !slices.Contains(l.inUse(), seg) {
 			continue
 		}
