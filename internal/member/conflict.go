@@ -87,6 +87,7 @@ const maxConflicts = 64
 type conflicts struct {
 	exist   atomic.Bool   // false if there is certainly no conflict
 	changed chan struct{} // wakes watchConflicts
+	saving  sync.Mutex    // keeps a call of saveMismatch from overwriting the result of a later call
 
 	mu       sync.Mutex
 	others   map[uint64]foreignCluster // by cluster ID
@@ -262,15 +263,17 @@ func (c *conflicts) nextExpiryCheck() <-chan time.Time {
 	return time.After(conflictExpiry / 10)
 }
 
-// saveMismatch records in member.json whether this member has a data mismatch alarm, or a conflict
+// saveMismatch records in member.json whether this member is quarantined, or has a conflict
 // with another cluster. If one is recorded, the next start with Config.Rejoin discards the data.
 //
 // A conflict is not recorded if the member is already running with Config.Rejoin. Otherwise a
 // restart with the same configuration would discard the data because of the conflict.
 func (n *Node) saveMismatch() error {
+	n.conflicts.saving.Lock()
+	defer n.conflicts.saving.Unlock()
 	reason, reject, _ := n.duplicates()
 	conflict := reject || reason != "" && !n.cfg.KeepData
-	mismatch := conflict && !n.cfg.Rejoin || slices.Contains(n.machine.Alarms(), kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch})
+	mismatch := conflict && !n.cfg.Rejoin || n.differs()
 	if n.savedMemberFile().DataMismatch == mismatch {
 		return nil
 	}
@@ -312,8 +315,9 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 	}
 }
 
-// loadConflicts restores a conflict from before the start, and refuses the copy of a running member.
+// loadConflicts restores a conflict or a quarantine from before the start, and refuses the copy of a running member.
 func (n *Node) loadConflicts(ctx context.Context, id memberfile.File) error {
+	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })

@@ -197,9 +197,8 @@ func TestLastCopyWithoutDirectoryStaysReadable(t *testing.T) {
 	c.put(0, "k")
 }
 
-func TestLostWritesAreReportedAsLoss(t *testing.T) {
-	need.Long(t)
-	t.Parallel()
+// loseWrites returns a cluster in which only the stopped member n1 has the committed key "lost".
+func loseWrites(t *testing.T) *testCluster {
 	c := newTestCluster(t, 3)
 	c.openAll()
 	c.close(2)
@@ -218,6 +217,13 @@ func TestLostWritesAreReportedAsLoss(t *testing.T) {
 	c.start(1)
 	c.open(2)
 	c.put(1, "other")
+	return c
+}
+
+func TestLostWritesAreReportedAsLoss(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	c := loseWrites(t)
 	c.start(0)
 	c.waitStatus(1, "n1: acknowledged writes were lost")
 }

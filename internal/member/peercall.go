@@ -81,6 +81,8 @@ type (
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
+		// Differing is the receiver if the leader has found that its state differs at the first index. Older programs ignore it.
+		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {
 		Hashes *consistency.Hashes `json:"hashes,omitempty"`
@@ -123,9 +125,7 @@ var peerMethods = []struct {
 	{"diagnosis", handler(func(n *Node, ctx context.Context, r doctor.Request) (any, error) { return n.doctor.Serve(ctx, r) })},
 	{"callers", handler((*Node).ServeCallers)},
 	{"memory", handler((*Node).setPeerMemory)},
-	{"hashes", handler(func(n *Node, _ context.Context, r hashesRequest) (hashesResponse, error) {
-		return hashesResponse{n.stateHashes(r.Indexes)}, nil
-	})},
+	{"hashes", handler((*Node).serveHashes)},
 	{"change", handler((*Node).ServeChange)},
 }
 

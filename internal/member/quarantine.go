@@ -25,7 +25,24 @@ func (c comparedCluster) Hashes(ctx context.Context, m kv.Member, at []kv.Index)
 	if m.ID == c.id {
 		return *c.stateHashes(at), nil
 	}
-	response, err := peercall.Member(ctx, c.peerClient(), m, hashesRequest{at}, func(r *hashesResponse) kv.MemberID {
+	return c.request(ctx, m, hashesRequest{Indexes: at})
+}
+
+func (c comparedCluster) LastApplied() kv.Index {
+	index, _ := c.machine.Hash()
+	return kv.Index(index)
+}
+
+func (c comparedCluster) Quarantine(ctx context.Context, m kv.Member, at kv.Index) {
+	if m.ID == c.id {
+		c.differsAt(at)
+		return
+	}
+	_, _ = c.request(ctx, m, hashesRequest{Indexes: []kv.Index{at}, Differing: m.ID}) // the alarm and the next round follow
+}
+
+func (c comparedCluster) request(ctx context.Context, m kv.Member, r hashesRequest) (consistency.Hashes, error) {
+	response, err := peercall.Member(ctx, c.peerClient(), m, r, func(r *hashesResponse) kv.MemberID {
 		if r.Hashes == nil {
 			return 0
 		}
@@ -51,6 +68,13 @@ func (c comparedCluster) SetAlarm(ctx context.Context, a kv.Alarm, raised bool) 
 	return alarmResult(result)
 }
 
+func (n *Node) serveHashes(_ context.Context, r hashesRequest) (hashesResponse, error) {
+	if r.Differing == n.id && len(r.Indexes) > 0 {
+		n.differsAt(r.Indexes[0])
+	}
+	return hashesResponse{n.stateHashes(r.Indexes)}, nil
+}
+
 // stateHashes returns the hashes of this member's state at the log indexes in at. It omits indexes whose
 // hash is no longer known.
 func (n *Node) stateHashes(at []kv.Index) *consistency.Hashes {
@@ -70,6 +94,8 @@ type service struct {
 	// stopped is closed when the member stops serving. A new channel replaces it when the member resumes.
 	stopped atomic.Pointer[chan struct{}]
 	mu      sync.Mutex
+
+	difference difference
 }
 
 func (s *service) resume() {
@@ -110,8 +136,11 @@ func (n *Node) stopReason() error {
 	case <-n.done:
 		return kv.ErrClosed
 	default:
-		return kv.ErrQuarantined
 	}
+	if n.service.difference.onlySaved.Load() {
+		return errNotCompared
+	}
+	return kv.ErrQuarantined
 }
 
 func (n *Node) checkServing() error {
@@ -123,30 +152,136 @@ func (n *Node) checkServing() error {
 	}
 }
 
-// watchAlarms quarantines the member while the cluster has a data mismatch alarm for it.
-func (n *Node) watchAlarms(ctx context.Context) error {
-	alarm := kv.Alarm{Member: n.id, Type: kv.AlarmDataMismatch}
-	for {
-		changed := n.machine.ConfigChanged()
-		raised := slices.Contains(n.machine.Alarms(), alarm)
-		switch quarantined := n.service.quarantined.Load(); {
-		case raised && !quarantined && n.replica.Status().LostIndex != 0: // the replica has logged the cause
-			n.stopServing(true)
-		case raised && !quarantined:
-			n.stopServing(true)
+// errNotCompared is temporary, unlike [kv.ErrQuarantined]: [Node.Ready] waits for the result of the comparison.
+var errNotCompared = kv.WithNextStep(
+	kv.Errorf(kv.Unavailable, "this member had other data before its start, and has not matched a majority of the voters since then"),
+	"use another member, or start the voters that are down")
+
+// difference is what a member knows about its own data in addition to the alarms. The cluster may be unable to commit an
+// alarm, and a member that differs may never apply it.
+type difference struct {
+	// index is the lowest index at which a match with the majority ends the difference. It is 0 without a difference.
+	index atomic.Uint64
+	// onlySaved is true while member.json is the only reason for the quarantine. A conflict sets the same flag there.
+	onlySaved atomic.Bool
+
+	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
+	reported bool          // a comparison has found the difference since the start
+	found    chan struct{} // wakes watchAlarms
+}
+
+// loadDifference continues the quarantine from before the start. Otherwise the member would serve until it has applied
+// its alarm again, and for good if the alarm was never committed. Every entry that it had applied is in its log.
+func (n *Node) loadDifference(saved bool) {
+	n.service.difference.found = make(chan struct{}, 1)
+	if saved {
+		n.service.difference.index.Store(n.wal.LastIndex())
+	}
+	n.updateQuarantine()
+}
+
+// differsAt quarantines the member, because its state differs from that of the majority at an index.
+func (n *Node) differsAt(index kv.Index) {
+	d := &n.service.difference
+	d.mu.Lock()
+	d.index.Store(max(d.index.Load(), uint64(index)))
+	d.reported = true
+	d.mu.Unlock()
+	n.updateQuarantine()
+	select {
+	case d.found <- struct{}{}:
+	default:
+	}
+}
+
+// differs reports whether the member has a reason for a quarantine.
+func (n *Node) differs() bool {
+	return n.service.difference.index.Load() != 0 || n.hasMismatchAlarm() || n.hasLostWrites()
+}
+
+func (n *Node) hasMismatchAlarm() bool {
+	return slices.Contains(n.machine.Alarms(), consistency.MismatchAlarm(n.id))
+}
+
+func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
+
+// updateQuarantine stops or resumes the service of a running member.
+func (n *Node) updateQuarantine() {
+	d := &n.service.difference
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	lostWrites := n.hasLostWrites()
+	known := d.reported || lostWrites || n.hasMismatchAlarm()
+	quarantined := n.service.quarantined.Load()
+	wasKnown := quarantined && !d.onlySaved.Load()
+	switch {
+	case known:
+		d.onlySaved.Store(false)
+		n.stopServing(true)
+		if !wasKnown && !lostWrites { // the replica logs lost writes
 			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
 				"start it with --rejoin to copy the data from the other members")
-		case !raised && quarantined:
-			n.service.resume()
-			n.log.Warn("data mismatch alarm cleared; this member serves requests again")
 		}
+	case d.index.Load() != 0:
+		d.onlySaved.Store(!wasKnown)
+		n.stopServing(true)
+	case quarantined:
+		n.service.resume()
+		if wasKnown {
+			n.log.Warn("the data mismatch has ended; this member serves requests again")
+		}
+	}
+}
+
+// watchAlarms quarantines the member while it has a reason for that, and records this in member.json.
+func (n *Node) watchAlarms(ctx context.Context) error {
+	var comparison sync.WaitGroup
+	defer comparison.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	d := &n.service.difference
+	comparing, compared := false, make(chan struct{}, 1)
+	for {
+		configChanged, replicaChanged := n.machine.ConfigChanged(), n.replica.Changed()
+		n.updateQuarantine()
 		if err := n.saveMismatch(); err != nil {
 			return err
+		}
+		if d.index.Load() != 0 && !comparing {
+			comparing = true
+			comparison.Go(func() {
+				n.endDifferenceAfterMatch(ctx)
+				compared <- struct{}{}
+			})
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-changed:
+		case <-configChanged:
+		case <-replicaChanged:
+		case <-d.found:
+		case <-compared:
+			comparing = false
 		}
+	}
+}
+
+// endDifferenceAfterMatch waits for a match with the majority. The member compares by itself, because a new leader
+// knows nothing about a difference whose alarm was not committed.
+func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
+	d := &n.service.difference
+	var index uint64
+	from := func() kv.Index {
+		index = d.index.Load()
+		return kv.Index(min(index, n.wal.LastIndex())) // a leader may have removed uncommitted entries
+	}
+	if !consistency.AwaitMatch(ctx, comparedCluster{n}, n.id, from, n.cfg.ElectionTimeout) {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.index.Load() == index { // otherwise a later difference was reported meanwhile
+		d.index.Store(0)
+		d.reported = false
 	}
 }

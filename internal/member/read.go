@@ -28,7 +28,7 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)
 	}
-	return mapError(err)
+	return cmp.Or(mapError(err), n.checkServing()) // the quarantine may have begun during the wait
 }
 
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {

@@ -15,6 +15,9 @@ type RegistryHost struct{ *Node }
 // Logger returns the logger of the member.
 func (h RegistryHost) Logger() *slog.Logger { return h.log }
 
+// Serves reports whether the member accepts requests.
+func (h RegistryHost) Serves() bool { return h.checkServing() == nil }
+
 // Limits returns the limits for requests.
 func (h RegistryHost) Limits() kv.Limits { return h.cfg.Limits }
 

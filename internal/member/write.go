@@ -57,7 +57,7 @@ func (n *Node) appendTrailers(ctx context.Context, c *events.Call, cmd []byte) [
 // submit proposes a command. It returns an error if a member does not support the command.
 func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay time.Duration) (any, error) {
 	if n.service.quarantined.Load() {
-		return nil, kv.ErrQuarantined
+		return nil, n.stopReason()
 	}
 	if err := cmp.Or(n.machine.CheckProposable(cmd), n.checkBlocked(), n.checkDirectory()); err != nil {
 		return nil, err
@@ -65,6 +65,9 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	result, timing, err := n.replica.ProposeTimed(ctx, cmd, delay)
 	if c != nil {
 		c.Timing = timing
+	}
+	if err == nil && n.service.difference.index.Load() != 0 { // the other members may have computed another result
+		return nil, kv.ErrUnavailable
 	}
 	return result, err
 }

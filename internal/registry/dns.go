@@ -57,7 +57,7 @@ func (d dnsSource) Initialized() bool {
 	return !exists || d.revision != 0
 }
 
-func (d dnsSource) Loaded() bool { return d.loaded.Load() }
+func (d dnsSource) Loaded() bool { return d.loaded.Load() && d.member.Serves() }
 
 func (d dnsSource) Service(name string) *dnsapi.Service {
 	d.mu.RLock()

@@ -32,6 +32,8 @@ type Member interface {
 	Follow(ctx context.Context) iter.Seq[kv.MembershipView]
 	// Done returns a channel that is closed when the member has ended.
 	Done() <-chan struct{}
+	// Serves is false while the member is quarantined, and after its end.
+	Serves() bool
 	Name() string
 	Logger() *slog.Logger
 	Limits() kv.Limits

@@ -218,6 +218,16 @@ func TestDNS(t *testing.T) {
 	eventually(t, "NOERROR[10.0.0.1]", resolve(t, c.Node(0), "web.service.concord.", dns.TypeA))
 }
 
+func TestDNSOfQuarantinedMember(t *testing.T) {
+	t.Parallel()
+	n := concordtest.Start(t, 1, concord.DNS(concord.DNSConfig{Addr: "127.0.0.1:0"})).Node(0)
+	put(t, n, service.Instance{Service: "web", Address: "10.0.0.1", Port: 80}, time.Hour)
+	eventually(t, "NOERROR[10.0.0.1]", resolve(t, n, "web.service.concord.", dns.TypeA))
+	_, err := n.SetAlarm(t.Context(), kv.Alarm{Member: n.Status().Member, Type: kv.AlarmDataMismatch}, true)
+	must(t, err)
+	eventually(t, "SERVFAIL[]", resolve(t, n, "web.service.concord.", dns.TypeA))
+}
+
 // TestMassFailureOfChecks checks that DNS returns the last healthy instances when all checks of a service fail.
 func TestMassFailureOfChecks(t *testing.T) {
 	t.Parallel()

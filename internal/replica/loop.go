@@ -208,8 +208,10 @@ func (r *Replica) publishState(s State) {
 		}
 	}
 	leaderChanged := old.Term != s.Term || old.Leader != s.Leader || old.Role != s.Role
-	if leaderChanged {
+	if leaderChanged || s.LostIndex != old.LostIndex {
 		close(*r.changed.Swap(new(make(chan struct{}))))
+	}
+	if leaderChanged {
 		r.logRole(old, &s)
 	}
 	if s.Leaderless && !old.Leaderless {

@@ -24,6 +24,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/backup/migrate/etcdfile"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // openNode opens a cluster of one member and returns its data directory.
@@ -272,6 +273,22 @@ func TestDowngrade(t *testing.T) {
 	ask(9, "3.6", status.Error(codes.Unknown, "etcdserver: unknown method"))
 	if st, err := m.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.DowngradeInfo.Enabled {
 		t.Errorf("status: %v, %v", st, err)
+	}
+}
+
+func TestSnapshotOfQuarantinedMember(t *testing.T) {
+	n, _ := openNode(t)
+	m, ctx := pb.NewMaintenanceClient(serveNode(t, n, options{})), t.Context()
+	if _, err := n.SetAlarm(ctx, kv.Alarm{Member: n.Status().Member, Type: kv.AlarmDataMismatch}, true); err != nil {
+		t.Fatal(err)
+	}
+	poll.Until(t, "the member is quarantined", func() bool { return errors.Is(n.Ready(ctx), kv.ErrQuarantined) })
+	stream, err := m.Snapshot(ctx, &pb.SnapshotRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if status.Code(err) != codes.Unavailable {
+		t.Errorf("Snapshot: error %v, want Unavailable", err)
 	}
 }
 

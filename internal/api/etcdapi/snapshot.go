@@ -39,6 +39,11 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	if s.caps.Image == nil {
 		return rpctypes.ErrGRPCNotCapable
 	}
+	// The image is also available on a quarantined member. The caller needs no right for the key.
+	_, err = s.store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
+	if kv.CodeOf(err) == kv.Unavailable {
+		return toStatus(err)
+	}
 	if st := s.cluster.Status(); st.Leader == 0 && st.Logged > st.Applied {
 		return toStatus(kv.Errorf(kv.FailedPrecondition, "the snapshot could lack acknowledged changes: "+
 			"this member has no leader, and it has not applied %d log entries that may be committed; "+

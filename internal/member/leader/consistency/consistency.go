@@ -2,7 +2,8 @@
 // hash over the effects of all log entries, which must be the same on all members at the same log
 // index. [Compare] finds the members whose hash differs from the majority. A [Checker] runs on
 // every member and acts only on the leader: it requests the hashes, and raises and clears the
-// alarms that prevent members from serving wrong data.
+// alarms that prevent members from serving wrong data. A member that knows of its own difference
+// uses [AwaitMatch] to learn when it has ended.
 package consistency
 
 import (
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,6 +27,10 @@ type Cluster interface {
 	Members() []kv.Member
 	// Hashes requests the hashes at the given indexes from the member m. It is called concurrently.
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
+	// LastApplied returns the index of the last log entry that this member has applied.
+	LastApplied() kv.Index
+	// Quarantine tells the member m that its state differs at an index. Unlike an alarm, this needs no commit.
+	Quarantine(ctx context.Context, m kv.Member, at kv.Index)
 	// Alarms returns the active alarms.
 	Alarms() []kv.Alarm
 	// SetAlarm raises or clears an alarm.
@@ -45,6 +51,9 @@ type Hashes struct {
 // replicated state. This alarm stops the whole cluster. Its member ID is 0, which distinguishes it
 // from an alarm that an operator raises.
 func NoMajorityAlarm() kv.Alarm { return kv.Alarm{Type: kv.AlarmCorrupt} }
+
+// MismatchAlarm returns the alarm that quarantines a member whose state differs from that of the majority.
+func MismatchAlarm(id kv.MemberID) kv.Alarm { return kv.Alarm{Member: id, Type: kv.AlarmDataMismatch} }
 
 // MaxIndexes is the maximum number of log indexes in one request for hashes.
 const MaxIndexes = 2
@@ -76,9 +85,13 @@ type Checker struct {
 	cfg Config
 
 	// Owned by Run.
-	indexes    []kv.Index // of the next request
-	noMajority int        // number of consecutive comparisons without a majority
-	lastLogged string     // last logged difference
+	indexes    []kv.Index  // of the next request
+	noMajority int         // number of consecutive comparisons without a majority
+	lastLogged string      // last logged difference
+	lastSlow   kv.MemberID // the slow member that was compared last
+	// clearFrom contains the lowest index at which a match ends an alarm. An earlier match proves nothing, because a
+	// member matches at every index before its difference.
+	clearFrom map[kv.Alarm]kv.Index
 }
 
 // New returns a Checker.
@@ -87,7 +100,7 @@ func New(cfg Config) *Checker {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Checker{cfg: cfg}
+	return &Checker{cfg: cfg, clearFrom: map[kv.Alarm]kv.Index{}}
 }
 
 // Run periodically compares the replicated state of all members until ctx ends. It returns nil.
@@ -104,6 +117,7 @@ func (c *Checker) Run(ctx context.Context) error {
 			c.check(ctx)
 		} else {
 			c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
+			clear(c.clearFrom)
 		}
 	}
 }
@@ -111,32 +125,145 @@ func (c *Checker) Run(ctx context.Context) error {
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
+	c.trackAlarms()
 	indexes := c.indexes
-	responses := c.requestHashes(ctx, members, indexes)
-	c.indexes = nextIndexes(responses)
+	responses := requestHashes(ctx, c.cfg.Cluster, members, indexes)
+	c.indexes = indexesUpTo(majorityApplied(members, responses))
 	if len(members) < 2 {
 		return
 	}
 	noMajority := false
 	for _, index := range indexes {
-		result := Compare(members, hashesAt(responses, index))
-		if len(result.Groups) > 1 {
-			c.logDifference(index, &result)
+		result := c.compareAt(ctx, members, responses, index)
+		if result.NoMajority || len(result.Matching) > 0 { // the newest result decides
+			noMajority = result.NoMajority
 		}
-		noMajority = noMajority || result.NoMajority
-		c.updateAlarms(ctx, &result)
 	}
+	c.countNoMajority(ctx, noMajority)
+	if len(indexes) > 0 {
+		c.checkSlowMember(ctx, members, responses, slices.Max(indexes))
+	}
+}
+
+// trackAlarms sets clearFrom for the alarms that it sees for the first time. An alarm does not contain the index of its
+// difference, and an earlier leader may have raised it. But the difference is older than the entry with the alarm.
+func (c *Checker) trackAlarms() {
+	alarms := c.cfg.Cluster.Alarms()
+	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
+	maps.DeleteFunc(c.clearFrom, func(a kv.Alarm, _ kv.Index) bool { return !slices.Contains(alarms, a) })
+	for _, a := range alarms {
+		if _, known := c.clearFrom[a]; !known {
+			c.clearFrom[a] = applied
+		}
+	}
+}
+
+func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
 		c.noMajority = 0
 		return
 	}
 	c.noMajority++
 	if c.noMajority >= maxNoMajority {
-		c.setAlarm(ctx, NoMajorityAlarm(), true)
+		c.raiseAlarm(ctx, NoMajorityAlarm())
 	}
 }
 
-func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexes []kv.Index) map[kv.MemberID]Hashes {
+// checkSlowMember compares the members at the index of one member that has not applied the index compared. Such members
+// take turns, so that a round needs a fixed number of requests.
+func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
+	var slow []kv.MemberID
+	var responding []kv.Member
+	for _, m := range members {
+		h, responds := responses[m.ID]
+		if !responds || h.LastApplied == 0 {
+			continue
+		}
+		responding = append(responding, m)
+		if h.LastApplied < compared {
+			slow = append(slow, m.ID)
+		}
+	}
+	if len(slow) == 0 {
+		return
+	}
+	slices.Sort(slow)
+	next, _ := slices.BinarySearch(slow, c.lastSlow+1)
+	c.lastSlow = slow[next%len(slow)]
+	indexes := indexesUpTo(responses[c.lastSlow].LastApplied)
+	older := requestHashes(ctx, c.cfg.Cluster, responding, indexes)
+	for _, index := range indexes {
+		c.compareAt(ctx, members, older, index)
+	}
+}
+
+// compareAt compares the hashes at one index, and raises and clears the alarms that follow from the result.
+func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, index kv.Index) Comparison {
+	result := Compare(members, hashesAt(responses, index))
+	if len(result.Groups) > 1 {
+		c.logDifference(index, &result)
+	}
+	for _, m := range members {
+		if slices.Contains(result.Differing, m.ID) {
+			c.quarantine(ctx, m, index)
+		}
+	}
+	allRaised := true
+	for _, id := range result.Differing {
+		c.raiseAlarm(ctx, MismatchAlarm(id))
+		allRaised = allRaised && slices.Contains(c.cfg.Cluster.Alarms(), MismatchAlarm(id))
+	}
+	for _, id := range result.Matching {
+		c.clearAlarm(ctx, MismatchAlarm(id), index)
+	}
+	if len(result.Matching) > 0 && allRaised { // last, so that no differing member serves requests
+		c.clearAlarm(ctx, NoMajorityAlarm(), index)
+	}
+	return result
+}
+
+func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	c.cfg.Cluster.Quarantine(ctx, m, index)
+}
+
+// raiseAlarm raises an alarm, or confirms it. The next round sets its clearFrom again.
+func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
+	delete(c.clearFrom, a)
+	c.setAlarm(ctx, a, true)
+}
+
+// clearAlarm clears an alarm after a match at the given index, unless the match may be older than the difference.
+func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
+	from, known := c.clearFrom[a]
+	if known && matched >= from {
+		c.setAlarm(ctx, a, false)
+	}
+}
+
+// AwaitMatch compares the state of this member, which has the ID self, with that of the voters, at most interval apart. It
+// returns true after a match with their majority at or after the index that from returns, and false when ctx ends.
+func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
+	var indexes []kv.Index
+	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
+		members := slices.DeleteFunc(slices.Clone(cluster.Members()), func(m kv.Member) bool { return m.Learner && m.ID != self })
+		responses := requestHashes(ctx, cluster, members, indexes)
+		for _, index := range indexes {
+			if index >= from() && slices.Contains(Compare(members, hashesAt(responses, index)).Matching, self) {
+				return true
+			}
+		}
+		indexes = indexesUpTo(min(responses[self].LastApplied, majorityApplied(members, responses)))
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(pause):
+		}
+	}
+}
+
+func requestHashes(ctx context.Context, cluster Cluster, members []kv.Member, indexes []kv.Index) map[kv.MemberID]Hashes {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -144,7 +271,7 @@ func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexe
 	responses := map[kv.MemberID]Hashes{}
 	for _, member := range members {
 		requests.Go(func() {
-			if h, err := c.cfg.Cluster.Hashes(ctx, member, indexes); err == nil {
+			if h, err := cluster.Hashes(ctx, member, indexes); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses[member.ID] = h
@@ -155,17 +282,32 @@ func (c *Checker) requestHashes(ctx context.Context, members []kv.Member, indexe
 	return responses
 }
 
-// nextIndexes returns the log indexes at which to request the state hashes next. One of them is the
-// newest index that all responding members have applied. Members may soon discard the hash at that
-// index. Therefore the result also contains the previous multiple of HashInterval, because members
-// retain the hashes at these multiples longer.
-func nextIndexes(responses map[kv.MemberID]Hashes) []kv.Index {
-	last := kv.Index(0)
-	for _, h := range responses {
-		if h.LastApplied > 0 && (last == 0 || h.LastApplied < last) {
-			last = h.LastApplied
+// majorityApplied returns the newest index that a majority of the voters has applied, so that a slow member does not stop
+// the comparison of the others. If fewer voters have responded, it returns the newest index that all of these have applied.
+func majorityApplied(members []kv.Member, responses map[kv.MemberID]Hashes) kv.Index {
+	var applied []kv.Index
+	voters := 0
+	for _, m := range members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		if last := responses[m.ID].LastApplied; last > 0 {
+			applied = append(applied, last)
 		}
 	}
+	if len(applied) == 0 {
+		return 0
+	}
+	slices.Sort(applied)
+	majority := voters/2 + 1
+	return applied[max(0, len(applied)-majority)]
+}
+
+// indexesUpTo returns the log indexes at which to compare members that have applied the index last, in ascending order.
+// Members may soon discard the hash at last. Therefore the result also contains the previous multiple of HashInterval,
+// because members retain the hashes at these multiples longer.
+func indexesUpTo(last kv.Index) []kv.Index {
 	retained := last / HashInterval * HashInterval
 	switch {
 	case last == 0:
@@ -184,18 +326,6 @@ func hashesAt(responses map[kv.MemberID]Hashes, index kv.Index) map[kv.MemberID]
 		}
 	}
 	return hashes
-}
-
-func (c *Checker) updateAlarms(ctx context.Context, result *Comparison) {
-	for _, id := range result.Differing {
-		c.setAlarm(ctx, kv.Alarm{Member: id, Type: kv.AlarmDataMismatch}, true)
-	}
-	for _, id := range result.Matching {
-		c.setAlarm(ctx, kv.Alarm{Member: id, Type: kv.AlarmDataMismatch}, false)
-	}
-	if len(result.Matching) > 0 { // last, so that no differing member serves requests
-		c.setAlarm(ctx, NoMajorityAlarm(), false)
-	}
 }
 
 func (c *Checker) clearStaleAlarms(ctx context.Context, members []kv.Member) {

@@ -1,6 +1,7 @@
 package consistency
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -59,10 +60,13 @@ func TestCompare(t *testing.T) {
 }
 
 func TestNextIndexes(t *testing.T) {
+	members := []kv.Member{voter(1), voter(2), voter(3), learner(4)}
 	for _, test := range []struct{ lastApplied, want []kv.Index }{
 		{nil, nil},
 		{[]kv.Index{12}, []kv.Index{12}},
-		{[]kv.Index{700, 600, 900}, []kv.Index{512, 600}},
+		{[]kv.Index{700, 600, 900}, []kv.Index{512, 700}},
+		{[]kv.Index{700, 700, 700, 5}, []kv.Index{512, 700}},
+		{[]kv.Index{700, 5, 5, 700}, []kv.Index{5}},
 		{[]kv.Index{512, 600}, []kv.Index{512}},
 		{[]kv.Index{0, 600}, []kv.Index{512, 600}}, // the first member has no state yet
 	} {
@@ -70,22 +74,38 @@ func TestNextIndexes(t *testing.T) {
 		for i, index := range test.lastApplied {
 			responses[kv.MemberID(i+1)] = Hashes{LastApplied: index}
 		}
-		if got := nextIndexes(responses); !slices.Equal(got, test.want) {
+		if got := indexesUpTo(majorityApplied(members, responses)); !slices.Equal(got, test.want) {
 			t.Errorf("last applied %v: next indexes are %v, want %v", test.lastApplied, got, test.want)
 		}
 	}
 }
 
-// fakeCluster is a Cluster. A member has the same hash at all indexes. A member without
-// a hash does not respond.
+// fakeCluster is a Cluster, as member 1 sees it. A member without a hash does not respond.
 type fakeCluster struct {
 	members []kv.Member
 
 	mu       sync.Mutex
 	isLeader bool
 	hashes   map[kv.MemberID]uint64
-	alarms   []kv.Alarm
-	alarmErr error // result of SetAlarm
+	// equalBefore is the first index at which the members have the hashes above. Before it, all have the hash 0.
+	equalBefore kv.Index
+	behind      map[kv.MemberID]kv.Index // the other members have applied fakeLastApplied
+	alarms      []kv.Alarm
+	alarmErr    error // result of SetAlarm
+	cleared     []kv.Alarm
+	quarantined []kv.MemberID
+}
+
+const fakeLastApplied = 1000
+
+func (c *fakeCluster) LastApplied() kv.Index { return fakeLastApplied }
+
+func (c *fakeCluster) Quarantine(_ context.Context, m kv.Member, _ kv.Index) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !slices.Contains(c.quarantined, m.ID) {
+		c.quarantined = append(c.quarantined, m.ID)
+	}
 }
 
 func (c *fakeCluster) Members() []kv.Member { return c.members }
@@ -109,9 +129,15 @@ func (c *fakeCluster) Hashes(_ context.Context, m kv.Member, at []kv.Index) (Has
 	if !ok {
 		return Hashes{}, errors.New("no response")
 	}
-	h := Hashes{Member: m.ID, LastApplied: 1000, At: map[kv.Index]uint64{}}
+	h := Hashes{Member: m.ID, LastApplied: cmp.Or(c.behind[m.ID], fakeLastApplied), At: map[kv.Index]uint64{}}
 	for _, i := range at {
-		h.At[i] = hash
+		switch {
+		case i > h.LastApplied:
+		case i < c.equalBefore:
+			h.At[i] = 0
+		default:
+			h.At[i] = hash
+		}
 	}
 	return h, nil
 }
@@ -130,6 +156,7 @@ func (c *fakeCluster) SetAlarm(_ context.Context, a kv.Alarm, raised bool) (bool
 		c.alarms = append(c.alarms, a)
 	} else {
 		c.alarms = slices.Delete(c.alarms, i, i+1)
+		c.cleared = append(c.cleared, a)
 	}
 	return true, nil
 }
@@ -177,4 +204,76 @@ func TestChecker(t *testing.T) {
 			t.Errorf("Run: %v", err)
 		}
 	})
+}
+
+// TestAlarmsOfNewLeader runs a new Checker. The members are equal before index 900.
+func TestAlarmsOfNewLeader(t *testing.T) {
+	type hashes = map[kv.MemberID]uint64
+	type behind = map[kv.MemberID]kv.Index
+	thirdDiffers := hashes{1: 7, 2: 7, 3: 8, 4: 7, 5: 7}
+	third := []kv.Alarm{MismatchAlarm(3)}
+	for name, test := range map[string]struct {
+		hashes       hashes
+		behind       behind
+		before, want []kv.Alarm
+	}{
+		"the member still differs":        {thirdDiffers, nil, third, third},
+		"the member is before its fault":  {thirdDiffers, behind{3: 800}, third, third},
+		"a majority is before the fault":  {thirdDiffers, behind{2: 800, 4: 800, 5: 800}, third, third},
+		"another member is slow":          {thirdDiffers, behind{5: 800}, nil, third},
+		"a slow member differs":           {thirdDiffers, behind{3: 950}, nil, third},
+		"one of two slow members differs": {thirdDiffers, behind{2: 800, 3: 950}, nil, third},
+		"there is still no majority":      {hashes{1: 7, 2: 7, 3: 8, 4: 8}, nil, []kv.Alarm{NoMajorityAlarm()}, []kv.Alarm{NoMajorityAlarm()}},
+	} {
+		c := &fakeCluster{
+			members: []kv.Member{voter(1), voter(2), voter(3), voter(4), voter(5)},
+			hashes:  test.hashes, behind: test.behind, equalBefore: 900, alarms: slices.Clone(test.before),
+		}
+		checker := New(Config{Cluster: c})
+		for range 5 {
+			checker.check(t.Context())
+		}
+		if !slices.Equal(c.alarms, test.want) || len(c.cleared) > 0 {
+			t.Errorf("%s: alarms are %v after %v were cleared, want %v and none cleared", name, c.alarms, c.cleared, test.want)
+		}
+	}
+}
+
+func TestQuarantineNeedsNoCommit(t *testing.T) {
+	c := &fakeCluster{
+		members: []kv.Member{voter(1), voter(2), voter(3)}, hashes: map[kv.MemberID]uint64{1: 8, 2: 7, 3: 7}, alarmErr: kv.ErrNotLeader,
+	}
+	checker := New(Config{Cluster: c})
+	checker.check(t.Context())
+	checker.check(t.Context())
+	if !slices.Equal(c.quarantined, []kv.MemberID{1}) {
+		t.Errorf("quarantined members are %v, want the leader", c.quarantined)
+	}
+}
+
+func TestAwaitMatch(t *testing.T) {
+	type hashes = map[kv.MemberID]uint64
+	for name, test := range map[string]struct {
+		hashes  hashes
+		applied kv.Index
+		want    bool
+	}{
+		"equal":                 {hashes{1: 7, 2: 7}, 1000, true},
+		"equal and slow":        {hashes{1: 7, 2: 7, 3: 7}, 900, true},
+		"before the difference": {hashes{1: 7, 2: 7, 3: 7}, 899, false},
+		"different":             {hashes{1: 8, 2: 7, 3: 7}, 1000, false},
+		"alone":                 {hashes{1: 7}, 1000, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &fakeCluster{
+				members: []kv.Member{voter(1), voter(2), voter(3)},
+				hashes:  test.hashes, equalBefore: 900, behind: map[kv.MemberID]kv.Index{1: test.applied},
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if got := AwaitMatch(ctx, c, 1, func() kv.Index { return 900 }, time.Second); got != test.want {
+				t.Errorf("%s: got %v, want %v", name, got, test.want)
+			}
+		})
+	}
 }
