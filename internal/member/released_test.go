@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/poll"
@@ -197,6 +201,80 @@ func TestOpenDataAfterRotation(t *testing.T) {
 			}
 			poll.Until(t, "a deadline at level 4", func() bool { return n.levelAdmin().RaiseLevel(t.Context(), 4) == nil && dated() })
 		}
+	}
+}
+
+// TestOpenDirectoryWithAllSections opens a directory and a backup of version 0.4.0. They have data in each section of the
+// state format 8, except for unfinished uploads. The key b is newer than the backup.
+func TestOpenDirectoryWithAllSections(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	extract(t, filepath.Join("testdata", "bdbc6257.tar.gz"), dir)
+	checkAllSections(t, filepath.Join(dir, "d", "snap"))
+	data, err := os.ReadFile(filepath.Join(dir, "file.backup"))
+	checkErr(t, "read the backup", err, nil)
+	_, err = backup.Restore(filepath.Join(dir, "restored"), bytes.NewReader(data), backup.Plan{})
+	checkErr(t, "restore", err, nil)
+	withPeers := func(c *Config) {
+		addr := loopback.For(t)
+		c.Name, c.PeerAddr, c.Peers = "n1", addr, map[string]string{"n1": addr}
+	}
+	checkValue(t, open(t, filepath.Join(dir, "restored"), withPeers), "app/port", "80")
+
+	n := open(t, filepath.Join(dir, "d"), withPeers)
+	checkValue(t, n, "b", "2")
+	page := historyOf(t.Context(), t, n, kv.HistoryQuery{})
+	if !slices.ContainsFunc(page.Records, func(r kv.HistoryRecord) bool { return r.Author.Message == "first port" }) || len(page.Gaps) > 0 {
+		t.Errorf("the history has the gaps %v and the records %+v, want the message of a put", page.Gaps, page.Records)
+	}
+	poll.Until(t, "the events of the released version are loaded", func() bool {
+		d, _ := n.doctor.Diagnose(t.Context(), kv.DiagnosisRequest{Since: math.MaxInt64})
+		return slices.ContainsFunc(d.Events, func(e kv.ClusterEvent) bool { return strings.HasPrefix(e.Text, "cluster formed") })
+	})
+}
+
+// checkAllSections checks the newest snapshot in dir without a member, in which credentials would expire. For a
+// rollback, this version must also write the same bytes.
+func checkAllSections(t *testing.T, dir string) {
+	t.Helper()
+	store, err := snapshot.Open(vfs.OS(), dir, snapshot.Options{})
+	checkErr(t, "open the snapshots", err, nil)
+	r, err := store.Open(store.List()[0].Index)
+	checkErr(t, "open the snapshot", err, nil)
+	stored, err := io.ReadAll(r)
+	checkErr(t, "read", errors.Join(err, r.Close()), nil)
+	m := machine.New(machine.Options{})
+	defer m.Close()
+	checkErr(t, "restore", m.Restore(bytes.NewReader(stored)), nil)
+
+	tables := m.AuthTables()
+	ci := tables.AccessTokens()[slices.IndexFunc(tables.AccessTokens(), func(a kv.AccessToken) bool { return a.Name == "ci" })]
+	for section, found := range map[string]bool{
+		"version":     bytes.HasPrefix(stored, []byte("CONCORDM\x08")),
+		"config":      m.ClusterLevel() == 4 && len(m.Members()) == 1,
+		"history":     m.RevisionAt(m.Status().Time) > 1,
+		"leases":      m.LeaseStats().Live == 1,
+		"auth":        slices.Contains(tables.Users(), "alice"),
+		"callers":     m.Settings().ProtectLeases && ci.Limits == kv.TokenLimits{Rate: 10, Watches: 20, Leases: 30},
+		"journal":     m.History().Enabled,
+		"backups":     m.BackupSchedule().KeepDaily == 9,
+		"quotas":      len(m.Quotas()) == 1,
+		"schemas":     m.Schemas().Get("app/") != nil,
+		"ended":       tables.Deadline(ci.ID.Mark()) != 0 && len(m.RetiredKeys()) == 2,
+		"credentials": len(tables.ExpiredTokens()) == 1,
+		"secret keys": slices.Equal(m.SecretKeys().Prefixes, []string{"app/secret/"}),
+		"trust":       len(tables.Issuers()) == 1 && len(tables.Rules()) == 1,
+	} {
+		if !found {
+			t.Errorf("the section %q lacks its data", section)
+		}
+	}
+	write, release := m.Snapshot()
+	defer release()
+	var written bytes.Buffer
+	checkErr(t, "write", write(&written), nil)
+	if !bytes.Equal(written.Bytes(), stored) {
+		t.Errorf("this version writes the state as\n%q, want\n%q", written.Bytes(), stored)
 	}
 }
 

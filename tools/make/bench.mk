@@ -25,7 +25,7 @@ bench-client: build ## compare Concord's Go client on Concord with etcd's client
 	done; done
 
 # The last release. Further commits can follow after commas.
-RELEASES ?= 44bcdec4
+RELEASES ?= bdbc6257
 bench-release: NETWORK = -rounds 7
 bench-release: ## compare the working tree with RELEASES (the last release) and with etcd, using etcd's benchmark tool (downloads etcd)
 	go build -ldflags='-s -w' -o bin/concord-stripped ./cmd/concord

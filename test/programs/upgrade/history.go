@@ -46,13 +46,21 @@ func (t *upgradeTest) keepHistory(ctx context.Context) error {
 	if _, err := t.concord(ctx, "", "put before 1 -m released"); err != nil {
 		return err
 	}
-	if err := errors.Join(t.replace(ctx, t.Program, t.members...), t.checkStatus(ctx, "all members run the new program")); err != nil {
+	upgrade := t.replaceAll
+	if t.isLast {
+		upgrade = t.roundTrip
+	}
+	if err := upgrade(ctx); err != nil {
 		return err
 	}
 	if out, err := t.concord(ctx, "", "history before"); !strings.Contains(out, "released") {
 		return fmt.Errorf("history of a key from before the upgrade: got %q, %v; want its message", out, err)
 	}
 	return t.compareHistories(ctx)
+}
+
+func (t *upgradeTest) replaceAll(ctx context.Context) error {
+	return errors.Join(t.replace(ctx, t.Program, t.members...), t.checkStatus(ctx, "all members run the new program"))
 }
 
 func (t *upgradeTest) compareHistories(ctx context.Context) error {

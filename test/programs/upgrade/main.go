@@ -6,6 +6,7 @@
 // the released version during the upgrade, and also afterwards if the status reports that this is possible.
 // No write may fail, and each member must return every write. A second test enables history after the
 // upgrade. A third test forms a new cluster from members of both versions, and a fourth opens backups and profiles.
+// For the last release, the second test upgrades, returns and upgrades again instead, with clean stops and kills.
 //
 //	go -C test/programs run ./upgrade
 package main
@@ -36,6 +37,7 @@ type upgradeTest struct {
 	cluster.Workspace // contains the new program
 	released          string
 	hasHistory        bool   // the released program has feature level 2
+	isLast            bool   // the released program is lastRelease
 	name              string // of the current cluster
 	members           []*cluster.Member
 	peerAddrs         []string // of the first three members
@@ -81,6 +83,7 @@ func (t *upgradeTest) run(ctx context.Context, release string) error {
 		if err != nil {
 			return err
 		}
+		one.isLast = commit == lastRelease
 		one.hasHistory = strings.Contains(string(surface), "\ncommand concord undo\n")
 		if err := one.test(ctx); err != nil {
 			return fmt.Errorf("%w (data and logs are in %s)", err, one.Dir)
@@ -142,7 +145,11 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 	if err := t.checkStatus(ctx, "formed the cluster "+name); err != nil {
 		return err
 	}
-	w, err := startWriter(ctx, t.members)
+	var pause time.Duration
+	if t.isLast && name == "history" {
+		pause = roundTripPause
+	}
+	w, err := startWriter(ctx, t.members, pause)
 	if err != nil {
 		return err
 	}
@@ -154,6 +161,8 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 	return w.check(ctx, t.members)
 }
 
+func (t *upgradeTest) dataDir(member string) string { return filepath.Join(t.Dir, t.name+"-"+member) }
+
 // addMember starts a new member.
 func (t *upgradeTest) addMember(program, peerAddr string) error {
 	clientAddr, release, err := loopback.Reserve()
@@ -162,7 +171,7 @@ func (t *upgradeTest) addMember(program, peerAddr string) error {
 	}
 	defer release() // the member uses the TCP port from now on
 	name := fmt.Sprintf("n%d", len(t.members)+1)
-	dir := filepath.Join(t.Dir, t.name+"-"+name)
+	dir := t.dataDir(name)
 	m := &cluster.Member{Name: name, ClientAddr: clientAddr, Program: program, LogFile: dir + ".log", Args: []string{
 		"serve", "--cluster", t.name, "--secret-file", filepath.Join(t.Dir, "secret"), "--name", name, "--data-dir", dir,
 		"--client-addr", clientAddr, "--peer-addr", peerAddr, "--gossip-addr", "127.0.0.1:0", "--no-multicast",

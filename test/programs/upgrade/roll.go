@@ -89,11 +89,9 @@ func (t *upgradeTest) replace(ctx context.Context, program string, members ...*c
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then
-// checks that this field is false while m is stopped, unless m has handed over its vote.
-func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
-	start := time.Now()
-	err = cluster.Retry(ctx, timeout, func(ctx context.Context) error {
+// awaitAdvice waits until the field can_replace in the cluster status is true.
+func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error {
+	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		a, err := t.advice(ctx)
 		if err == nil && !a.CanReplace {
 			return errors.New(a.Reason)
@@ -101,7 +99,17 @@ func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (w
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("wait until %s can be replaced: %w", m.Name, err)
+		return fmt.Errorf("wait until %s can be replaced: %w", m.Name, err)
+	}
+	return nil
+}
+
+// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then
+// checks that this field is false while m is stopped, unless m has handed over its vote.
+func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
+	start := time.Now()
+	if err := t.awaitAdvice(ctx, m); err != nil {
+		return 0, err
 	}
 	waited = time.Since(start)
 	if err := m.Terminate(); err != nil {
@@ -197,7 +205,7 @@ func (t *upgradeTest) writeAllFormats(ctx context.Context) error {
 // snapshots returns the names of the snapshot files of each member.
 func (t *upgradeTest) snapshots() (files []string) {
 	for _, m := range t.members {
-		names, _ := filepath.Glob(filepath.Join(t.Dir, t.name+"-"+m.Name, "snap", "*.snap")) // the pattern is valid
+		names, _ := filepath.Glob(filepath.Join(t.dataDir(m.Name), "snap", "*.snap")) // the pattern is valid
 		files = append(files, strings.Join(names, " "))
 	}
 	return files

@@ -25,7 +25,7 @@ type writer struct {
 	longest time.Duration // of the acknowledged writes
 }
 
-func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error) {
+func startWriter(ctx context.Context, members []*cluster.Member, pause time.Duration) (*writer, error) {
 	var endpoints []string
 	for _, m := range members {
 		endpoints = append(endpoints, m.ClientAddr)
@@ -38,7 +38,7 @@ func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error
 	w := &writer{}
 	var running sync.WaitGroup
 	for range writers {
-		running.Go(func() { w.write(ctx, c) })
+		running.Go(func() { w.write(ctx, c, pause) })
 	}
 	w.stop = sync.OnceFunc(func() {
 		cancel()
@@ -48,8 +48,8 @@ func startWriter(ctx context.Context, members []*cluster.Member) (*writer, error
 	return w, nil
 }
 
-func (w *writer) write(ctx context.Context, c *client.Client) {
-	for ctx.Err() == nil {
+func (w *writer) write(ctx context.Context, c *client.Client, pause time.Duration) {
+	for cluster.Pause(ctx, pause) == nil {
 		start := time.Now()
 		err := w.writes.Put(ctx, c)
 		w.mu.Lock()

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"time"
+
+	"github.com/concord-kv/concord/test/harness/cluster"
+)
+
+// lastRelease is the commit of the newest released version.
+const lastRelease = "bdbc6257"
+
+// roundTripPause separates the writes of each writer. Otherwise the history grows too long for a comparison on a busy machine.
+const roundTripPause = 40 * time.Millisecond
+
+// damageLine matches a line of a log in which a member reports damaged, lost or different data.
+var damageLine = regexp.MustCompile(`(?m)^.*level=(WARN|ERROR).*(damaged|were lost|lost entries|data mismatch|renam).*$`)
+
+// roundTrip upgrades three members, returns to the released version, and upgrades them again. In each direction, some
+// members stop cleanly and some are killed. Neither version may take the files of the other for damage.
+func (t *upgradeTest) roundTrip(ctx context.Context) error {
+	ids, err := t.memberIDs(ctx)
+	if err != nil {
+		return err
+	}
+	kill := false
+	for _, program := range []string{t.Program, t.released, t.Program} {
+		for _, m := range t.members {
+			if err := t.checkAndReplace(ctx, m, program, kill); err != nil {
+				return err
+			}
+			kill = !kill
+		}
+		if err := t.checkStatus(ctx, "all members run "+filepath.Base(program)); err != nil {
+			return err
+		}
+		if err := t.checkUndamaged(ctx, ids); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkAndReplace ends a member, lets both versions check its data directory, and starts it with program.
+func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, program string, kill bool) error {
+	if err := t.awaitAdvice(ctx, m); err != nil {
+		return err
+	}
+	if kill {
+		m.Kill()
+	} else if err := m.Terminate(); err != nil {
+		return err
+	}
+	for _, checker := range []string{t.Program, t.released} {
+		if out, err := exec.CommandContext(ctx, checker, "check", t.dataDir(m.Name)).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s check, after %s has run %s (killed: %v): %w:\n%s",
+				filepath.Base(checker), m.Name, filepath.Base(m.Program), kill, err, out)
+		}
+	}
+	m.Program = program
+	return m.Start()
+}
+
+// checkUndamaged returns an error if a member has another ID than in ids, has renamed its data, or has reported damage.
+func (t *upgradeTest) checkUndamaged(ctx context.Context, ids map[string]string) error {
+	now, err := t.memberIDs(ctx)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(now, ids) {
+		return fmt.Errorf("the members are %v, want %v", now, ids)
+	}
+	for _, m := range t.members {
+		dir := t.dataDir(m.Name)
+		for _, pattern := range []string{dir + ".aside*", filepath.Join(dir, "aside*")} {
+			if renamed, _ := filepath.Glob(pattern); len(renamed) > 0 { // the pattern is valid
+				return fmt.Errorf("%s has renamed its data to %s", m.Name, renamed[0])
+			}
+		}
+		log, err := os.ReadFile(m.LogFile)
+		if err != nil {
+			return err
+		}
+		if line := damageLine.Find(log); line != nil {
+			return fmt.Errorf("%s has reported damage: %s", m.Name, line)
+		}
+	}
+	return nil
+}
+
+// memberIDs returns the IDs of the members by name.
+func (t *upgradeTest) memberIDs(ctx context.Context) (map[string]string, error) {
+	out, err := t.concord(ctx, "", "cluster status -o json")
+	if err != nil {
+		return nil, err
+	}
+	var status struct{ Members []struct{ Name, ID string } }
+	if err := json.Unmarshal([]byte(out), &status); err != nil {
+		return nil, err
+	}
+	ids := map[string]string{}
+	for _, m := range status.Members {
+		if m.ID == "" || ids[m.Name] != "" {
+			return nil, fmt.Errorf("the status has not exactly one ID for %s:\n%s", m.Name, out)
+		}
+		ids[m.Name] = m.ID
+	}
+	return ids, nil
+}
