@@ -47,7 +47,7 @@ func (m *accessModel) check(err error) {
 	}
 }
 
-func (m *accessModel) startMember() {
+func (m *accessModel) start() {
 	m.n = startAt(m.T, m.dir, m.now.Load)
 	m.n.put(m.T, "k", "waits for the replay", 0)
 }
