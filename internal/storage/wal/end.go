@@ -18,22 +18,19 @@ const (
 )
 
 // endRecord is a lower bound for the end of a log. It describes a write that was durable before the record was written.
+// The fields are stored in this order.
 type endRecord struct {
-	log     uint64 // log ID
-	seq     uint64 // write number; 0 for a log without writes
-	segment uint64 // number of the segment that contains the write
-	size    uint64 // durable size of that segment in bytes
+	Log     uint64 // log ID
+	Seq     uint64 // write number; 0 for a log without writes
+	Segment uint64 // number of the segment that contains the write
+	Size    int64  // durable size of that segment in bytes
 }
 
 func (r endRecord) encode() []byte {
 	sector := make([]byte, sectorSize)
 	copy(sector, endMagic)
-	le := binary.LittleEndian
-	le.PutUint32(sector[12:], version)
-	le.PutUint64(sector[16:], r.log)
-	le.PutUint64(sector[24:], r.seq)
-	le.PutUint64(sector[32:], r.segment)
-	le.PutUint64(sector[40:], r.size)
+	binary.LittleEndian.PutUint32(sector[12:], version)
+	_, _ = binary.Encode(sector[16:], binary.LittleEndian, r) // fails only if the buffer is too small
 	sealSector(sector, sectorPlace{}, sectorHeader)
 	return sector
 }
@@ -59,9 +56,9 @@ func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	if !known || !sectorValid(sector, sectorPlace{}) {
 		return nil, nil
 	}
-	return &endRecord{
-		log: le.Uint64(sector[16:]), seq: le.Uint64(sector[24:]), segment: le.Uint64(sector[32:]), size: le.Uint64(sector[40:]),
-	}, nil
+	record := new(endRecord)
+	_, err = binary.Decode(sector[16:], le, record)
+	return record, err
 }
 
 // Exists reports whether dir contains a segment or the record of the end of a log. It is true from the moment at which
@@ -90,19 +87,19 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	if record == nil {
 		return nil
 	}
-	if record.log != f.segments[0].header.log {
+	if record.Log != f.segments[0].header.log {
 		return &CorruptError{File: filepath.Join(f.dir, endName), Reason: "the file belongs to a different log than the segments"}
 	}
-	i := slices.IndexFunc(f.segments, func(seg *segment) bool { return seg.header.number == record.segment })
-	if i >= 0 && uint64(f.segments[i].size) < record.size {
-		return f.segments[i].shortened(fmt.Sprintf("it had %d bytes", record.size))
+	i := slices.IndexFunc(f.segments, func(seg *segment) bool { return seg.header.number == record.Segment })
+	if i >= 0 && f.segments[i].size < record.Size {
+		return f.segments[i].shortened(fmt.Sprintf("it had %d bytes", record.Size))
 	}
-	if f.seq >= record.seq {
+	if f.seq >= record.Seq {
 		return nil
 	}
-	missing := fmt.Sprintf("the log ends with write %d, but write %d was stored", f.seq, record.seq)
+	missing := fmt.Sprintf("the log ends with write %d, but write %d was stored", f.seq, record.Seq)
 	if i < 0 {
-		return &CorruptError{File: segmentPath(f.dir, record.segment), Reason: "the segment is lost: " + missing}
+		return &CorruptError{File: segmentPath(f.dir, record.Segment), Reason: "the segment is lost: " + missing}
 	}
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
@@ -140,9 +137,9 @@ func (s *segment) shortened(evidence string) error {
 
 // endAt returns the record for write seq, which must be durable in seg.
 func endAt(seg *segment, seq uint64) endRecord {
-	r := endRecord{log: seg.header.log, seq: seq, segment: seg.header.number}
+	r := endRecord{Log: seg.header.log, Seq: seq, Segment: seg.header.number}
 	if seq > 0 { // only the sync of a write makes the size of a grown segment durable
-		r.size = uint64(seg.size)
+		r.Size = seg.size
 	}
 	return r
 }

@@ -282,7 +282,7 @@ func (l *Log) commitWrite() error {
 	l.baseMoved = false
 	l.end = endAt(e.segment, e.seq)
 	// Without a record of the new segment, its deletion would look like a log that ends in the previous one.
-	segmentRecorded := l.recorded.segment == l.end.segment && l.recorded.size == l.end.size
+	segmentRecorded := l.recorded.Segment == l.end.Segment && l.recorded.Size == l.end.Size
 	if !segmentRecorded {
 		if err := l.recordEnd(); err != nil {
 			return l.fail(err)
