@@ -20,6 +20,8 @@ type ClusterAdmin interface {
 	// Leave removes this member from the cluster and stops it. It first hands its vote to a learner,
 	// and transfers the leadership. It repeats temporary failures until ctx ends; without a deadline, for 30
 	// election timeouts. It returns an error if the other members would lose their majority, see [Overview.MayRemove].
+	// It succeeds when a majority of the remaining voters has stored the removal. After an error that matches
+	// [ErrUnavailable], they may still need the vote of this member: keep it open, or open it again.
 	Leave(ctx context.Context) error
 }
 

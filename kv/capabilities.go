@@ -96,6 +96,9 @@ type Capabilities struct {
 	// DemoteMember takes the vote of a member until [Cluster.PromoteMember] is called for it. It needs
 	// feature level 3, and fails if the other voters would have no majority.
 	DemoteMember func(ctx context.Context, id MemberID) error
+	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes that this member has
+	// applied. If that takes too long, it returns an error that matches [ErrUnavailable].
+	AwaitMemberChanges func(context.Context) error
 	// RotateKeys makes one step of the replacement of the keys. The caller needs the role root.
 	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }

@@ -18,7 +18,7 @@ func (n *Node) Capabilities() kv.Capabilities {
 		BackupScheduler: n.Backups, ReportSettings: n.ReportSettings,
 		CallerPermissions: n.CallerPermissions,
 		RevisionAt:        n.timeline.revisionAt, MemberLevel: n.machine.LowestMemberLevel, History: n.History(),
-		Level: n.levelAdmin(), DemoteMember: n.DemoteMember, RotateKeys: n.Keys.Rotate,
+		Level: n.levelAdmin(), DemoteMember: n.DemoteMember, AwaitMemberChanges: n.AwaitChanges, RotateKeys: n.Keys.Rotate,
 	}
 }
 

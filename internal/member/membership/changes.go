@@ -170,11 +170,11 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 	if !releasesMember || !isApplied {
 		return err
 	}
-	return cmp.Or(ms.awaitComplete(ctx), err)
+	return cmp.Or(ms.AwaitChanges(ctx), err)
 }
 
-// awaitComplete waits until the changes that this member has applied are complete.
-func (ms *Membership) awaitComplete(ctx context.Context) error {
+// AwaitChanges waits until the changes that this member has applied are complete.
+func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
 	if ms.host.Machine.Removed(ms.host.ID) { // it receives no more heartbeats

@@ -5,6 +5,7 @@ package adminapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -205,6 +206,10 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
+	// After an unknown outcome, a caller repeats the removal, and takes "not found" for permission to destroy the member.
+	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
+		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
+	}
 	if err != nil {
 		return wire.MemberChange{}, err
 	}

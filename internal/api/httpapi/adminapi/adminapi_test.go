@@ -3,6 +3,7 @@ package adminapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -157,6 +158,15 @@ func TestChanges(t *testing.T) {
 		w := request(t, f, "POST /v1/cluster/"+c.path, c.body)
 		if w.Code != c.status || strings.Join(f.done, ",") != c.done || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s %s: %d %s, did %q", c.path, c.body, w.Code, w.Body, f.done)
+		}
+	}
+}
+
+func TestRepeatedRemovalWaitsForCompletion(t *testing.T) {
+	for pending, want := range map[error]error{kv.ErrTimeout: kv.ErrUnavailable, nil: kv.ErrMemberNotFound} {
+		a := &api{cluster: new(fakeCluster), caps: kv.Capabilities{AwaitMemberChanges: func(context.Context) error { return pending }}}
+		if _, err := a.remove(t.Context(), &wire.MemberRef{Member: "gone"}); !errors.Is(err, want) {
+			t.Errorf("error %v, want %v", err, want)
 		}
 	}
 }
