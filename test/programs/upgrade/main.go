@@ -146,8 +146,8 @@ func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []s
 		return err
 	}
 	var pause time.Duration
-	if t.isLast && name == "history" {
-		pause = roundTripPause
+	if t.isLast {
+		pause = writePause
 	}
 	w, err := startWriter(ctx, t.members, pause)
 	if err != nil {

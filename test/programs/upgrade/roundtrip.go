@@ -17,8 +17,8 @@ import (
 // lastRelease is the commit of the newest released version.
 const lastRelease = "bdbc6257"
 
-// roundTripPause separates the writes of each writer. Otherwise the history grows too long for a comparison on a busy machine.
-const roundTripPause = 40 * time.Millisecond
+// writePause separates the writes of each writer for the last release. Without it, the longer test takes minutes on a busy machine.
+const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
 var damageLine = regexp.MustCompile(`(?m)^.*level=(WARN|ERROR).*(damaged|were lost|lost entries|data mismatch|renam).*$`)
