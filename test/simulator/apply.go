@@ -1,13 +1,14 @@
 package simulator
 
 import (
-	"errors"
 	"fmt"
+	"io"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // applyLoop simulates the goroutines of a replica that apply entries and write snapshots.
@@ -15,34 +16,45 @@ type applyLoop struct {
 	queue   []*replica.Task
 	busy    bool
 	applied uint64 // index of the last entry that was reported to the core as applied
+	// confIndex is the index of the entry or the snapshot that contains the current configuration.
+	confIndex uint64
 
 	// releaseSnapshot releases the view of the state that is being written to a snapshot.
 	releaseSnapshot func()
 }
 
-// restoreState restores the state machine from the newest usable snapshot and creates the replica core.
+type snapshotStore struct{ *snapshot.Store }
+
+func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
+
+// startLog records the write with which a starting member installs a received snapshot.
+type startLog struct {
+	*wal.Log
+	expected *expectedLog
+}
+
+func (l startLog) Append(batches ...wal.Batch) error {
+	for i := range batches {
+		l.expected.issued.write(&batches[i])
+	}
+	return l.Log.Append(batches...)
+}
+
+// restoreState restores the state machine from the disk and creates the replica core.
 func (p *process) restoreState() error {
-	var info replica.SnapshotInfo
-	for _, m := range p.snapshots.List() {
-		term, err := p.log.Term(m.Index)
-		if m.Index > p.log.LastIndex() || p.log.FirstIndex() > m.Index+1 || err != nil || term != m.Term {
-			continue
-		}
-		if err := p.restoreSnapshot(m.Index); err != nil {
-			var corrupt *snapshot.CorruptError
-			if errors.As(err, &corrupt) {
-				continue // an older snapshot and the log contain the same data
-			}
-			return err
-		}
-		info = p.snapshotInfo(m)
-		break
-	}
-	if info.Index == 0 && (p.log.LastIndex() > 0 || p.log.State().Commit > 0) {
-		return fmt.Errorf("no snapshot for the log, which has entries %d to %d", p.log.FirstIndex(), p.log.LastIndex())
-	}
 	member := p.member
-	p.startIndex, p.applyLoop.applied = info.Index, info.Index
+	info, err := replica.RestoreState(replica.Config{
+		ID: member.id, Cluster: clusterID, Machine: p.checkedMachine,
+		Log: startLog{p.log, &member.expectedLog}, Snapshots: snapshotStore{p.snapshots},
+	})
+	if err != nil {
+		return err
+	}
+	if err := p.checkJournal(info); err != nil {
+		return err
+	}
+	p.startIndex = info.Index
+	p.applyLoop.applied, p.applyLoop.confIndex = info.Index, info.Index
 	incarnation := member.sim.latencyRand.Uint64()
 	p.applier = replica.NewApplier(p.checkedMachine, member.id, incarnation, info)
 	core, err := replica.NewCore(replica.CoreConfig{
@@ -101,6 +113,7 @@ func (p *process) runTask(t *replica.Task) (replica.Applied, error) {
 		}
 		p.applier.Reset(t.Install)
 		p.member.expectedLog.conf = t.Install.ConfState
+		p.applyLoop.confIndex = t.Install.Index
 		return replica.Applied{Index: t.Install.Index}, nil
 	case t.TakeSnapshot != nil:
 		return replica.Applied{}, p.takeSnapshot(t)
@@ -109,6 +122,8 @@ func (p *process) runTask(t *replica.Task) (replica.Applied, error) {
 	if last := t.Entries[len(t.Entries)-1]; err == nil {
 		if done.ConfChanged {
 			p.member.trackConfChange(last)
+			p.applyLoop.confIndex = last.GetIndex()
+			p.noticeRemovals()
 			p.mayCrashSoon(p.member.sim.settings.crashes.appliedChange)
 		}
 	}

@@ -3,6 +3,7 @@ package simulator
 import (
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
@@ -19,6 +20,8 @@ type Bug struct {
 	Disk func(fs vfs.FS) vfs.FS
 	// BeforeStart is called before a member restarts.
 	BeforeStart func(m *member)
+	// StartFacts modifies the facts from which a member decides how it starts.
+	StartFacts func(f *start.Facts)
 	// Input is a function that modifies each input of the replica core. Output is a function that
 	// modifies each output of the core, after the simulator has checked this output.
 	Input  func(p *process, in *replica.Input)
@@ -35,6 +38,13 @@ func (b *Bug) splitAction(a *autopilot.Action) []*autopilot.Action {
 		return b.SplitAction(a)
 	}
 	return []*autopilot.Action{a}
+}
+
+func (b *Bug) decide(f start.Facts, o start.Options) start.Decision {
+	if b.StartFacts != nil {
+		b.StartFacts(&f)
+	}
+	return start.Decide(f, o)
 }
 
 // replicaBug selects bugs to inject into the simulated goroutines of replica.Replica.

@@ -15,8 +15,6 @@ import (
 type contactTimes struct {
 	received    map[uint64]int64
 	leaderSince int64
-	// knowsRemoval is set when the member has detected its removal from the cluster.
-	knowsRemoval bool
 }
 
 // recordContact records a message from a member.

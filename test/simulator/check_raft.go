@@ -33,6 +33,7 @@ func (m *member) checkOutput(out *replica.Output) {
 	if s.Commit > old.Commit || old.Term == 0 {
 		m.checkCommit(max(old.Commit, m.expectedLog.issued.first), s.Commit)
 	}
+	m.checkComplete(s.Complete)
 	m.expectedLog.outputConf = m.expectedLog.conf
 }
 
@@ -53,7 +54,7 @@ func (m *member) checkWrite(b *replica.Batch) {
 		}
 		before, known = e.Term, true
 		if raftpb.EntryType(e.Type) != raftpb.EntryNormal {
-			m.sim.raft.confChanges[entryID{e.Index, e.Term}] = true
+			m.sim.raft.confChanges[entryID{e.Index, e.Term}] = decodeConfChange(e.Index, e.Data)
 		}
 	}
 	logs.write(b)
@@ -66,7 +67,7 @@ func (m *member) checkStartCommit(commit uint64) {
 	log := &m.expectedLog.written
 	for index := commit + 1; index < log.end(); index++ {
 		term, _ := log.termAt(index)
-		if m.sim.raft.confChanges[entryID{index, term}] {
+		if m.sim.raft.confChanges[entryID{index, term}] != nil {
 			changes = append(changes, index)
 		}
 	}
@@ -133,17 +134,10 @@ func (m *member) checkCommit(from, to uint64) {
 
 // onMajority reports whether a majority of the voters has stored an entry.
 func (s *simulation) onMajority(voters []uint64, index, term uint64) bool {
-	have := 0
-	for _, id := range voters {
-		m := s.memberByID(id)
-		if m == nil {
-			continue
-		}
-		if got, ok := m.expectedLog.written.termAt(index); ok && got == term || !ok && index < m.expectedLog.written.first {
-			have++
-		}
-	}
-	return len(voters) == 0 || have > len(voters)/2
+	return s.isMajority(voters, func(m *member) bool {
+		got, ok := m.expectedLog.written.termAt(index)
+		return ok && got == term || !ok && index < m.expectedLog.written.first
+	})
 }
 
 func (s *simulation) memberByID(id uint64) *member {
@@ -154,12 +148,17 @@ func (s *simulation) memberByID(id uint64) *member {
 	return s.members[i]
 }
 
+func decodeConfChange(index uint64, data []byte) *raftpb.ConfChangeV2 {
+	change := &raftpb.ConfChangeV2{}
+	if err := proto.Unmarshal(data, change); err != nil {
+		violate("entry %d is not a valid configuration change: %v", index, err)
+	}
+	return change
+}
+
 // trackConfChange updates the expected configuration of a member that has applied the change e.
 func (m *member) trackConfChange(e *raftpb.Entry) {
-	cc := &raftpb.ConfChangeV2{}
-	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		violate("entry %d is not a valid configuration change: %v", e.GetIndex(), err)
-	}
+	cc := decodeConfChange(e.GetIndex(), e.GetData())
 	changer := confchange.Changer{Tracker: tracker.MakeProgressTracker(1, 0), LastIndex: 1}
 	cfg, progress, err := confchange.Restore(changer, m.expectedLog.conf)
 	if err == nil {
@@ -179,6 +178,7 @@ func (m *member) trackConfChange(e *raftpb.Entry) {
 	m.expectedLog.conf = changer.Tracker.ConfState()
 	if e.GetIndex() > m.sim.confIndex {
 		m.sim.conf, m.sim.confIndex = m.expectedLog.conf, e.GetIndex()
+		m.sim.activeConfs = append(m.sim.activeConfs, appliedConf{m.sim.confIndex, m.sim.conf})
 		m.sim.checkVoters(m.sim.conf)
 	}
 	m.sim.logf("%s has voters %x learners %x", m, m.expectedLog.conf.GetVoters(), m.expectedLog.conf.GetLearners())

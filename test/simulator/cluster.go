@@ -10,6 +10,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/kv"
 )
@@ -28,6 +29,7 @@ func (s *simulation) bootstrap() {
 		s.conf.Voters = append(s.conf.Voters, member.id)
 		members = append(members, memberRecord(member, false))
 	}
+	s.activeConfs = []appliedConf{{state: s.conf}}
 	m := machine.New(machine.Options{})
 	defer m.Close()
 	m.SetInitialLevel(s.settings.level)
@@ -51,6 +53,9 @@ func (s *simulation) addMember() *member {
 	m := &member{sim: s, number: len(s.members), id: s.latencyRand.Uint64()>>1 | 1, clockStart: s.latencyRand.Int64N(int64(time.Hour))}
 	m.clockRate = 1 + s.settings.clockSkew*(2*s.latencyRand.Float64()-1)
 	m.disk = newDisk(m)
+	if err := memberfile.Save(m.disk.fs, dataDir, memberfile.File{ID: m.id, JoinOnly: true}); err != nil {
+		panic(fmt.Sprintf("simulator: create a member: %v", err))
+	}
 	m.expectedLog.conf = &raftpb.ConfState{}
 	m.place = s.newPlace(m.number)
 	s.members = append(s.members, m)
@@ -64,7 +69,7 @@ func memberRecord(m *member, learner bool) kv.Member {
 	}
 }
 
-// writeInitialState writes the first snapshot and an empty log.
+// writeInitialState writes the first snapshot, an empty log and member.json.
 func (m *member) writeInitialState(initial *machine.Machine) error {
 	conf, err := proto.Marshal(m.sim.conf)
 	if err != nil {
@@ -80,7 +85,8 @@ func (m *member) writeInitialState(initial *machine.Machine) error {
 	defer release()
 	_, err = p.snapshots.Create(snapshot.Meta{Index: 1, Term: 1, ConfState: conf, Cluster: clusterID, Hash: hash}, write)
 	first := replica.Batch{State: replica.HardState{Term: 1, Commit: 1}, Snapshot: replica.LogPosition{Index: 1, Term: 1}, Reset: true}
-	return errors.Join(err, p.log.Append(first))
+	p.file = memberfile.File{ID: m.id, ClusterID: clusterID}
+	return errors.Join(err, p.log.Append(first), p.saveFile())
 }
 
 func (s *simulation) replicaOptions() replica.Options {
@@ -112,6 +118,9 @@ func (s *simulation) applyTime(entries int) time.Duration {
 func (s *simulation) deliver(r route, payload []byte) {
 	m, sender := s.members[r.to], s.members[r.from].id
 	m.deliver(m.generation, func() {
+		if !m.accepts(r) {
+			return
+		}
 		m.recordContact(sender)
 		m.process.step(replica.Input{Kind: replica.InputMessage, Peer: sender, Payload: payload})
 	})

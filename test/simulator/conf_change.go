@@ -3,6 +3,8 @@ package simulator
 import (
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 )
@@ -32,15 +34,32 @@ func (s *simulation) faultConfChange() {
 		return
 	}
 	switch voters := len(conf.GetVoters()); {
-	case len(s.members) < maxMembers && (voters < 5 && s.faultRand.chance(0.6) || voters <= s.settings.members):
+	case len(s.members) < maxMembers && (voters < 5 && s.faultRand.chance(0.5) || voters == 1):
 		s.changeMember(m, s.addMember(), machine.AddMember)
 	case voters > 1:
 		s.changeMember(m, s.memberByID(conf.GetVoters()[s.faultRand.IntN(voters)]), machine.RemoveMember)
 	}
 }
 
+// canRequest reports whether the members with intact data can finish a change. The leader cannot always tell, because it does not
+// know of damage that no start has found yet.
+func (s *simulation) canRequest(changes ...*raftpb.ConfChangeSingle) bool {
+	return s.canFinish(changes, (*member).isIntact)
+}
+
+func promotionOf(m *member) *raftpb.ConfChangeSingle {
+	return &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(m.id)}
+}
+
+func removalOf(m *member) *raftpb.ConfChangeSingle {
+	return &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(m.id)}
+}
+
 // changeMember proposes to add, promote or remove one member. The leader proposes the change.
 func (s *simulation) changeMember(leader, target *member, op machine.MemberOp) {
+	if op == machine.RemoveMember && !s.canRequest(removalOf(target)) || op == machine.PromoteMember && !s.canRequest(promotionOf(target)) {
+		return
+	}
 	kind := map[machine.MemberOp]replica.ChangeKind{
 		machine.AddMember:     replica.AddLearner,
 		machine.PromoteMember: replica.AddVoter,
@@ -55,8 +74,8 @@ func (s *simulation) changeMember(leader, target *member, op machine.MemberOp) {
 		s.loop.after(s.faultDuration()/10, target.start)
 	}
 	leader.proposeConfChange(change, func(err error) {
-		if err == nil && op == machine.RemoveMember {
-			s.loop.after(s.faultDuration(), func() { target.retireRemoved(nil) })
+		if err == nil && op == machine.RemoveMember && s.faultRand.chance(0.5) {
+			leader.process.destroyWhenComplete(target)
 		}
 	})
 }
@@ -64,6 +83,9 @@ func (s *simulation) changeMember(leader, target *member, op machine.MemberOp) {
 // replaceVoter promotes a learner and removes a voter in one change, which requires a joint
 // configuration.
 func (s *simulation) replaceVoter(leader, learner, voter *member) {
+	if !s.canRequest(promotionOf(learner), removalOf(voter)) {
+		return
+	}
 	s.logf("membership change: promote %s and remove %s", learner, voter)
 	leader.proposeConfChange(&replica.ConfChange{
 		Members: []replica.MemberChange{{Kind: replica.AddVoter, ID: learner.id}, {Kind: replica.RemoveMember, ID: voter.id}},
@@ -71,8 +93,8 @@ func (s *simulation) replaceVoter(leader, learner, voter *member) {
 			machine.MemberChange{Op: machine.PromoteMember, Member: memberRecord(learner, false)},
 			machine.MemberChange{Op: machine.RemoveMember, Member: memberRecord(voter, false)}),
 	}, func(err error) {
-		if err == nil {
-			s.loop.after(s.faultDuration(), func() { voter.retireRemoved(nil) })
+		if err == nil && s.faultRand.chance(0.5) {
+			leader.process.destroyWhenComplete(voter)
 		}
 	})
 }
@@ -94,25 +116,4 @@ func (m *member) proposeConfChange(change *replica.ConfChange, done func(error))
 		}
 		p.step(replica.Input{Kind: replica.InputConfChange, ID: calls.lastConfChange, Change: change})
 	})
-}
-
-// retireRemoved permanently stops a member that was removed from the cluster, and then calls the
-// callback. It first waits for two conditions: the cluster is not in a joint configuration, and a
-// majority has stored a commit index that includes the removal. Until then, an election after a
-// power failure could still need this member's vote.
-func (m *member) retireRemoved(then func()) {
-	if !m.sim.confIsKnown() || slices.Contains(m.sim.conf.GetVoters(), m.id) || len(m.sim.conf.GetVotersOutgoing()) > 0 {
-		m.sim.loop.after(m.sim.settings.election, func() { m.retireRemoved(then) })
-		return
-	}
-	if m.retired {
-		return
-	}
-	if m.running() {
-		m.crash(crashKill)
-	}
-	m.retired = true
-	if then != nil {
-		then()
-	}
 }

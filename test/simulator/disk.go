@@ -40,7 +40,7 @@ type disk struct {
 
 	powerLost     bool  // the power has failed, and the process must end
 	returnedError bool  // the disk has returned an error since the start of the process
-	damaged       bool  // a bit was flipped
+	damaged       bool  // a bit was flipped, or files were deleted or replaced
 	fullUntil     int64 // allocations fail until this time
 	stalledUntil  int64 // no write completes until this time
 	slowUntil     int64 // until this time, each write takes a large part of an election timeout, but any two writes take less than one timeout together
@@ -136,7 +136,7 @@ func (d *disk) clearErrors() { d.returnedError = false }
 
 func (d *disk) canFail() bool { return d.returnedError || d.fullUntil > d.member.sim.loop.now }
 
-// endFaults ends all faults of the disk, but does not repair inverted bits.
+// endFaults ends all faults of the disk, but does not repair damage.
 func (d *disk) endFaults(now int64) {
 	d.powerFailsIn, d.errorIn, d.fullUntil, d.stalledUntil = 0, 0, min(d.fullUntil, now), min(d.stalledUntil, now)
 	d.slowUntil = min(d.slowUntil, now)

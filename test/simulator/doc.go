@@ -2,6 +2,22 @@
 // the real replica core, log, snapshots and state machine. Clocks, network and disks are
 // simulated, and events replace the goroutines of the replica.
 //
+// # Production code
+//
+// The simulator calls the production code for these decisions:
+//   - Each start obeys start.Decide, with the facts that start.Inspect reads from the disk.
+//   - replica.RestoreState chooses the snapshot, and journal.CheckFit compares the journal with the log.
+//   - replica.State.Complete decides when a removed member ends, and when its disk may be deleted.
+//   - replica.Core.FinalWrite stores the commit index at a clean stop.
+//   - autopilot.Decide changes the membership, and View.Needs delays a clean stop.
+//   - levels.Admin creates the command that raises the feature level.
+//
+// The goroutines of package member and the calls between members do not run. The simulator
+// has simpler versions of the admission of a new member, the answer to a member that wants
+// to heal, the cause of a removal below feature level 3, and the scheduler of expiries. A
+// member that discards its data continues on a new disk. Quarantine, conflicts of clusters
+// and the repair of files are absent.
+//
 // # How a simulation runs
 //
 // [Run] takes a seed. The seed determines the settings, the faults and their rates, and
@@ -9,9 +25,15 @@
 // three phases:
 //
 //  1. The members bootstrap a cluster, and clients send requests. Faults occur at random
-//     times: crashes, power failures, disk errors, partitions, membership changes.
+//     times: crashes, clean stops, power failures, disk errors, damaged and deleted files,
+//     partitions, membership changes. Further crashes directly follow a configuration change
+//     or a received snapshot. The cluster starts at any feature level, and a client raises it.
 //  2. All faults end. The cluster must acknowledge requests again.
 //  3. The clients stop. All members must reach the same state.
+//
+// A fault destroys data only if each configuration since the last complete one keeps a
+// majority. A voter that a joint configuration removes does not count for this majority,
+// because the other members already reject its messages.
 //
 // The run checks its invariants after each step of a member, and stops at the first
 // violation. Equal options always give the same events; Result.Hash is a hash of them.
@@ -46,6 +68,7 @@
 //
 // Call violate if the invariant does not hold. Choose the place by the data that the
 // check needs:
+//   - each start of a member: member.run
 //   - each output of a replica core: member.checkOutput
 //   - each applied entry: checkedMachine.Apply
 //   - each response to a client: simulation.checkResult and simulation.checkRead

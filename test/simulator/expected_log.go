@@ -15,6 +15,8 @@ type expectedLog struct {
 	// The last hard state that was acknowledged to the core, and the last one that was written to
 	// the disk.
 	acknowledgedState, writtenState replica.HardState
+	// startSnapshot is the index of the snapshot from which the member has last started.
+	startSnapshot uint64
 	// The field conf is the current Raft configuration. The field outputConf is the configuration at
 	// the time of the core's previous output.
 	conf, outputConf *raftpb.ConfState

@@ -17,7 +17,7 @@ type fault struct {
 
 // drawFaults randomly selects the types of faults for a run, and the mean interval between the
 // faults of each type. Each type is enabled with a probability of two thirds. Its mean interval is
-// between 0.5 s and 60 s, or four times as long for "blackout" and "flip". If the argument names is
+// between 0.5 s and 60 s, or four times as long for "blackout" and for damage. If the argument names is
 // not empty, only these types are enabled, with a mean interval of at most 5 s.
 func drawFaults(r random, names []string) []fault {
 	kinds := []fault{
@@ -38,6 +38,8 @@ func drawFaults(r random, names []string) []fault {
 		{name: "snapshot", inject: (*simulation).faultSnapshot},
 		{name: "conf-change", inject: (*simulation).faultConfChange},
 		{name: "stop", inject: (*simulation).faultStop},
+		{name: "delete", inject: (*simulation).faultDelete},
+		{name: "old-copy", inject: (*simulation).faultOldCopy},
 	}
 	if slices.Contains(names, "slow-disk") { // only if requested by name
 		kinds = append(kinds, fault{name: "slow-disk", inject: (*simulation).faultSlowDisk})
@@ -45,7 +47,7 @@ func drawFaults(r random, names []string) []fault {
 	var out []fault
 	for _, f := range kinds {
 		f.interval = r.logUniform(500*time.Millisecond, time.Minute)
-		if f.name == "blackout" || f.name == "flip" {
+		if slices.Contains([]string{"blackout", "flip", "delete", "old-copy"}, f.name) {
 			f.interval *= 4
 		}
 		on := r.chance(2.0 / 3)
@@ -256,30 +258,6 @@ func (s *simulation) faultDiskFull() {
 	}
 }
 
-// faultFlip inverts a bit on the disk of a member. The member must detect the damage and must not
-// return wrong data. faultFlip damages only a minority of the voters, because the cluster cannot
-// survive the loss of a majority.
-func (s *simulation) faultFlip() {
-	lost := 0
-	for _, m := range s.members {
-		if m.retired || m.disk.damaged {
-			lost++
-		}
-	}
-	m := s.faultTarget()
-	if s.settings.autopilot.enabled && !s.canLose(m) || m.disk.damaged || 2*(lost+1) >= len(s.conf.GetVoters()) {
-		return
-	}
-	if m.running() {
-		m.crash(crashKill)
-		s.restartLater(m)
-	}
-	if where, ok := m.disk.flipBit(pick(s.faultRand, "wal", "wal", "snap"), s.faultRand); ok {
-		m.disk.damaged = true
-		s.logf("%s: bit flipped in %s", m, where)
-	}
-}
-
 func (s *simulation) faultTransfer() {
 	if m := s.leader(); m != nil && !m.paused {
 		to := uint64(0)
@@ -292,7 +270,8 @@ func (s *simulation) faultTransfer() {
 }
 
 func (s *simulation) faultSnapshot() {
-	if m := s.faultTarget(); m.running() && !m.paused {
+	// Replica.Snapshot refuses the request while a member has no state.
+	if m := s.faultTarget(); m.running() && !m.paused && m.state.Applied > 0 {
 		m.process.step(replica.Input{Kind: replica.InputTakeSnapshot})
 	}
 }

@@ -3,6 +3,8 @@ package simulator
 import (
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // TestClientHistoryFindsStaleRead checks that a read must not return a value that was overwritten
@@ -89,7 +91,7 @@ func TestStartCommitPrecedesAtMostOneChange(t *testing.T) {
 	for commit, wantViolation := range map[uint64]bool{1: true, 2: false, 4: false} {
 		m := &member{sim: new(simulation)}
 		m.sim.raft = newRaftHistory()
-		m.sim.raft.confChanges = map[entryID]bool{{2, 1}: true, {3, 1}: true, {4, 2}: true} // a leader has replaced entry 3
+		m.sim.raft.confChanges = map[entryID]*raftpb.ConfChangeV2{{2, 1}: {}, {3, 1}: {}, {4, 2}: {}} // a leader has replaced entry 3
 		m.expectedLog.written = logTerms{first: 1, terms: []uint64{1, 1, 2, 2}}
 		func() {
 			defer func() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
 )
@@ -24,11 +25,11 @@ var injectedBugs = []struct {
 }{
 	{Bug{Name: "log write acknowledged before fsync", replica: replicaBug{ackBeforeWrite: true}}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "vote not persisted", Output: forgetVote}, 4, 30 * time.Minute, crashes},
-	{Bug{Name: "hard state not persisted", Output: forgetState}, 37, 30 * time.Minute, crashes},
+	{Bug{Name: "hard state not persisted", Output: forgetState}, 57, 30 * time.Minute, crashes},
 	{Bug{Name: "read without read index", replica: replicaBug{skipReadIndex: true}}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "read before apply", replica: replicaBug{readBeforeApply: true}}, 2, 6 * time.Minute, nil},
 	{Bug{Name: "leader read after the end of the read lease", Settings: leaderReads, replica: replicaBug{ignoreLeaseTime: true}}, 3, 30 * time.Minute, nil},
-	{Bug{Name: "proposal retried after unknown outcome", Settings: manySnapshots, replica: replicaBug{retryUnknown: true}}, 2, 2 * time.Hour, nil},
+	{Bug{Name: "proposal retried after unknown outcome", Settings: manySnapshots, replica: replicaBug{retryUnknown: true}}, 4, 2 * time.Hour, nil},
 	{Bug{Name: "lease expired by an old leader", Settings: manyLeases, replica: replicaBug{revokeWithoutTerm: true}}, 6, 2 * time.Hour, []string{"pause", "isolate"}},
 	{Bug{Name: "entry applied twice after restart", Machine: wrapMachine(func(b *buggyMachine) { b.applyTwice = b.member.generation > 2 })}, 1, 30 * time.Minute, nil},
 	{Bug{Name: "failed transaction creates a revision", Machine: wrapMachine(func(b *buggyMachine) { b.extraRevision = true })}, 1, 6 * time.Minute, nil},
@@ -42,7 +43,9 @@ var injectedBugs = []struct {
 	{Bug{Name: "directory without fsync", Settings: smallSegments, Disk: wrapDisk(func(d *buggyFS) { d.skipDir = true })}, 1, time.Hour, nil},
 	{Bug{Name: "log without fsync", Disk: wrapDisk(func(d *buggyFS) { d.skipSync = true })}, 1, 6 * time.Minute, nil},
 	{Bug{Name: "damaged log truncated", BeforeStart: truncateDamage}, 1, 30 * time.Minute, nil},
-	{Bug{Name: "fast clock on one member", Input: fastClock}, 1, 30 * time.Minute, nil},
+	{Bug{Name: "recorded loss of entries forgotten", StartFacts: forgetLoss}, 1, time.Hour, []string{"old-copy"}},
+	{Bug{Name: "missing log taken for a new one", StartFacts: assumeLog}, 3, time.Hour, []string{"delete"}},
+	{Bug{Name: "fast clock on one member", Input: fastClock}, 2, 30 * time.Minute, nil},
 	{Bug{Name: "dead voter removed before its replacement is promoted", Settings: withAutopilot, SplitAction: removeBeforePromote}, 1, 2 * time.Hour, nil},
 	{Bug{Name: "voter removed just after an election", Settings: withAutopilot, AutopilotView: ignoreLeaderStart}, 1, 2 * time.Hour, nil},
 	{Bug{Name: "voter replaced although its old process runs", Settings: withAutopilot, AutopilotView: ignoreOldMember}, 1, 2 * time.Hour, nil},
@@ -92,6 +95,10 @@ func slowNetwork(set *runSettings) {
 	set.replica.readLease, set.workload.readLevels = false, []kv.ReadLevel{kv.Strong}
 	set.network.duplicateRate, set.network.latency, set.workload.watchers = 0.2, 2*time.Millisecond, 0
 }
+
+func forgetLoss(f *start.Facts) { f.File.LogLost = false }
+
+func assumeLog(f *start.Facts) { f.HasLog = true }
 
 func forgetVote(_ *process, out *replica.Output) {
 	for i := range out.Writes {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -51,6 +52,15 @@ func (p *process) openJournal() {
 		p.feed = p.machine.OpenFeed()
 		p.journal = journal.New(p.member.disk.fs, journal.DirName, p.feed, slog.New(slog.DiscardHandler))
 	}
+}
+
+// checkJournal returns an error if the journal proves that the log has lost entries.
+func (p *process) checkJournal(start replica.SnapshotInfo) error {
+	end, err := replica.LastTime(p.log, replica.SnapshotMeta{Index: start.Index, Time: start.Time}, p.log.LastIndex())
+	if err != nil {
+		return err
+	}
+	return journal.CheckFit(p.member.disk.fs, journal.DirName, p.machine.History().ID, kv.Time(end))
 }
 
 // writeJournal simulates the goroutine that writes the journal.

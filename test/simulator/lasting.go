@@ -21,7 +21,7 @@ const (
 )
 
 func (s *simulation) runLasting() {
-	s.require(100, "the cluster does not reach its shape", func() bool { return s.shapeProblem() == "" && s.confIsKnown() })
+	s.require(100, "the cluster does not reach its shape", func() bool { return s.shapeProblem() == "" && len(s.activeConfs) == 1 })
 	s.wait(1 + s.faultRand.Float64())
 	scenario := pick(s.faultRand, s.checkMajorityServes, s.checkMajorityServes, s.checkMajorityServes, s.checkTruth, s.checkTruth,
 		s.checkConcurrentChanges, s.checkDeployment, s.checkSlowCluster)

@@ -37,7 +37,7 @@ func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
 	switch kind {
 	case "crash":
 		m.crash(pick(r, crashKill, crashPowerLoss))
-		m.retired = true
+		m.loseData()
 	case "pause":
 		m.pause()
 	case "hung disk":

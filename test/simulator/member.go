@@ -17,11 +17,17 @@ type member struct {
 
 	generation    uint64 // incremented when a process starts or ends; events of earlier processes are discarded
 	process       *process
-	retired       bool // never starts again, because its disk is damaged or lost, or because it was removed
 	paused        bool
 	failed        bool // has a failure that lasts
 	announcedStop bool // has announced a clean stop; the leader can remember this after a restart
 	deferred      []func()
+
+	retired      bool     // must never run with its ID again, because it has lost data or has ended after its removal
+	abandoned    bool     // nobody starts it again
+	refusals     int      // number of starts that it has refused
+	removed      bool     // a member has applied its removal
+	knowsRemoval bool     // a peer has confirmed its removal
+	oldCopy      *oldCopy // nil unless its disk has returned to an earlier state
 
 	// state is the last state that the running process has published.
 	state       replica.State
@@ -99,52 +105,6 @@ func (m *member) crash(kind crashKind) {
 	m.disk.crash(kind, m.sim.faultRand)
 	p.close() // after the crash, so that the log cannot record a clean stop
 	m.sim.network.closeAll(m.number, kind == crashKill)
-}
-
-func (m *member) start() {
-	if m.running() || m.retired {
-		return
-	}
-	m.generation++
-	m.contacts.received = nil
-	m.sim.stats.starts++
-	m.disk.clearErrors()
-	if bug := m.sim.bug(); bug.BeforeStart != nil {
-		bug.BeforeStart(m)
-	}
-	p, err := newProcess(m)
-	if err != nil {
-		m.handleStartFailure(err)
-		return
-	}
-	m.process = p
-	m.checkRecoveredLog(p)
-	m.sim.logf("%s starts (generation %d): term %d vote %x commit %d, log %d-%d, snapshot %d", m, m.generation,
-		m.expectedLog.writtenState.Term, m.expectedLog.writtenState.Vote, m.expectedLog.writtenState.Commit, p.log.FirstIndex(), p.log.LastIndex(), p.startIndex)
-	p.processOutput() // publishes the state with which Raft starts
-	m.checkStartCommit(m.state.Commit)
-	p.startLoops()
-	m.stopIfFailed()
-}
-
-// handleStartFailure reports a violation unless a disk fault has prevented the start of the process.
-func (m *member) handleStartFailure(err error) {
-	m.sim.logf("%s does not start: %v", m, err)
-	switch {
-	case m.disk.powerLost: // another power failure during the start
-		m.disk.crash(crashPowerLoss, m.sim.faultRand)
-		m.sim.restartLater(m)
-	case m.disk.canFail():
-		m.disk.crash(crashKill, m.sim.faultRand)
-		m.sim.restartLater(m)
-	case m.disk.damaged:
-		m.retired = true
-		if m.sim.settings.autopilot.enabled {
-			m.rejoin()
-		}
-	default:
-		violate("%s does not start, although its disk is not damaged: %v", m, err)
-	}
 }
 
 // pause stops the process, like SIGSTOP. The events of the process wait until resume is called.

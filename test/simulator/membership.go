@@ -82,11 +82,12 @@ func (m *member) loseData() {
 	if m.running() {
 		m.crash(crashPowerLoss)
 	}
-	m.retired = true
+	m.retired, m.abandoned = true, true
 }
 
+// rejoin starts a member with a new ID and an empty disk in the place of m, if the autopilot manages the membership.
 func (m *member) rejoin() {
-	if len(m.sim.members) < maxMembers {
+	if len(m.sim.members) < maxMembers && m.sim.settings.autopilot.enabled && !m.sim.clientsStopped {
 		replacement := m.sim.addMember()
 		replacement.formerName, replacement.place = m.name(), m.place
 		m.sim.joinLater(replacement)
@@ -101,50 +102,12 @@ func (m *member) name() string {
 	return m.String()
 }
 
-// canLose reports whether the cluster keeps its quorum if the member m is lost. During a membership
-// change, the quorum can depend on m. The result is therefore false until a majority of the voters
-// has stored a commit index that includes the change.
-func (s *simulation) canLose(m *member) bool {
-	if m.retired || len(s.conf.GetVotersOutgoing()) > 0 || s.confChangePending() || !s.confIsKnown() {
-		return false
-	}
-	voters, remaining := s.conf.GetVoters(), 0
-	for _, id := range voters {
-		if v := s.memberByID(id); v != m && !v.retired && !v.disk.damaged {
-			remaining++
-		}
-	}
-	return 2*remaining > len(voters)
-}
-
-// confChangePending reports whether a proposed configuration change can still be committed.
-func (s *simulation) confChangePending() bool {
-	for id := range s.raft.confChanges {
-		if id.index > s.confIndex && (id.index > s.raft.lastCommitted() || s.raft.committed[id.index].term == id.term) {
-			return true
-		}
-	}
-	return false
-}
-
-// confIsKnown reports whether a majority of the voters has stored a commit index that includes the
-// newest configuration change.
-func (s *simulation) confIsKnown() bool {
-	voters, stored := s.conf.GetVoters(), 0
-	for _, id := range voters {
-		if s.memberByID(id).expectedLog.writtenState.Commit >= s.confIndex {
-			stored++
-		}
-	}
-	return 2*stored > len(voters)
-}
-
 // joinLater starts a new member after some time. The member then sends join requests until the
 // cluster accepts it.
 func (s *simulation) joinLater(m *member) {
 	s.loop.after(s.faultDuration(), func() {
 		if s.joinsEnded() {
-			m.retired = true
+			m.loseData()
 			return
 		}
 		m.start()
@@ -187,22 +150,4 @@ func (s *simulation) requestJoin(joining *member) {
 			s.logf("%s (%s) joins as %x", joining, joining.name(), joining.id)
 		}
 	})
-}
-
-// watchRemoval periodically checks whether a reachable peer reports that this member was removed.
-// If so, the member rejoins with a new ID.
-func (p *process) watchRemoval() {
-	m, s := p.member, p.member.sim
-	p.after(3*s.settings.election, p.watchRemoval)
-	if m.contacts.knowsRemoval || s.clientsStopped {
-		return
-	}
-	for _, peer := range s.members {
-		if peer != m && m.reaches(peer) && peer.process.machine.Removed(kv.MemberID(m.id)) {
-			s.logf("%s detects that it was removed", m)
-			m.contacts.knowsRemoval = true
-			m.retireRemoved(m.rejoin)
-			return
-		}
-	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/leader/autopilot"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
@@ -21,6 +22,7 @@ import (
 type process struct {
 	member         *member
 	generation     uint64
+	file           memberfile.File
 	log            *wal.Log
 	snapshots      *snapshot.Store
 	core           *replica.Core
@@ -94,9 +96,11 @@ func (p *process) startLoops() {
 	}
 	p.tick()
 	p.proposeExpiry()
+	if m.removed {
+		p.watchRemoval()
+	}
 	if m.sim.settings.autopilot.enabled {
 		p.runAutopilot()
-		p.watchRemoval()
 		p.publishAddr()
 	}
 }
@@ -194,7 +198,7 @@ func (p *process) processOutput() {
 	}
 	for _, r := range out.Rejected {
 		if errors.Is(r.Err, replica.ErrLostEntries) {
-			p.catchPanic(func() { panic(r.Err) })
+			p.endAfterLostEntries(r.Err)
 			return
 		}
 		p.member.sim.logf("%s rejects a message of member %x: %v", p.member, r.From, r.Err)
@@ -206,7 +210,8 @@ func (p *process) send(m *replica.Message) {
 	to := s.memberByID(m.To)
 	s.trace.add(m.To, uint64(m.Channel))
 	s.trace.addBytes(m.Payload)
-	if (to == nil || !s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)) && m.Channel == transport.Append {
+	sent := to != nil && !p.hasRemoved(m.To) && s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)
+	if !sent && m.Channel == transport.Append {
 		p.after(0, func() { p.step(replica.Input{Kind: replica.InputUnreachable, Peer: m.To}) })
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 func hashBytes(b []byte) uint64 { return xxhash.Sum64(b) }
@@ -34,7 +35,7 @@ type raftHistory struct {
 	votes   map[voteID]uint64
 	entries map[entryID]entryContent
 	// confChanges contains all entries with a configuration change, committed or not.
-	confChanges map[entryID]bool
+	confChanges map[entryID]*raftpb.ConfChangeV2
 	// commits contains the last index that the leader of each term has committed.
 	commits map[uint64]uint64
 
@@ -49,7 +50,7 @@ type raftHistory struct {
 func newRaftHistory() *raftHistory {
 	return &raftHistory{
 		leaders: map[uint64]uint64{}, votes: map[voteID]uint64{}, entries: map[entryID]entryContent{}, commits: map[uint64]uint64{},
-		confChanges: map[entryID]bool{},
+		confChanges: map[entryID]*raftpb.ConfChangeV2{},
 		committed:   make([]committedEntry, 1), stateHashes: make([]uint64, 1), clusterTimes: make([]int64, 1), resultHashes: make([]uint64, 1),
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/storage/start"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -21,6 +22,7 @@ type runSettings struct {
 	clockSkew float64       // relative error of the members' clocks: they run at 1 ± clockSkew
 	workload  workloadSettings
 	autopilot autopilotSettings
+	start     start.Options
 }
 
 // replicaSettings contains the size limits of the replica. Many are unrealistically small, so that
@@ -108,9 +110,10 @@ func drawWorkload(r random) workloadSettings {
 }
 
 func (set *runSettings) String() string {
-	return fmt.Sprintf("members=%d level=%d crashes=%+v election=%v skew=%g apply=%v net=%+v disk=%+v replica=%+v workload=%+v autopilot=%+v",
+	return fmt.Sprintf("members=%d level=%d crashes=%+v election=%v skew=%g apply=%v "+
+		"net=%+v disk=%+v replica=%+v workload=%+v autopilot=%+v start=%+v",
 		set.members, set.level, set.crashes, set.election, set.clockSkew, set.applyTime,
-		set.network, set.disk, set.replica, set.workload, set.autopilot)
+		set.network, set.disk, set.replica, set.workload, set.autopilot, set.start)
 }
 
 // autopilotSettings configures the autopilot, which manages the cluster membership. If the

@@ -45,11 +45,14 @@ type observations struct {
 	// its log entry.
 	conf      *raftpb.ConfState
 	confIndex uint64
+	// activeConfs contains the last configuration that a member has reported as complete, and all later ones.
+	activeConfs []appliedConf
 }
 
 // runStats counts events that show how much a run has tested.
 type runStats struct {
-	starts, cleanStops, timedCrashes, failedProcesses, elections, confChanges, autopilotChanges        int
+	starts, cleanStops, timedCrashes, failedProcesses, detectedLosses, refusals, discards              int
+	elections, confChanges, autopilotChanges                                                           int
 	snapshots, receivedSnapshots, acknowledged, reads, watchEvents, canceledWatches, expired, rejected int
 }
 
@@ -99,6 +102,7 @@ func newSimulation(o Options) *simulation {
 	if bug := s.bug(); bug.Settings != nil {
 		bug.Settings(&s.settings)
 	}
+	s.settings.drawStartOptions(&o)
 	s.configureAutopilot()
 	s.configureShape()
 	s.workload.commands = map[string]*command{}

@@ -112,7 +112,8 @@ func (p *process) sendSnapshot(s replica.SnapshotTransfer) {
 			stream = stream[:sim.faultRand.IntN(len(stream))]
 		}
 		to.deliver(generation, func() {
-			ok := to.process.receiveSnapshot(m.id, s.Header, stream) && !broken && sim.network.cuts[to.number][m.number] == cutNone
+			stored := to.accepts(route{m.number, to.number, channelBulk}) && to.process.receiveSnapshot(m.id, s.Header, stream)
+			ok := stored && !broken && sim.network.cuts[to.number][m.number] == cutNone
 			p.after(sim.network.settings.minLatency, func() { done(ok) })
 		})
 		if to.generation != generation || !to.running() {

@@ -20,6 +20,7 @@ func (p *process) stop(stopped func()) {
 	p.stopping = true
 	end := func() {
 		s.stats.cleanStops++
+		p.closeLog()
 		m.crash(crashKill)
 		stopped()
 	}
@@ -36,6 +37,22 @@ func (p *process) stop(stopped func()) {
 	m.announcedStop = true
 	p.step(replica.Input{Kind: replica.InputDeparture, ID: uint64(replica.Stopping)})
 	p.await(stopLimit, func() bool { return !m.isNeeded() }, yield)
+}
+
+// closeLog stores the commit index and closes the log. After a disk error, the next start is like one after a crash.
+func (p *process) closeLog() {
+	m := p.member
+	if batch, necessary := p.core.FinalWrite(); necessary {
+		if p.log.Append(batch) != nil {
+			return
+		}
+		m.expectedLog.writtenState, m.expectedLog.acknowledgedState = batch.State, batch.State
+	}
+	if stored := max(p.log.State().Commit, p.startIndex); stored < m.state.Applied && !m.removed {
+		violate("%s stops cleanly with the commit index %d, although it has applied entry %d", m, stored, m.state.Applied)
+	}
+	_ = p.log.Close()
+	p.log = nil
 }
 
 // await calls next as soon as done returns true, or after this number of election timeouts.

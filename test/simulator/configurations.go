@@ -1,0 +1,86 @@
+package simulator
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// appliedConf is a configuration that a member has applied, with the index of its log entry.
+type appliedConf struct {
+	index uint64
+	state *raftpb.ConfState
+}
+
+// checkComplete checks the report of a member that all configuration changes up to an index are complete. The previous voters may
+// end after this report, so a majority of the new voters must never start with an earlier configuration again.
+func (m *member) checkComplete(index uint64) {
+	s := m.sim
+	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
+		s.activeConfs = s.activeConfs[1:]
+		if !slices.ContainsFunc(s.activeConfs, s.isStored) {
+			violate("%s reports that the configuration change %d is complete, but no majority of the new voters has stored its commit index",
+				m, s.activeConfs[0].index)
+		}
+	}
+}
+
+// isStored reports whether a configuration is not joint, and a majority of its voters would start with it or with a later one.
+func (s *simulation) isStored(conf appliedConf) bool {
+	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
+		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
+	})
+}
+
+// isMajority reports whether counts is true for a majority of the voters, or whether there are none.
+func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool {
+	count := 0
+	for _, id := range voters {
+		if counts(s.memberByID(id)) {
+			count++
+		}
+	}
+	return len(voters) == 0 || count > len(voters)/2
+}
+
+// isIntact reports whether no fault has damaged or deleted the data of the member.
+func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
+
+// canLose reports whether the guarantees cover the loss of the data of a member: each configuration from the last complete one must
+// keep a majority. The members decide when a change is complete.
+func (s *simulation) canLose(lost *member) bool {
+	if !lost.isIntact() {
+		return false
+	}
+	survives := func(m *member) bool { return m != lost && m.isIntact() }
+	for _, conf := range s.activeConfs {
+		// The transport rejects a removed voter while the joint configuration still counts it.
+		remains := func(m *member) bool { return survives(m) && !m.removed }
+		if !s.isMajority(conf.state.GetVoters(), survives) || !s.isMajority(conf.state.GetVotersOutgoing(), remains) {
+			return false
+		}
+	}
+	for id, change := range s.raft.confChanges {
+		wasReplaced := id.index <= s.raft.lastCommitted() && s.raft.committed[id.index].term != id.term
+		if id.index > s.modelIndex && !wasReplaced && !s.canFinish(change.GetChanges(), survives) {
+			return false
+		}
+	}
+	return true
+}
+
+// canFinish reports whether the available members are a majority during and after a change of the newest configuration.
+func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
+	voters := slices.Clone(s.conf.GetVoters())
+	removed := map[uint64]bool{}
+	for _, c := range changes {
+		voters = slices.DeleteFunc(voters, func(id uint64) bool { return id == c.GetNodeId() })
+		if c.GetType() == raftpb.ConfChangeAddNode {
+			voters = append(voters, c.GetNodeId())
+		}
+		removed[c.GetNodeId()] = c.GetType() == raftpb.ConfChangeRemoveNode
+	}
+	isJoint := len(changes) > 1
+	remains := func(m *member) bool { return available(m) && !removed[m.id] }
+	return s.isMajority(voters, available) && (!isJoint || s.isMajority(s.conf.GetVoters(), remains))
+}

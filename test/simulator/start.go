@@ -1,0 +1,164 @@
+package simulator
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/start"
+	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/kv"
+)
+
+// dataDir is the data directory on each simulated disk.
+const dataDir = "."
+
+// maxRefusals is the number of refused starts after which the operator acts.
+const maxRefusals = 3
+
+// drawStartOptions lets members discard their data by themselves only if the autopilot manages the membership.
+func (set *runSettings) drawStartOptions(o *Options) {
+	r := newRandom(o.Seed, "start options")
+	set.start.HasPeers = true
+	if set.autopilot.enabled {
+		set.start.Heal, set.start.Discovers = r.chance(0.5), r.chance(0.5)
+	}
+}
+
+// start starts a process, unless one is running. It reports a violation if the start fails without a disk fault.
+func (m *member) start() {
+	if m.running() || m.abandoned {
+		return
+	}
+	m.generation++
+	m.contacts.received = nil
+	m.sim.stats.starts++
+	m.disk.clearErrors()
+	if bug := m.sim.bug(); bug.BeforeStart != nil {
+		bug.BeforeStart(m)
+	}
+	p, err := m.open()
+	switch {
+	case err != nil && !m.disk.powerLost && !m.disk.canFail():
+		violate("%s does not start, although its disk works: %v", m, err)
+	case err != nil:
+		m.sim.logf("%s does not start: %v", m, err)
+		m.disk.crash(crashKill, m.sim.faultRand)
+		m.sim.restartLater(m)
+	case p != nil:
+		m.run(p)
+	}
+}
+
+// open executes the decision of package start. It returns no process if the member must not use its data.
+func (m *member) open() (*process, error) {
+	facts, _, err := start.Inspect(m.disk.fs, dataDir)
+	if err != nil {
+		return nil, err
+	}
+	if !m.proceed(facts) {
+		return nil, nil
+	}
+	p, err := newProcess(m)
+	if isDamage(err) {
+		m.sim.logf("%s finds damage: %v", m, err)
+		facts.Damage = start.DamagedFiles
+		if m.proceed(facts) {
+			violate("%s continues with damaged data: %v", m, err)
+		}
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A new member runs its core before a leader has admitted it, so it belongs to the cluster from its first start.
+	p.file = facts.File
+	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
+	p.file.StartCount++
+	if err := p.saveFile(); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func isDamage(err error) bool {
+	_, inLog := errors.AsType[*wal.CorruptError](err)
+	_, inSnapshot := errors.AsType[*snapshot.CorruptError](err)
+	_, mismatch := errors.AsType[*replica.MismatchError](err)
+	_, journalAhead := errors.AsType[*journal.AheadError](err)
+	return journalAhead || inLog || inSnapshot || mismatch || errors.Is(err, kv.ErrCorrupt)
+}
+
+func (p *process) saveFile() error { return memberfile.Save(p.member.disk.fs, dataDir, p.file) }
+
+// proceed reports whether the member may open its data. Otherwise, the member has refused to start or has discarded its data.
+func (m *member) proceed(facts start.Facts) bool {
+	s := m.sim
+	options := s.settings.start
+	options.Rejoin = m.refusals >= maxRefusals
+	decision := s.bug().decide(facts, options)
+	if decision.Action == start.Wait && decision.State != start.Joining {
+		facts.Answer = m.askToHeal()
+		decision = s.bug().decide(facts, options)
+	}
+	if decision.Action == start.Run || decision.Action == start.Wait {
+		return true
+	}
+	if !m.disk.damaged && !m.knowsRemoval {
+		violate("%s does not use its data, although its disk is not damaged: %+v", m, decision)
+	}
+	m.retired = true
+	if decision.Action == start.Discard {
+		s.logf("%s discards its data: %+v", m, decision)
+		s.stats.discards++
+		m.abandoned = true
+		m.rejoin()
+		return false
+	}
+	s.logf("%s refuses to start: %+v", m, decision)
+	s.stats.refusals++
+	m.refusals++
+	if m.refusals < maxRefusals || m.refusals == maxRefusals && s.settings.autopilot.enabled {
+		s.loop.after(s.settings.election/2, m.start)
+	} else {
+		m.abandoned = true
+	}
+	return false
+}
+
+// askToHeal returns the answer of the other members to a member with damaged data.
+func (m *member) askToHeal() start.Answer {
+	leader := m.sim.leader()
+	if leader != nil && m.reaches(leader) && leader.process.machine.ClusterLevel() >= machine.Level4 {
+		return start.Replaceable
+	}
+	return start.MayBeNeeded
+}
+
+// run checks the state with which a process starts, and starts its loops.
+func (m *member) run(p *process) {
+	m.process = p
+	if m.retired {
+		violate("%s runs with its ID again, although it has lost data or has ended after its removal", m)
+	}
+	if m.oldCopy == nil {
+		m.checkRecoveredLog(p)
+	}
+	m.expectedLog.startSnapshot = p.startIndex
+	m.sim.logf("%s starts (generation %d): %s", m, m.generation, p.describeStart())
+	p.processOutput() // publishes the state with which Raft starts
+	m.checkStartCommit(m.state.Commit)
+	p.startLoops()
+	m.stopIfFailed()
+}
+
+func (p *process) describeStart() string {
+	state := p.log.State()
+	return fmt.Sprintf("term %d vote %x commit %d, log %d-%d, snapshot %d",
+		state.Term, state.Vote, state.Commit, p.log.FirstIndex(), p.log.LastIndex(), p.startIndex)
+}
