@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
-	"slices"
 	"sync"
 	"syscall"
 )
@@ -74,12 +73,15 @@ type Mem struct {
 	// Capacity is the maximum number of allocated bytes; 0 means unlimited. Operations
 	// that need more return ENOSPC. Use [Mem.Resize] to change it later.
 	Capacity int64
+	// CanExchange enables [Exchange], which not every real file system supports.
+	CanExchange bool
 
 	mu             sync.Mutex
-	dirs           map[string]*memDir
-	locks          map[string]int // name → generation of the owner
-	allocatedPages int64          // in all files that have a name
-	generation     int            // number of crashes; handles of earlier generations are invalid
+	roots          map[string]*memDir // "/" and "."
+	unsynced       []nameChange       // oldest first
+	locks          map[string]int     // name → generation of the owner
+	allocatedPages int64              // in all files that have a name
+	generation     int                // number of crashes; handles of earlier generations are invalid
 }
 
 // Resize changes the field Capacity while the file system is in use.
@@ -89,17 +91,11 @@ func (m *Mem) Resize(capacity int64) {
 	m.Capacity = capacity
 }
 
-type memDir struct {
-	current  map[string]*inode
-	durable  map[string]*inode
-	unsynced []nameChange // changes since the last SyncDir
-}
-
-// nameChange is one atomic change of a directory: a rename (from is the old name), a creation (from
-// is empty) or a removal (node is nil).
-type nameChange struct {
-	from, name string
-	node       *inode
+// Used returns the number of allocated bytes.
+func (m *Mem) Used() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.allocatedPages * pageSize
 }
 
 var _ FS = (*Mem)(nil)
@@ -113,46 +109,6 @@ func (m *Mem) hook(op Op) error {
 	return m.Hook(op)
 }
 
-// dir returns the directory with this clean path, or nil if it does not exist. The root
-// and the current directory always exist.
-func (m *Mem) dir(name string) *memDir {
-	if m.dirs == nil {
-		m.dirs = make(map[string]*memDir)
-	}
-	d := m.dirs[name]
-	if d == nil && (name == "." || name == "/") {
-		d = &memDir{current: map[string]*inode{}, durable: map[string]*inode{}}
-		m.dirs[name] = d
-	}
-	return d
-}
-
-func (m *Mem) lookup(name string) (*memDir, string, *inode) {
-	name = path.Clean(name)
-	d := m.dir(path.Dir(name))
-	if d == nil {
-		return nil, "", nil
-	}
-	base := path.Base(name)
-	return d, base, d.current[base]
-}
-
-func (d *memDir) change(c nameChange) {
-	c.apply(d.current)
-	d.unsynced = append(d.unsynced, c)
-}
-
-func (c nameChange) apply(names map[string]*inode) {
-	if c.from != "" {
-		delete(names, c.from)
-	}
-	if c.node == nil {
-		delete(names, c.name)
-	} else {
-		names[c.name] = c.node
-	}
-}
-
 // OpenFile implements FS. It supports O_CREATE, O_EXCL and O_TRUNC.
 func (m *Mem) OpenFile(name string, flag int) (File, error) {
 	if err := m.hook(Op{Kind: OpOpen, Name: name}); err != nil {
@@ -160,122 +116,27 @@ func (m *Mem) OpenFile(name string, flag int) (File, error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d, base, n := m.lookup(name)
+	at := m.place(name)
+	n := at.entry().file
 	switch {
-	case d == nil || n == nil && flag&os.O_CREATE == 0:
+	case at.entry().dir != nil:
+		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
+	case at.dir == nil || n == nil && flag&os.O_CREATE == 0:
 		return nil, notExist("open", name)
 	case n != nil && flag&os.O_CREATE != 0 && flag&os.O_EXCL != 0:
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrExist}
-	case m.dirs[path.Clean(name)] != nil:
-		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
 	case n == nil:
 		n = &inode{}
-		d.change(nameChange{name: base, node: n})
+		m.change(binding{at, entry{file: n}})
 	case flag&os.O_TRUNC != 0:
 		m.truncate(n, 0)
 	}
 	return &memFile{fs: m, node: n, name: name, generation: m.generation, readOnly: flag&(os.O_RDWR|os.O_WRONLY) == 0}, nil
 }
 
-// MkdirAll implements FS. New directories are durable immediately.
-func (m *Mem) MkdirAll(dir string) error {
-	if err := m.hook(Op{Kind: OpMkdir, Name: dir}); err != nil {
-		return &fs.PathError{Op: "mkdir", Path: dir, Err: err}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for dir = path.Clean(dir); m.dir(dir) == nil; dir = path.Dir(dir) {
-		if _, _, n := m.lookup(dir); n != nil {
-			return &fs.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
-		}
-		m.dirs[dir] = &memDir{current: map[string]*inode{}, durable: map[string]*inode{}}
-	}
-	return nil
-}
-
-func (m *Mem) ReadDir(dir string) ([]string, error) {
-	if err := m.hook(Op{Kind: OpReadDir, Name: dir}); err != nil {
-		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	dir = path.Clean(dir)
-	d := m.dir(dir)
-	if d == nil {
-		return nil, notExist("open", dir)
-	}
-	names := make([]string, 0, len(d.current))
-	for name := range d.current {
-		names = append(names, name)
-	}
-	for name := range m.dirs {
-		if name != dir && path.Dir(name) == dir {
-			names = append(names, path.Base(name))
-		}
-	}
-	slices.Sort(names)
-	return names, nil
-}
-
-// Rename implements FS. It supports only files, and only within one directory.
-func (m *Mem) Rename(oldpath, newpath string) error {
-	if err := m.hook(Op{Kind: OpRename, Name: oldpath}); err != nil {
-		return &fs.PathError{Op: "rename", Path: oldpath, Err: err}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	d, from, n := m.lookup(oldpath)
-	to, name, old := m.lookup(newpath)
-	switch {
-	case n == nil || to == nil:
-		return notExist("rename", oldpath)
-	case to != d:
-		return &fs.PathError{Op: "rename", Path: oldpath, Err: syscall.EXDEV}
-	case from != name:
-		if old != nil {
-			m.unlink(old)
-		}
-		d.change(nameChange{from: from, name: name, node: n})
-	}
-	return nil
-}
-
 func (m *Mem) unlink(n *inode) {
 	m.allocatedPages -= n.allocated()
 	n.unlinked = true
-}
-
-// Remove implements FS. It supports only files.
-func (m *Mem) Remove(name string) error {
-	if err := m.hook(Op{Kind: OpRemove, Name: name}); err != nil {
-		return &fs.PathError{Op: "remove", Path: name, Err: err}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	d, base, n := m.lookup(name)
-	if n == nil {
-		return notExist("remove", name)
-	}
-	d.change(nameChange{name: base})
-	m.unlink(n)
-	return nil
-}
-
-func (m *Mem) SyncDir(dir string) error {
-	if err := m.hook(Op{Kind: OpSyncDir, Name: dir}); err != nil {
-		return &fs.PathError{Op: "sync", Path: dir, Err: err}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	d := m.dir(path.Clean(dir))
-	if d == nil {
-		return notExist("sync", dir)
-	}
-	for _, c := range d.unsynced {
-		c.apply(d.durable)
-	}
-	d.unsynced = d.unsynced[:0]
-	return nil
 }
 
 // Lock implements FS. A crash releases the lock.
@@ -326,55 +187,22 @@ func (m *Mem) Kill() {
 // Crash simulates a power failure. Each 512-byte sector with unsynced data retains its
 // newest bytes, the bytes of the last sync, or a version between them. Some unsynced
 // changes of file names are lost. If one is lost, all later changes of the same name are
-// lost too. rng decides what is lost.
+// lost too. A rename is lost or retained as a whole, also between two directories. rng
+// decides what is lost.
 func (m *Mem) Crash(rng *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.generation++
-	var nodes []*inode
-	seen := make(map[*inode]bool)
-	names := make([]string, 0, len(m.dirs))
-	for name := range m.dirs {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		d := m.dirs[name]
-		d.crash(rng)
-		files := make([]string, 0, len(d.current))
-		for file := range d.current {
-			files = append(files, file)
-		}
-		slices.Sort(files)
-		for _, file := range files {
-			if n := d.current[file]; !seen[n] {
-				seen[n] = true
-				nodes = append(nodes, n)
+	m.crashNames(rng)
+	m.allocatedPages = 0
+	for _, d := range m.allDirs() {
+		for _, name := range d.names() {
+			if n := d.current[name].file; n != nil {
+				n.crash(rng)
+				n.unlinked = false
+				m.allocatedPages += n.allocated()
 			}
 		}
-	}
-	m.allocatedPages = 0
-	for _, n := range nodes {
-		n.crash(rng)
-		n.unlinked = false
-		m.allocatedPages += n.allocated()
-	}
-}
-
-func (d *memDir) crash(rng *rand.Rand) {
-	keep := survivalRate(rng)
-	lost := make(map[string]bool)
-	for _, c := range d.unsynced {
-		if lost[c.name] || lost[c.from] && c.from != "" || rng.Float64() >= keep {
-			lost[c.name], lost[c.from] = true, true
-			continue
-		}
-		c.apply(d.durable)
-	}
-	d.unsynced = nil
-	d.current = make(map[string]*inode, len(d.durable))
-	for name, n := range d.durable {
-		d.current[name] = n
 	}
 }
 
@@ -395,7 +223,7 @@ func survivalRate(rng *rand.Rand) float64 {
 func (m *Mem) Flip(name string, off int64, mask byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, _, n := m.lookup(name)
+	n := m.place(name).entry().file
 	if n == nil {
 		return notExist("flip", name)
 	}
@@ -418,7 +246,7 @@ func (m *Mem) Flip(name string, off int64, mask byte) error {
 func (m *Mem) ReadFile(name string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, _, n := m.lookup(name)
+	n := m.place(name).entry().file
 	if n == nil {
 		return nil, notExist("read", name)
 	}
@@ -431,10 +259,11 @@ func (m *Mem) ReadFile(name string) ([]byte, error) {
 func (m *Mem) WriteFile(name string, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d, base, n := m.lookup(name)
-	if d == nil {
+	at := m.place(name)
+	if at.dir == nil {
 		return notExist("write", name)
 	}
+	n := at.entry().file
 	if n != nil {
 		m.allocatedPages -= n.allocated()
 	}
@@ -443,9 +272,7 @@ func (m *Mem) WriteFile(name string, data []byte) error {
 	n.write(data, 0)
 	n.durableSize = n.size
 	m.allocatedPages += n.allocated()
-	c := nameChange{name: base, node: n}
-	c.apply(d.current)
-	c.apply(d.durable)
+	m.changeDurably(binding{at, entry{file: n}})
 	return nil
 }
 

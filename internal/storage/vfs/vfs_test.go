@@ -406,7 +406,7 @@ func TestZerosUseNoMemory(t *testing.T) {
 		must(t, err)
 	}
 	must(t, f.Sync())
-	for _, p := range m.dir(".").current["f"].pages {
+	for _, p := range m.dir(".").current["f"].file.pages {
 		if p != nil {
 			t.Fatal("a page of zeros uses memory")
 		}
