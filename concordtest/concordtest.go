@@ -33,6 +33,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/cluster/memnet"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -45,7 +46,7 @@ import (
 type Cluster struct {
 	t         testing.TB
 	opts      []concord.Option
-	net       *network
+	net       *memnet.Network
 	startTime time.Time
 
 	mu      sync.Mutex // guards members and their fields
@@ -75,7 +76,7 @@ func Start(t testing.TB, n int, opts ...concord.Option) *Cluster {
 	if n < 1 {
 		t.Fatalf("concordtest: invalid cluster size %d: must be at least 1", n)
 	}
-	c := &Cluster{t: t, opts: opts, net: newNetwork(), startTime: time.Now()}
+	c := &Cluster{t: t, opts: opts, net: memnet.New(), startTime: time.Now()}
 	t.Cleanup(c.shutDown)
 	for range n {
 		c.newMember()
@@ -278,7 +279,7 @@ func (c *Cluster) describe() string {
 			s := m.node.Status()
 			fmt.Fprintf(&all, "%v in term %d, leader %v, applied index %d of %d", s.Role, s.Term, s.Leader, s.Applied, s.Committed)
 		}
-		fmt.Fprintf(&all, "%s\n", c.net.describe(m.addr))
+		fmt.Fprintf(&all, "%s\n", c.net.Describe(m.addr))
 	}
 	return all.String()
 }

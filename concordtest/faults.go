@@ -30,11 +30,11 @@ func (c *Cluster) Partition(groups ...[]int) {
 			sides[m.addr] = side + 1
 		}
 	}
-	c.net.partition(sides)
+	c.net.Partition(sides)
 }
 
 // Heal ends the partition. Data that was sent during the partition then arrives.
-func (c *Cluster) Heal() { c.net.partition(nil) }
+func (c *Cluster) Heal() { c.net.Partition(nil) }
 
 // Kill ends member i like kill -9 and a power failure at the same time. The member does
 // not transfer leadership, and its disk loses some or all of the data that was not
@@ -48,7 +48,7 @@ func (c *Cluster) Kill(i int) {
 	}
 	m.log.stopped.Store(true)
 	m.disk.removed.Store(true)
-	c.net.stop(m.addr)
+	c.net.Stop(m.addr)
 	_ = m.env.Member.Kill() // its disk returns errors now
 	m.disk.crash()
 }

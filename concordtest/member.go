@@ -76,7 +76,7 @@ func (c *Cluster) open(ctx context.Context, m *member) error {
 	m.log = &logWriter{t: c.t}
 	m.env = &testhooks.Environment{
 		Files: m.disk,
-		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.dial(ctx, m.addr, addr) },
+		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, m.addr, addr) },
 		Now:   func() int64 { return int64(time.Since(c.startTime)) },
 	}
 	peers := map[string]string{}
@@ -89,13 +89,13 @@ func (c *Cluster) open(ctx context.Context, m *member) error {
 		concord.Logger(slog.New(slog.NewTextHandler(m.log, nil)).With("member", m.name)),
 	}
 	opts = append(opts, c.opts...)
-	opts = append(opts, concord.Name(m.name), concord.Peers(m.addr, peers), concord.PeerListener(c.net.listen(m.addr)))
+	opts = append(opts, concord.Name(m.name), concord.Peers(m.addr, peers), concord.PeerListener(c.net.Listen(m.addr)))
 	if m.empty && len(peers) > 1 {
 		opts = append(opts, concord.Rejoin())
 	}
 	node, err := concord.Open(testhooks.NewContext(ctx, m.env), m.name, opts...)
 	if err != nil {
-		c.net.stop(m.addr)
+		c.net.Stop(m.addr)
 		return err
 	}
 	c.mu.Lock()

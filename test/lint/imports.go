@@ -69,7 +69,7 @@ var mayImport = map[string]string{
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry",
 	"examples":    ". kv server",
-	"concordtest": ". kv internal/storage/vfs internal/member/testhooks",
+	"concordtest": ". kv internal/cluster/memnet internal/storage/vfs internal/member/testhooks",
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +
 		"internal/layout/trust internal/member/keyhost internal/storage/...",

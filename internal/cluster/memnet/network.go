@@ -1,4 +1,5 @@
-package concordtest
+// Package memnet is a network in memory for tests of whole members. It also works in a bubble of testing/synctest.
+package memnet
 
 import (
 	"context"
@@ -6,48 +7,76 @@ import (
 	"net"
 	"sync"
 	"syscall"
+	"time"
 )
 
-// network connects the members of a cluster in memory. During a partition no data
+// Network connects the members of a cluster in memory. During a partition no data
 // arrives, and no connection fails. After the partition, all sent data arrives, as if TCP
 // had retransmitted it.
-type network struct {
+type Network struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by address
 	stopped   map[string]bool      // addresses of stopped members
 	group     map[string]int       // address → group; the default is group 0
-	changed   chan struct{}        // closed when the groups change
+	routes    map[[2]string]Route  // by the addresses of the dialing and the listening side
+	changed   chan struct{}        // closed when the groups or the routes change
 	links     map[*link]struct{}
 }
 
-func newNetwork() *network {
-	return &network{listeners: map[string]*listener{}, stopped: map[string]bool{}, changed: make(chan struct{}), links: map[*link]struct{}{}}
+// Route describes the connections that one address opens to another. The zero Route has no fault and no latency.
+type Route struct {
+	// Cut acts like a partition. The connections that the other side opens still work, as behind a firewall.
+	Cut bool
+	// Delay is the latency in each direction.
+	Delay time.Duration
+}
+
+// New returns a network without faults.
+func New() *Network {
+	return &Network{
+		listeners: map[string]*listener{}, stopped: map[string]bool{}, routes: map[[2]string]Route{},
+		changed: make(chan struct{}), links: map[*link]struct{}{},
+	}
 }
 
 type address string
 
-func (address) Network() string  { return "concordtest" }
+func (address) Network() string  { return "memnet" }
 func (a address) String() string { return string(a) }
 
 // backlog is the maximum number of connections that wait for Accept.
 const backlog = 64
 
 type listener struct {
-	net    *network
+	net    *Network
 	at     address
 	queue  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 }
 
-// listen opens a listener at addr. A previous listener at this address must be closed.
-func (n *network) listen(addr string) net.Listener {
+// Listen opens a listener at addr. A previous listener at this address must be closed.
+func (n *Network) Listen(addr string) net.Listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	delete(n.stopped, addr)
+	return n.newListener(addr)
+}
+
+func (n *Network) newListener(addr string) *listener {
 	l := &listener{net: n, at: address(addr), queue: make(chan net.Conn, backlog), closed: make(chan struct{})}
 	n.listeners[addr] = l
-	delete(n.stopped, addr)
 	return l
+}
+
+// Again replaces a closed listener. A member calls it when it starts a second time within one process.
+func (l *listener) Again() (net.Listener, error) {
+	l.net.mu.Lock()
+	defer l.net.mu.Unlock()
+	if l.net.stopped[string(l.at)] {
+		return nil, net.ErrClosed
+	}
+	return l.net.newListener(string(l.at)), nil
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -81,9 +110,9 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.at }
 
-// dial connects two addresses. During a partition it waits until the addresses are
+// Dial connects two addresses. During a partition it waits until the addresses are
 // connected again or ctx ends.
-func (n *network) dial(ctx context.Context, from, to string) (net.Conn, error) {
+func (n *Network) Dial(ctx context.Context, from, to string) (net.Conn, error) {
 	fail := func(err error) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Net: address("").Network(), Addr: address(to), Err: err}
 	}
@@ -107,13 +136,13 @@ func (n *network) dial(ctx context.Context, from, to string) (net.Conn, error) {
 
 // tryDial connects two addresses. If a partition separates them, it returns a channel
 // that is closed after the next change of the partition.
-func (n *network) tryDial(from, to string) (conn net.Conn, changed <-chan struct{}, err error) {
+func (n *Network) tryDial(from, to string) (conn net.Conn, changed <-chan struct{}, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case n.stopped[from]:
 		return nil, nil, net.ErrClosed
-	case n.group[from] != n.group[to]:
+	case n.route(from, to).Cut:
 		return nil, n.changed, nil
 	}
 	l := n.listeners[to]
@@ -121,27 +150,47 @@ func (n *network) tryDial(from, to string) (conn net.Conn, changed <-chan struct
 		return nil, nil, syscall.ECONNREFUSED
 	}
 	link := newLink(n, from, to)
+	link.setRoute(n.route(from, to))
 	n.links[link] = struct{}{}
 	l.queue <- &link.ends[1] // does not block: there is space, and n.mu is held
 	return &link.ends[0], nil, nil
 }
 
-// partition splits the network: an address can reach only the addresses in its own group. groups maps
+// Partition splits the network: an address can reach only the addresses in its own group. groups maps
 // each address to the number of its group. All addresses that groups does not contain are in group 0.
-func (n *network) partition(groups map[string]int) {
+func (n *Network) Partition(groups map[string]int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.group = groups
+	n.updateLinks()
+}
+
+// SetRoute changes the existing and the future connections that the address from opens to the address to.
+func (n *Network) SetRoute(from, to string, r Route) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.routes[[2]string{from, to}] = r
+	n.updateLinks()
+}
+
+// route includes the effect of a partition.
+func (n *Network) route(from, to string) Route {
+	r := n.routes[[2]string{from, to}]
+	r.Cut = r.Cut || n.group[from] != n.group[to]
+	return r
+}
+
+func (n *Network) updateLinks() {
 	close(n.changed)
 	n.changed = make(chan struct{})
 	for link := range n.links {
-		link.setCut(groups[string(link.ends[0].at)] != groups[string(link.ends[1].at)])
+		link.setRoute(n.route(string(link.ends[0].at), string(link.ends[1].at)))
 	}
 }
 
-// stop simulates the end of the process at addr: it closes the listener and all
-// connections. The process cannot dial until listen is called again.
-func (n *network) stop(addr string) {
+// Stop simulates the end of the process at addr: it closes the listener and all
+// connections. The process cannot dial until Listen is called again.
+func (n *Network) Stop(addr string) {
 	n.mu.Lock()
 	n.stopped[addr] = true
 	l := n.listeners[addr]
@@ -162,13 +211,14 @@ func (n *network) stop(addr string) {
 	}
 }
 
-func (n *network) forget(l *link) {
+func (n *Network) forget(l *link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.links, l)
 }
 
-func (n *network) describe(addr string) string {
+// Describe returns the end of a sentence about the place of addr in a partition, or "" if there is no partition.
+func (n *Network) Describe(addr string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.group) == 0 {

@@ -1,4 +1,4 @@
-package concordtest
+package memnet
 
 import (
 	"context"
@@ -16,11 +16,11 @@ import (
 )
 
 // connected returns both sides of a connection from a to b.
-func connected(t *testing.T) (n *network, a, b net.Conn) {
+func connected(t *testing.T) (n *Network, a, b net.Conn) {
 	t.Helper()
-	n = newNetwork()
-	l := n.listen("b")
-	a, err := n.dial(t.Context(), "a", "b")
+	n = New()
+	l := n.Listen("b")
+	a, err := n.Dial(t.Context(), "a", "b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func second(_ int, err error) error { return err }
 func TestLinkPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, a, b := connected(t)
-		n.partition(map[string]int{"b": 1})
+		n.Partition(map[string]int{"b": 1})
 		sent := make(chan int)
 		go func() { // one byte more than the receive window
 			n, _ := io.WriteString(a, strings.Repeat("x", receiveWindow+1))
@@ -104,12 +104,12 @@ func TestLinkPartition(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if _, err := n.dial(ctx, "a", "b"); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := n.Dial(ctx, "a", "b"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("dial during a partition: got error %v, want context.DeadlineExceeded", err)
 		}
 		dialed := make(chan error)
 		go func() {
-			c, err := n.dial(t.Context(), "a", "b")
+			c, err := n.Dial(t.Context(), "a", "b")
 			if err == nil {
 				err = c.Close()
 			}
@@ -126,7 +126,7 @@ func TestLinkPartition(t *testing.T) {
 		if err := b.SetReadDeadline(time.Time{}); err != nil {
 			t.Fatal(err)
 		}
-		n.partition(nil)
+		n.Partition(nil)
 		if err := <-dialed; err != nil {
 			t.Error(err)
 		}
@@ -178,19 +178,19 @@ func TestLinkDeadlines(t *testing.T) {
 // that a stopped address can neither dial nor accept.
 func TestNetwork(t *testing.T) {
 	n, a, b := connected(t)
-	if _, err := n.dial(t.Context(), "b", "a"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := n.Dial(t.Context(), "b", "a"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial an address without a listener: got error %v, want ECONNREFUSED", err)
 	}
 	l := n.listeners["b"]
 	for range backlog {
-		if _, err := n.dial(t.Context(), "a", "b"); err != nil {
+		if _, err := n.Dial(t.Context(), "a", "b"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := n.dial(t.Context(), "a", "b"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := n.Dial(t.Context(), "a", "b"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial with a full backlog: got error %v, want ECONNREFUSED", err)
 	}
-	n.stop("b")
+	n.Stop("b")
 	for _, conn := range []net.Conn{a, b} {
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 			t.Errorf("read after stop: got error %v, want EOF or net.ErrClosed", err)
@@ -199,11 +199,11 @@ func TestNetwork(t *testing.T) {
 	if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) || l.Addr().String() != "b" {
 		t.Errorf("accept after stop: got error %v, want net.ErrClosed", err)
 	}
-	n.listen("a")
-	if _, err := n.dial(t.Context(), "b", "a"); !errors.Is(err, net.ErrClosed) {
+	n.Listen("a")
+	if _, err := n.Dial(t.Context(), "b", "a"); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("dial from a stopped address: got error %v, want net.ErrClosed", err)
 	}
-	n.stop("a")
+	n.Stop("a")
 	if len(n.links) != 0 {
 		t.Errorf("%d links remain, want 0", len(n.links))
 	}
@@ -217,5 +217,39 @@ func TestLinkConn(t *testing.T) {
 			_ = a.Close()
 			_ = b.Close()
 		}, nil
+	})
+}
+
+func TestRouteDelaysDataInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, a, b := connected(t)
+		start := time.Now()
+		n.SetRoute("a", "b", Route{Delay: time.Second})
+		send(t, a, "slow ")
+		n.SetRoute("a", "b", Route{})
+		send(t, a, "fast")
+		if err := a.Close(); err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(b)
+		if string(got) != "slow fast" || err != nil || time.Since(start) != time.Second {
+			t.Errorf("received %q after %v (error: %v)", got, time.Since(start), err)
+		}
+	})
+}
+
+func TestRouteIsCutInOneDirection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, _, _ := connected(t)
+		n.Listen("a")
+		n.SetRoute("a", "b", Route{Cut: true})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := n.Dial(ctx, "b", "a"); err != nil {
+			t.Errorf("dial in the other direction: %v", err)
+		}
+		if _, err := n.Dial(ctx, "a", "b"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("dial on the cut route: %v", err)
+		}
 	})
 }

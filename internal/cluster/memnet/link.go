@@ -1,4 +1,4 @@
-package concordtest
+package memnet
 
 import (
 	"io"
@@ -15,10 +15,10 @@ const receiveWindow = 256 << 10
 
 // link is a simulated TCP connection between two members.
 type link struct {
-	net     *network
+	net     *Network
 	mu      sync.Mutex
 	changed sync.Cond // signals each change of the fields
-	cut     bool      // a partition separates the two addresses
+	route   Route
 	ends    [2]conn
 }
 
@@ -29,12 +29,20 @@ type conn struct {
 	peer *conn
 	at   address
 
-	inbox       []byte // data from the peer that has not been read
-	closed      bool
-	read, write deadline
+	inbox        []byte   // data from the peer that has not been read
+	delayed      []packet // the end of inbox that has not arrived yet, oldest first
+	delayedBytes int
+	closed       bool
+	read, write  deadline
 }
 
-func newLink(n *network, from, to string) *link {
+// packet is the data of one write on a link with a delay.
+type packet struct {
+	bytes   int
+	arrival time.Time
+}
+
+func newLink(n *Network, from, to string) *link {
 	l := &link{net: n}
 	l.changed.L = &l.mu
 	l.ends[0] = conn{link: l, at: address(from), peer: &l.ends[1]}
@@ -42,10 +50,10 @@ func newLink(n *network, from, to string) *link {
 	return l
 }
 
-func (l *link) setCut(cut bool) {
+func (l *link) setRoute(r Route) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.cut = cut
+	l.route = r
 	l.changed.Broadcast()
 }
 
@@ -68,11 +76,34 @@ func (d *deadline) set(at time.Time, wake func()) {
 	}
 }
 
+// receive appends data to the inbox. Data never overtakes earlier data, even if the delay has decreased.
+func (e *conn) receive(b []byte) {
+	e.inbox = append(e.inbox, b...)
+	delay := e.link.route.Delay
+	if delay == 0 && len(e.delayed) == 0 {
+		e.link.changed.Broadcast()
+		return
+	}
+	e.delayed = append(e.delayed, packet{bytes: len(b), arrival: time.Now().Add(delay)})
+	e.delayedBytes += len(b)
+	time.AfterFunc(delay, e.wake)
+}
+
+// arrived returns the number of bytes at the start of the inbox whose delay has passed.
+func (e *conn) arrived() int {
+	for len(e.delayed) > 0 && !time.Now().Before(e.delayed[0].arrival) {
+		e.delayedBytes -= e.delayed[0].bytes
+		e.delayed = e.delayed[1:]
+	}
+	return len(e.inbox) - e.delayedBytes
+}
+
 func (e *conn) Read(b []byte) (int, error) {
 	l := e.link
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
+		arrived := e.arrived()
 		switch {
 		case e.closed:
 			return 0, e.fail("read", net.ErrClosed)
@@ -80,14 +111,14 @@ func (e *conn) Read(b []byte) (int, error) {
 			return 0, e.fail("read", os.ErrDeadlineExceeded)
 		case len(b) == 0:
 			return 0, nil
-		case !l.cut && len(e.inbox) > 0:
-			n := copy(b, e.inbox)
+		case !l.route.Cut && arrived > 0:
+			n := copy(b, e.inbox[:arrived])
 			if e.inbox = e.inbox[n:]; len(e.inbox) == 0 {
 				e.inbox = nil
 			}
 			l.changed.Broadcast() // the peer can write again
 			return n, nil
-		case !l.cut && e.peer.closed:
+		case !l.route.Cut && e.peer.closed && len(e.inbox) == 0:
 			return 0, io.EOF
 		}
 		l.changed.Wait()
@@ -105,15 +136,14 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 			return sent, e.fail("write", net.ErrClosed)
 		case e.write.passed():
 			return sent, e.fail("write", os.ErrDeadlineExceeded)
-		case !l.cut && e.peer.closed:
+		case !l.route.Cut && e.peer.closed:
 			return sent, e.fail("write", syscall.EPIPE)
 		case len(b) == 0:
 			return sent, nil
 		case room > 0:
 			n := min(room, len(b))
-			e.peer.inbox = append(e.peer.inbox, b[:n]...)
+			e.peer.receive(b[:n])
 			sent, b = sent+n, b[n:]
-			l.changed.Broadcast()
 			continue
 		}
 		l.changed.Wait()
