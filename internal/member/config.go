@@ -105,6 +105,8 @@ type Hooks struct {
 	Level uint32
 	// WrapMachine lets a test replace the state machine by one that computes wrong results.
 	WrapMachine func(replica.Machine) replica.Machine
+	// WrapTransport lets a test observe the messages that the replica sends.
+	WrapTransport func(replica.Transport) replica.Transport
 	// SecretPoll and SecretGrace replace the constants secretPoll and secretGrace in tests.
 	SecretPoll, SecretGrace time.Duration
 }

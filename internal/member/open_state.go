@@ -74,6 +74,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)
 		}
 	}
+	if n.transport != nil && n.cfg.Hooks.WrapTransport != nil {
+		cfg.Transport = n.cfg.Hooks.WrapTransport(n.transport)
+	}
 	if n.transport != nil && !n.cfg.OperatorManaged {
 		cfg.Rank = func(voter uint64) int { return n.Rank(voter) } // the membership needs the replica, so it does not exist yet
 	}

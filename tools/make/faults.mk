@@ -19,6 +19,15 @@ SIM = go test ./test/simulator -run '^TestSeeds$$' -count=1 -v -timeout 0 -sim.s
 sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, from seed START (1)
 	$(SIM) -sim.seeds=$(SEEDS) -sim.time=24h
 
+SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without=$(WITHOUT)
+TIME ?= 10m
+search: START = 0
+search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (10m), from seed START (a new one), except the faults in WITHOUT
+	$(SEARCH) -search.start=$(START)
+
+search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (10m)
+	$(SEARCH) -search.start=$(SEED) -search.repeat
+
 FORMS ?= 1000
 
 lasting: ## check progress, the status and planned changes in SEEDS (1000) simulated clusters whose failures never end

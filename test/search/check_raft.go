@@ -1,0 +1,182 @@
+package search
+
+import (
+	"bytes"
+	"hash/crc32"
+	"io"
+	"slices"
+	"sync"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/kv"
+)
+
+// raftChecker compares the entries that the members apply, and the votes that they send.
+type raftChecker struct {
+	report *report
+
+	mu      sync.Mutex
+	entries map[uint64]appliedEntry // by index
+	votes   map[ballot]kv.MemberID
+	// forbidden contains the members that have lost a vote or an entry and can know it, with the cause.
+	forbidden map[kv.MemberID]string
+}
+
+type appliedEntry struct {
+	term           uint64
+	checksum       uint32
+	changesMembers bool
+}
+
+type ballot struct {
+	voter kv.MemberID
+	term  uint64
+}
+
+func newRaftChecker(r *report) *raftChecker {
+	return &raftChecker{report: r, entries: map[uint64]appliedEntry{}, votes: map[ballot]kv.MemberID{}, forbidden: map[kv.MemberID]string{}}
+}
+
+func (r *raftChecker) forbid(id kv.MemberID, cause string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forbidden[id] = cause
+}
+
+// applied checks that all members apply the same entry at an index.
+func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	first, known := r.entries[index]
+	if !known {
+		r.entries[index] = e
+	} else if e != first {
+		r.report.fail("two entries are committed at index %d: %s applies %+v, but the first was %+v", index, name, e, first)
+	}
+}
+
+// sent checks a message of a member that has applied the entries up to the index applied.
+func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	from := kv.MemberID(m.GetFrom())
+	if cause, forbidden := r.forbidden[from]; forbidden {
+		r.report.fail("%s uses the ID %v again, although %s", name, from, cause)
+	}
+	switch m.GetType() {
+	case raftpb.MsgPreVote:
+		r.checkCampaign(name, applied, m)
+	case raftpb.MsgVote:
+		r.checkCampaign(name, applied, m)
+		r.checkVote(name, ballot{voter: from, term: m.GetTerm()}, from)
+	case raftpb.MsgVoteResp:
+		if !m.GetReject() {
+			r.checkVote(name, ballot{voter: from, term: m.GetTerm()}, kv.MemberID(m.GetTo()))
+		}
+	}
+}
+
+func (r *raftChecker) checkVote(name string, b ballot, candidate kv.MemberID) {
+	r.report.count("vote")
+	if first, voted := r.votes[b]; voted && first != candidate {
+		r.report.fail("%s (%v) votes twice in term %d: for %v and for %v", name, b.voter, b.term, first, candidate)
+	}
+	r.votes[b] = candidate
+}
+
+// checkCampaign checks that the configuration of a candidate is at most one change behind its log. Otherwise its
+// majority and that of the current configuration need not have a common member.
+func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Message) {
+	last := m.GetIndex()
+	if r.entries[last].term != m.GetLogTerm() {
+		return // the log of the candidate may differ from the committed one
+	}
+	var changes []uint64
+	for index := applied + 1; index <= last; index++ {
+		if r.entries[index].changesMembers {
+			changes = append(changes, index)
+		}
+	}
+	if len(changes) > 1 {
+		r.report.fail("%s campaigns without the membership changes at the indexes %v, which are in its log", name, changes)
+	}
+}
+
+// observedMachine reports the entries that a member applies. It also executes the fault skipCommand.
+type observedMachine struct {
+	replica.Machine
+	process *process
+	raft    *raftChecker
+}
+
+func (o observedMachine) Apply(at replica.Position, commands [][]byte, results []any) {
+	e := appliedEntry{term: at.Term}
+	for _, command := range commands {
+		e.checksum = crc32.Update(e.checksum, crc32.IEEETable, command)
+	}
+	o.record(at.Index, e)
+	skipped := slices.IndexFunc(commands, func(command []byte) bool { return bytes.Contains(command, []byte(skippedKey)) })
+	if skipped >= 0 && o.process.machine.state().diverged {
+		o.applyWithout(skipped, at, commands, results)
+		return
+	}
+	o.Machine.Apply(at, commands, results)
+}
+
+func (o observedMachine) applyWithout(skipped int, at replica.Position, commands [][]byte, results []any) {
+	others := slices.Delete(slices.Clone(commands), skipped, skipped+1)
+	got := make([]any, len(others))
+	o.Machine.Apply(at, others, got)
+	copy(results, slices.Insert(got, skipped, any(kv.ErrUnavailable)))
+}
+
+func (o observedMachine) ApplyMembers(at replica.Position, change []byte) any {
+	result := o.Machine.ApplyMembers(at, change)
+	_, rejected := result.(error)
+	o.record(at.Index, appliedEntry{term: at.Term, checksum: crc32.ChecksumIEEE(change), changesMembers: !rejected})
+	m, isNew := o.process.machine, false
+	m.update(func(s *machineState) {
+		isNew = at.Index > s.lastChange
+		s.lastChange = max(s.lastChange, at.Index)
+	})
+	if isNew {
+		m.notify(membershipChange, 0)
+	}
+	return result
+}
+
+func (o observedMachine) Restore(r io.Reader) error {
+	err := o.Machine.Restore(r)
+	index, _ := o.Hash()
+	o.process.applied.Store(index)
+	if o.process.node.Load() != nil {
+		o.raft.report.count("a member has received a snapshot")
+	}
+	return err
+}
+
+func (o observedMachine) record(index uint64, e appliedEntry) {
+	o.process.applied.Store(index)
+	o.raft.applied(o.process.machine.name, index, e)
+}
+
+// observedTransport reports the Raft messages of a member, except heartbeats.
+type observedTransport struct {
+	replica.Transport
+	process *process
+	raft    *raftChecker
+}
+
+// wireRaft is the first byte of a payload that contains only a Raft message; see internal/replica/wire.go.
+const wireRaft = 1
+
+func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) bool {
+	p, m := o.process, new(raftpb.Message)
+	if payload[0] == wireRaft && proto.Unmarshal(payload[1:], m) == nil && !p.crashed.Load() {
+		o.raft.sent(p.machine.name, p.applied.Load(), m)
+	}
+	return o.Transport.Send(to, ch, payload)
+}

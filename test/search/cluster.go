@@ -1,0 +1,176 @@
+package search
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/memnet"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// cluster is the world of one scenario. No goroutine may wait for time while it holds a mutex of this package: virtual
+// time stands still while another goroutine waits for that mutex.
+type cluster struct {
+	// Set by newCluster, then read only.
+	settings
+	seed   uint64
+	start  time.Time
+	net    *memnet.Network
+	log    *slog.Logger
+	report *report
+	raft   *raftChecker
+
+	supervisors sync.WaitGroup
+
+	mu       sync.Mutex
+	machines []*machine // including the retired ones
+	routes   map[[2]*machine]routeFaults
+}
+
+// machine is a computer with a disk, on which a supervisor runs one member.
+type machine struct {
+	// Set by addMachine, then read only.
+	name, addr string
+	disk       *vfs.Mem
+
+	mu sync.Mutex
+	machineState
+}
+
+// machineState is guarded by machine.mu.
+type machineState struct {
+	process *process // the current or the last one; nil before the first
+	// holds is the number of faults that prevent a start.
+	holds int
+	// beforeStart contains changes of the disk that need a stopped member.
+	beforeStart []func()
+	triggers    []*trigger
+	lastChange  uint64 // the index of the newest membership change that a process has applied
+	syncDelay   time.Duration
+	fillers     int // the number of faults that keep the disk full
+
+	rejoin bool // the next start has the flag --rejoin
+	// parked is true if systemd does not restart the member, and retired if the machine is switched off for good.
+	parked, retired bool
+	// refusals counts the failures since the last successful start or the last fault.
+	refusals int
+	exit     error // with which the member has last ended by itself
+
+	// These fields excuse failures.
+	damaged  bool // a fault has changed the files
+	diverged bool // the member has skipped a command
+	removing bool // the operator has requested its removal
+}
+
+func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
+	return &cluster{
+		settings: s.settings, seed: s.seed, start: time.Now(), net: memnet.New(), log: log, report: r, raft: newRaftChecker(r),
+		routes: map[[2]*machine]routeFaults{},
+	}
+}
+
+// addMachine adds a machine with an empty disk. Its member starts with [cluster.supervise].
+func (c *cluster) addMachine() *machine {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := fmt.Sprintf("n%d", len(c.machines)+1)
+	m := &machine{name: name, addr: name + ":2380", disk: &vfs.Mem{CanExchange: c.canExchange}}
+	for _, other := range c.machines {
+		c.updateRoute(m, other)
+		c.updateRoute(other, m)
+	}
+	c.machines = append(c.machines, m)
+	return m
+}
+
+// planned returns the machines on which the operator wants a member.
+func (c *cluster) planned() []*machine {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
+}
+
+func (m *machine) state() machineState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.machineState
+}
+
+func (m *machine) update(change func(*machineState)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.machineState)
+}
+
+// running returns the process of m if its member is open, and otherwise nil.
+func (m *machine) running() *process {
+	p := m.state().process
+	if p == nil || p.node.Load() == nil || p.ctx.Err() != nil {
+		return nil
+	}
+	return p
+}
+
+func (c *cluster) running() (all []*process) {
+	for _, m := range c.planned() {
+		if p := m.running(); p != nil {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// resolve returns the machine for the target of a step.
+func (c *cluster) resolve(target int) *machine {
+	planned := c.planned()
+	if target != theLeader {
+		return planned[target%len(planned)]
+	}
+	leader, term := planned[0], kv.Term(0)
+	for _, p := range c.running() {
+		if s := p.node.Load().Status(); s.Leader == s.Member && s.Term > term {
+			leader, term = p.machine, s.Term
+		}
+	}
+	return leader
+}
+
+// shutDown ends all members.
+func (c *cluster) shutDown() {
+	for _, m := range c.planned() {
+		c.retire(m)
+	}
+	c.supervisors.Wait()
+}
+
+func (c *cluster) retire(m *machine) {
+	m.update(func(s *machineState) { s.retired = true })
+	c.crash(m, false)
+}
+
+// sleep reports whether d has passed before ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// await returns nil as soon as check does, and otherwise the last error of check after the time limit.
+func await(limit time.Duration, check func() error) error {
+	deadline := time.Now().Add(limit)
+	for {
+		err := check()
+		if err == nil || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+}

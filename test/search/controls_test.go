@@ -1,0 +1,192 @@
+package search
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest/lincheck"
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+// Each checker has a control, in which it must fail.
+
+func wantFinding(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("finding: %v\nwant: %s", err, want)
+	}
+}
+
+// runControl runs a cluster of three members with one fault that breaks the conditions of the guarantees.
+func runControl(t *testing.T, begin func(*action)) (r *report, dir string) {
+	t.Helper()
+	only := step{at: time.Second, faults: []plannedFault{{fault: &fault{name: "control", begin: begin}}}}
+	s := scenario{
+		settings: settings{founders: 3, level: 4, latency: time.Millisecond},
+		rounds:   []round{{pause: 500 * time.Millisecond, steps: []step{only}}},
+	}
+	dir = t.TempDir()
+	return run(t, s, dir), dir
+}
+
+// whileAllStopped calls f for each machine while no member runs.
+func whileAllStopped(a *action, f func(*machine) error) {
+	for _, m := range a.planned() {
+		defer m.hold()()
+		<-m.terminate()
+	}
+	for _, m := range a.planned() {
+		if err := f(m); err != nil {
+			a.report.fail("control: %v", err)
+		}
+	}
+}
+
+func TestOldCopiesOnAllMembersAreFound(t *testing.T) {
+	r, dir := runControl(t, func(a *action) {
+		a.later(func() {
+			copies := map[*machine]*vfs.Mem{}
+			whileAllStopped(a, func(m *machine) error {
+				copies[m] = new(vfs.Mem)
+				return copyData(m.disk, copies[m])
+			})
+			time.Sleep(10 * time.Second)
+			whileAllStopped(a, func(m *machine) error {
+				return errors.Join(removeDurably(m.disk, dataDir), copyData(copies[m], m.disk))
+			})
+		})
+	})
+	wantFinding(t, r.err(), "two entries are committed")
+	wantFinding(t, r.err(), "history of the clients")
+	for _, name := range []string{"scenario.txt", "log.txt", "history.txt"} {
+		if data, err := os.ReadFile(filepath.Join(dir, name)); len(data) == 0 {
+			t.Errorf("the evidence %s is empty (error: %v)", name, err)
+		}
+	}
+}
+
+func TestEndWithoutCauseIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) {
+		a.whileDown(func(s *machineState) {
+			s.damaged = false
+			if err := removeDurably(a.target.disk, path.Join(dataDir, "wal")); err != nil {
+				t.Error(err)
+			}
+		})
+		isolate(&action{cluster: a.cluster, target: a.target, lasts: 30 * time.Second, tasks: a.tasks}) // so that it cannot heal
+	})
+	wantFinding(t, r.err(), "n1 has ended without a cause")
+}
+
+func TestLastingFailureIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) { a.net.Partition(map[string]int{a.target.addr: 1}) })
+	wantFinding(t, r.err(), "has not regained its shape")
+}
+
+func TestMemberListControls(t *testing.T) {
+	running := map[kv.MemberID]bool{1: true, 2: true, 3: true}
+	for want, members := range map[string][]kv.Member{
+		"does not run":        {{ID: 1}, {ID: 2}, {ID: 3, Learner: true}, {ID: 4}},
+		"only 2 of 3":         {{ID: 1}, {ID: 2}},
+		"2 of 3 members vote": {{ID: 1}, {ID: 2}, {ID: 3, Learner: true}},
+	} {
+		_, err := checkMembers(members, running, 3)
+		wantFinding(t, err, want)
+	}
+}
+
+func TestRaftControls(t *testing.T) {
+	message := func(kind raftpb.MessageType, to uint64) *raftpb.Message {
+		return &raftpb.Message{Type: &kind, From: new(uint64(1)), To: &to, Term: new(uint64(5)), Index: new(uint64(9)), LogTerm: new(uint64(4))}
+	}
+	for want, events := range map[string]func(*raftChecker){
+		"two entries are committed at index 7": func(r *raftChecker) {
+			r.applied("n1", 7, appliedEntry{term: 2, checksum: 1})
+			r.applied("n2", 7, appliedEntry{term: 2, checksum: 2})
+		},
+		"votes twice in term 5": func(r *raftChecker) {
+			r.sent("n1", 0, message(raftpb.MsgVote, 2))
+			r.sent("n1", 0, message(raftpb.MsgVoteResp, 3))
+		},
+		"again, although its log was deleted": func(r *raftChecker) {
+			r.forbid(1, "its log was deleted")
+			r.sent("n1", 0, message(raftpb.MsgAppResp, 2))
+		},
+		"campaigns without the membership changes at the indexes [8 9]": func(r *raftChecker) {
+			r.applied("n2", 8, appliedEntry{term: 4, changesMembers: true})
+			r.applied("n2", 9, appliedEntry{term: 4, changesMembers: true})
+			r.sent("n1", 7, message(raftpb.MsgPreVote, 2))
+		},
+	} {
+		r := newReport(slog.New(slog.DiscardHandler))
+		events(newRaftChecker(r))
+		wantFinding(t, r.err(), want)
+	}
+}
+
+func TestHistoryControls(t *testing.T) {
+	put := func(revision kv.Revision, value string) watchBatch {
+		return watchBatch{revision: revision, changes: []change{{revision: revision, key: "k", value: value}}}
+	}
+	watch := func(batches ...watchBatch) watchRecord { return watchRecord{start: 2, batches: batches} }
+	write := lincheck.Operation{Kind: lincheck.Put, Key: "k", Value: "a", Call: 1, Return: 2, Answer: lincheck.Answer{Revision: 2}}
+	emptyRead := lincheck.Operation{Kind: lincheck.Get, Key: "k", Call: 3, Return: 4, Answer: lincheck.Answer{Revision: 2}}
+	for want, control := range map[string]struct {
+		operations []lincheck.Operation
+		watches    []watchRecord
+		expiries   []expiry
+	}{
+		"not linearizable":            {operations: []lincheck.Operation{write, emptyRead}},
+		"revision 4 instead of 3":     {watches: []watchRecord{watch(put(2, "a"), put(4, "b"))}},
+		"revision 2 instead of 3":     {watches: []watchRecord{watch(put(2, "a"), put(2, "a"))}},
+		"progress to revision 3":      {watches: []watchRecord{watch(put(2, "a"), watchBatch{revision: 3})}},
+		"ended by the compaction":     {watches: []watchRecord{{start: 5, compacted: 4}}},
+		"watches differ":              {watches: []watchRecord{watch(put(2, "a")), watch(put(2, "b"))}},
+		"the watches have delivered":  {operations: []lincheck.Operation{write}, watches: []watchRecord{watch(put(2, "b"))}},
+		"but has expired within 1.9s": {expiries: []expiry{{ttl: 2 * time.Second, age: 1900 * time.Millisecond}}},
+	} {
+		h := newHistory()
+		h.watches, h.expiries = control.watches, control.expiries
+		for _, o := range control.operations {
+			h.operations.Add(o)
+		}
+		wantFinding(t, h.check(), want)
+	}
+}
+
+func TestPairControls(t *testing.T) {
+	wantFinding(t, checkPair(kv.RangeResult{KVs: []kv.KeyValue{{ModRevision: 2}, {ModRevision: 3}}}, 0), "a part of a transaction")
+	wantFinding(t, checkPair(kv.RangeResult{}, 1), "has gone back")
+}
+
+func TestWatchdogControl(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ticks atomic.Int64
+		var frozen atomic.Bool
+		stopTicks := tick(&ticks)
+		defer startWatchdog(&ticks, time.Minute, func() { frozen.Store(true) })()
+		time.Sleep(5 * time.Minute)
+		if frozen.Load() {
+			t.Error("the watchdog has fired although time advances")
+		}
+		stopTicks()
+		time.Sleep(3 * time.Minute)
+		if !frozen.Load() {
+			t.Error("the watchdog has not fired")
+		}
+	})
+}

@@ -1,0 +1,155 @@
+package search
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// whileDown changes the disk of the target between two processes. change runs with the mutex of the machine.
+func (a *action) whileDown(change func(*machineState)) {
+	pick(a.rng, kill, failPower, stop)(a)
+	a.target.update(func(s *machineState) {
+		s.beforeStart = append(s.beforeStart, func() {
+			s.damaged = true
+			change(s)
+		})
+	})
+}
+
+// damageFile damages one file of a running or a stopped member. used is the length of the file without the zeros at its end.
+func (a *action) damageFile(damage func(name string, used, size int64) error) {
+	disk := a.target.disk
+	apply := func(s *machineState) {
+		s.damaged = true
+		files, _ := walk(disk, dataDir)
+		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
+		for _, name := range files {
+			if used, size := usedLength(disk, name); used > 0 {
+				a.log.Info("DAMAGE", "member", a.target.name, "file", name, "used", used, "size", size, "error", damage(name, used, size))
+				return
+			}
+		}
+	}
+	if pick(a.rng, false, true) {
+		a.whileDown(apply)
+		return
+	}
+	a.target.update(apply)
+	// The next round may damage another member, so this one must find its damage first.
+	a.undo(func() { <-a.target.terminate() })
+}
+
+func flipBit(a *action) {
+	a.damageFile(func(name string, used, _ int64) error {
+		return a.target.disk.Flip(name, a.rng.Int64N(used), 1<<a.rng.IntN(8))
+	})
+}
+
+func shortenFile(a *action) {
+	a.damageFile(func(name string, used, size int64) error {
+		f, err := a.target.disk.OpenFile(name, os.O_RDWR)
+		if err != nil {
+			return err
+		}
+		length := a.rng.Int64N(pick(a.rng, used, used, size))
+		length = pick(a.rng, length, length-length%vfs.SectorSize, 0)
+		return errors.Join(f.Truncate(length), f.Sync(), f.Close())
+	})
+}
+
+func deleteFile(a *action) {
+	a.damageFile(func(name string, _, _ int64) error { return removeDurably(a.target.disk, name) })
+}
+
+func removeDurably(disk *vfs.Mem, name string) error {
+	return errors.Join(datadir.RemoveAll(disk, name), disk.SyncDir(path.Dir(name)))
+}
+
+func deleteDirectories(a *action) {
+	a.whileDown(func(s *machineState) {
+		names := pick(a.rng, []string{"wal"}, []string{"snap"}, []string{"history"}, []string{"wal", "snap"}, []string{"wal", "snap", "history"})
+		for _, name := range names {
+			a.log.Info("DAMAGE", "member", a.target.name, "directory", name, "error", removeDurably(a.target.disk, path.Join(dataDir, name)))
+		}
+		if p := s.process; slices.Contains(names, "wal") && p != nil && p.node.Load() != nil {
+			a.raft.forbid(p.id(), "its log was deleted")
+		}
+	})
+}
+
+// replaceDisk starts the member with an empty directory. For that, the manual demands --rejoin.
+func replaceDisk(a *action) {
+	a.whileDown(func(s *machineState) {
+		a.log.Info("DAMAGE", "member", a.target.name, "directory", dataDir, "error", removeDurably(a.target.disk, dataDir))
+		s.rejoin = true
+	})
+}
+
+// restoreOldCopy copies the directory of a member, and later puts the copy back. The member then has forgotten entries.
+func restoreOldCopy(a *action) {
+	m, old := a.target, new(vfs.Mem)
+	whileStopped := func(f func() error) {
+		defer m.hold()()
+		<-m.terminate()
+		if err := f(); err != nil {
+			a.report.fail("old copy of %s: %v", m.name, err)
+		}
+	}
+	a.later(func() {
+		whileStopped(func() error { return copyData(m.disk, old) })
+		time.Sleep(a.lasts)
+		whileStopped(func() error {
+			m.update(func(s *machineState) { s.damaged = true })
+			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
+		})
+		// A member that has noticed its loss must be safe without the help of the others.
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		a.lasts = upTo(a.rng, 30*time.Second)
+		m.awaitMoment(ctx, moment{event: lostEntries, n: 1}, func() { pick(a.rng, isolate, failPower, cutLink)(a) })
+	})
+}
+
+// skippedKey is the key whose writes a member ignores while it is marked as diverged.
+const skippedKey = "skipped"
+
+// detectionLimit is the time in which the cluster must quarantine a member with different data.
+const detectionLimit = 15 * time.Second
+
+// skipCommand lets a member ignore a write. The clients avoid this member, because it can return wrong results until the
+// cluster has noticed the difference.
+func skipCommand(a *action) {
+	a.later(func() {
+		m := a.target
+		ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+		defer cancel()
+		m.update(func(s *machineState) { s.diverged = true })
+		victim, writer := m.running(), pick(a.rng, a.others()...).running()
+		if victim == nil || writer == nil {
+			a.report.fail("a member has ended in a round without faults")
+			return
+		}
+		if _, err := kv.Put(ctx, writer.node.Load(), skippedKey, "value"); err != nil {
+			a.report.fail("a write has failed in a round without faults: %v", err)
+			return
+		}
+		err := await(detectionLimit, func() error {
+			if !isQuarantined(victim) {
+				return fmt.Errorf("%s has skipped a command, and still serves after %v", m.name, detectionLimit)
+			}
+			return nil
+		})
+		if err != nil {
+			a.report.fail("%v", err)
+		}
+	})
+}

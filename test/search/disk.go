@@ -1,0 +1,144 @@
+package search
+
+import (
+	"bytes"
+	"os"
+	"path"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// processDisk is the access of one process to the disk of its machine. It reports each change before it happens, so that
+// a step can crash the process there. After a crash, all changes fail without an effect.
+type processDisk struct {
+	*vfs.Mem
+	process *process
+}
+
+func (d processDisk) change(do func() error) error {
+	p := d.process
+	if !p.crashed.Load() {
+		p.machine.notify(diskChange, 0)
+		p.machine.notify(startupChange, int(p.diskChanges.Add(1)))
+	}
+	if p.crashed.Load() {
+		return syscall.EIO
+	}
+	return do()
+}
+
+func (d processDisk) OpenFile(name string, flag int) (vfs.File, error) {
+	var file vfs.File
+	open := func() (err error) {
+		file, err = d.Mem.OpenFile(name, flag)
+		return err
+	}
+	var err error
+	if flag&(os.O_CREATE|os.O_TRUNC) == 0 {
+		err = open()
+	} else {
+		err = d.change(open)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return processFile{File: file, disk: d, name: name}, nil
+}
+
+func (d processDisk) MkdirAll(dir string) error {
+	return d.change(func() error { return d.Mem.MkdirAll(dir) })
+}
+
+func (d processDisk) Rename(from, to string) error {
+	return d.change(func() error { return d.Mem.Rename(from, to) })
+}
+
+func (d processDisk) Exchange(a, b string) error {
+	return d.change(func() error { return d.Mem.Exchange(a, b) })
+}
+
+func (d processDisk) Remove(name string) error {
+	return d.change(func() error { return d.Mem.Remove(name) })
+}
+
+func (d processDisk) SyncDir(dir string) error {
+	return d.change(func() error { return d.Mem.SyncDir(dir) })
+}
+
+type processFile struct {
+	vfs.File
+	disk processDisk
+	name string
+}
+
+func (f processFile) WriteAt(b []byte, off int64) (n int, err error) {
+	err = f.disk.change(func() error {
+		n, err = f.File.WriteAt(b, off)
+		return err
+	})
+	return n, err
+}
+
+func (f processFile) Truncate(size int64) error {
+	return f.disk.change(func() error { return f.File.Truncate(size) })
+}
+
+func (f processFile) Allocate(off, n int64) error {
+	return f.disk.change(func() error { return f.File.Allocate(off, n) })
+}
+
+// Sync is slow only for log segments and snapshots. A member holds a mutex while it syncs other files, and virtual time
+// would stand still as soon as another goroutine waits for that mutex.
+func (f processFile) Sync() error {
+	p := f.disk.process
+	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"
+	if delay := p.machine.state().syncDelay; mayWait && !p.crashed.Load() {
+		time.Sleep(delay)
+	}
+	return f.disk.change(f.File.Sync)
+}
+
+// walk returns the paths of the files and the directories below dir.
+func walk(disk *vfs.Mem, dir string) (files, dirs []string) {
+	names, _ := disk.ReadDir(dir)
+	for _, name := range names {
+		name = path.Join(dir, name)
+		if _, err := disk.ReadDir(name); err != nil {
+			files = append(files, name)
+			continue
+		}
+		innerFiles, innerDirs := walk(disk, name)
+		files = append(files, innerFiles...)
+		dirs = append(append(dirs, name), innerDirs...)
+	}
+	return files, dirs
+}
+
+// copyData copies the data directory of a stopped member to a disk that has none.
+func copyData(from, to *vfs.Mem) error {
+	files, dirs := walk(from, dataDir)
+	for _, dir := range append(dirs, dataDir) {
+		if err := to.MkdirAll(dir); err != nil {
+			return err
+		}
+	}
+	for _, name := range files {
+		data, err := from.ReadFile(name)
+		if err != nil {
+			return err
+		}
+		if err := to.WriteFile(name, data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// usedLength returns the size of a file, and its length without the zeros at the end.
+func usedLength(disk *vfs.Mem, name string) (used, size int64) {
+	data, _ := disk.ReadFile(name)
+	return int64(len(bytes.TrimRight(data, "\x00"))), int64(len(data))
+}

@@ -1,0 +1,302 @@
+package search
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/memnet"
+)
+
+// fault is something that goes wrong, or an action of the operator.
+type fault struct {
+	name  string
+	class class
+	// begin must not block, because a goroutine of the member can call it. It uses action.later and action.undo for the rest.
+	begin func(*action)
+}
+
+// class tells which faults can happen in the same round without breaking the conditions of the guarantees.
+type class int
+
+const (
+	// passing faults destroy nothing that was synced.
+	passing class = iota
+	// harmless operations reduce neither the data nor the members.
+	harmless
+	// shrinking operations remove a member.
+	shrinking
+	// destroying faults damage the data of one member. They need three voters.
+	destroying
+	// undetectable faults destroy data in a way that only the other members reveal, so these members must work.
+	undetectable
+)
+
+// permits reports whether a round whose main fault has the class c can also have faults of the class other.
+func (c class) permits(other class) bool {
+	switch c {
+	case undetectable:
+		return false
+	case destroying:
+		return other <= harmless
+	}
+	return other <= shrinking
+}
+
+var allFaults = []*fault{
+	{name: "kill", class: passing, begin: kill},
+	{name: "power-failure", class: passing, begin: failPower},
+	{name: "blackout", class: passing, begin: blackout},
+	{name: "stop", class: passing, begin: stop},
+	{name: "isolation", class: passing, begin: isolate},
+	{name: "partition", class: passing, begin: partition},
+	{name: "cut-link", class: passing, begin: cutLink},
+	{name: "one-way-links", class: passing, begin: cutOneWay},
+	{name: "slow-links", class: passing, begin: slowLinks},
+	{name: "slow-disk", class: passing, begin: slowDisk},
+	{name: "full-disk", class: passing, begin: fillDisk},
+
+	{name: "join", class: harmless, begin: join},
+	{name: "move-leader", class: harmless, begin: moveLeader},
+	{name: "compaction", class: harmless, begin: compact},
+	{name: "raise-level", class: harmless, begin: raiseLevel},
+	{name: "leave", class: shrinking, begin: leave},
+	{name: "remove", class: shrinking, begin: remove},
+
+	{name: "flipped-bit", class: destroying, begin: flipBit},
+	{name: "shortened-file", class: destroying, begin: shortenFile},
+	{name: "deleted-file", class: destroying, begin: deleteFile},
+	{name: "deleted-directories", class: destroying, begin: deleteDirectories},
+	{name: "new-disk", class: destroying, begin: replaceDisk},
+	{name: "old-copy", class: undetectable, begin: restoreOldCopy},
+	{name: "skipped-command", class: undetectable, begin: skipCommand},
+}
+
+// action is one execution of a fault.
+type action struct {
+	*cluster
+	target *machine
+	rng    *rand.Rand
+	lasts  time.Duration
+	tasks  *sync.WaitGroup // the round waits for them
+}
+
+// later runs f on its own goroutine.
+func (a *action) later(f func()) { a.tasks.Go(f) }
+
+// undo calls f when the fault ends.
+func (a *action) undo(f func()) {
+	a.later(func() {
+		time.Sleep(a.lasts)
+		f()
+	})
+}
+
+func (a *action) others() []*machine {
+	return slices.DeleteFunc(a.planned(), func(m *machine) bool { return m == a.target })
+}
+
+// momentWindow is the time from the start of a round after which no step waits for its moment any more.
+const momentWindow = faultWindow + 8*time.Second
+
+// runSteps returns when all faults of a round have ended.
+func (c *cluster) runSteps(r round, voters int) {
+	ctx, cancel := context.WithTimeout(context.Background(), momentWindow)
+	defer cancel()
+	var tasks sync.WaitGroup
+	for _, s := range r.steps {
+		if s.faults[0].class >= destroying && voters < 3 {
+			continue
+		}
+		tasks.Go(func() {
+			time.Sleep(s.at)
+			target := c.resolve(s.target)
+			target.awaitMoment(ctx, s.moment, func() { c.beginFaults(s, target, &tasks) })
+		})
+	}
+	tasks.Wait()
+}
+
+func (c *cluster) beginFaults(s step, target *machine, tasks *sync.WaitGroup) {
+	for _, f := range s.faults {
+		c.log.Info("FAULT "+f.name, "member", target.name, "lasts", f.lasts, "moment", s.moment.event)
+		c.report.count("fault " + f.name)
+		f.begin(&action{cluster: c, target: target, rng: newRand(f.seed), lasts: f.lasts, tasks: tasks})
+	}
+	if s.moment.event != "" {
+		c.report.count("fault at a " + string(s.moment.event))
+	}
+}
+
+// trigger is a function that waits for a moment.
+type trigger struct {
+	moment
+	seen  int // events so far
+	fire  func()
+	fired chan struct{}
+}
+
+// awaitMoment calls f at the moment, unless ctx ends first. The member does not continue until f has returned.
+func (m *machine) awaitMoment(ctx context.Context, at moment, f func()) {
+	if at.event == "" {
+		f()
+		return
+	}
+	t := &trigger{moment: at, fire: f, fired: make(chan struct{})}
+	m.update(func(s *machineState) { s.triggers = append(s.triggers, t) })
+	select {
+	case <-t.fired:
+	case <-ctx.Done():
+	}
+	waiting := false
+	m.update(func(s *machineState) {
+		waiting = slices.Contains(s.triggers, t)
+		s.triggers = slices.DeleteFunc(s.triggers, func(other *trigger) bool { return other == t })
+	})
+	if !waiting {
+		<-t.fired
+	}
+}
+
+// notify fires the triggers whose moment has come. If number is 0, each trigger counts the events since its creation.
+func (m *machine) notify(e event, number int) {
+	var due []*trigger
+	m.update(func(s *machineState) {
+		for _, t := range s.triggers {
+			if t.event != e {
+				continue
+			}
+			t.seen++
+			if cmp.Or(number, t.seen) == t.n {
+				due = append(due, t)
+			}
+		}
+		s.triggers = slices.DeleteFunc(s.triggers, func(t *trigger) bool { return slices.Contains(due, t) })
+	})
+	for _, t := range due {
+		t.fire()
+		close(t.fired)
+	}
+}
+
+func kill(a *action) {
+	a.undo(a.target.hold())
+	a.crash(a.target, false)
+}
+
+func failPower(a *action) {
+	a.undo(a.target.hold())
+	a.crash(a.target, true)
+}
+
+// blackout is a power failure of all machines. They return at different times.
+func blackout(a *action) {
+	for _, m := range a.planned() {
+		own := *a
+		own.target, own.lasts = m, upTo(a.rng, a.lasts)
+		failPower(&own)
+	}
+}
+
+func stop(a *action) {
+	a.undo(a.target.hold())
+	a.target.terminate()
+}
+
+// routeFaults is the sum of the faults on a route.
+type routeFaults struct {
+	cuts  int
+	delay time.Duration
+}
+
+// updateRoute needs c.mu.
+func (c *cluster) updateRoute(from, to *machine) {
+	f := c.routes[[2]*machine{from, to}]
+	c.net.SetRoute(from.addr, to.addr, memnet.Route{Cut: f.cuts > 0, Delay: c.latency + f.delay})
+}
+
+func (c *cluster) addRouteFaults(from, to *machine, f routeFaults) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key := [2]*machine{from, to}
+	c.routes[key] = routeFaults{cuts: c.routes[key].cuts + f.cuts, delay: c.routes[key].delay + f.delay}
+	c.updateRoute(from, to)
+}
+
+// disturb changes the connections that one machine opens to another, until the fault ends.
+func (a *action) disturb(from, to *machine, f routeFaults) {
+	a.addRouteFaults(from, to, f)
+	a.undo(func() { a.addRouteFaults(from, to, routeFaults{cuts: -f.cuts, delay: -f.delay}) })
+}
+
+func (a *action) separate(side, otherSide []*machine) {
+	for _, m := range side {
+		for _, other := range otherSide {
+			a.disturb(m, other, routeFaults{cuts: 1})
+			a.disturb(other, m, routeFaults{cuts: 1})
+		}
+	}
+}
+
+func isolate(a *action) { a.separate([]*machine{a.target}, a.others()) }
+
+func partition(a *action) {
+	others := a.others()
+	a.rng.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	half := len(others) / 2
+	a.separate(append([]*machine{a.target}, others[:half]...), others[half:])
+}
+
+func cutLink(a *action) {
+	if others := a.others(); len(others) > 0 {
+		a.separate([]*machine{a.target}, []*machine{pick(a.rng, others...)})
+	}
+}
+
+func cutOneWay(a *action) {
+	outgoing := pick(a.rng, false, true)
+	for _, other := range a.others() {
+		if outgoing {
+			a.disturb(a.target, other, routeFaults{cuts: 1})
+		} else {
+			a.disturb(other, a.target, routeFaults{cuts: 1})
+		}
+	}
+}
+
+func slowLinks(a *action) {
+	limit := pick(a.rng, 50*time.Millisecond, 400*time.Millisecond, 2*time.Second)
+	for _, other := range a.others() {
+		a.disturb(a.target, other, routeFaults{delay: upTo(a.rng, limit)})
+		a.disturb(other, a.target, routeFaults{delay: upTo(a.rng, limit)})
+	}
+}
+
+func slowDisk(a *action) {
+	delay := upTo(a.rng, pick(a.rng, 20*time.Millisecond, 300*time.Millisecond, 5*time.Second))
+	a.target.update(func(s *machineState) { s.syncDelay += delay })
+	a.undo(func() { a.target.update(func(s *machineState) { s.syncDelay -= delay }) })
+}
+
+// fillDisk leaves only the space that the member already uses.
+func fillDisk(a *action) {
+	disk := a.target.disk
+	a.target.update(func(s *machineState) {
+		s.fillers++
+		if s.process != nil {
+			s.process.sawFullDisk.Store(true)
+		}
+		disk.Resize(max(1, disk.Used()))
+	})
+	a.undo(func() {
+		a.target.update(func(s *machineState) {
+			s.fillers--
+			if s.fillers == 0 {
+				disk.Resize(0)
+			}
+		})
+	})
+}

@@ -1,0 +1,191 @@
+package search
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime/pprof"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member"
+)
+
+// report is the result of a scenario. It is safe for concurrent use.
+type report struct {
+	log *slog.Logger
+
+	mu       sync.Mutex
+	findings []error
+	formats  map[string]bool // of the findings
+	// counts tells how often faults and rare states have occurred.
+	counts map[string]int
+}
+
+func newReport(log *slog.Logger) *report {
+	return &report{log: log, formats: map[string]bool{}, counts: map[string]int{}}
+}
+
+// fail records only the first finding of each format, because one fault can cause thousands.
+func (r *report) fail(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.formats[format] {
+		r.formats[format] = true
+		err := fmt.Errorf(format, args...)
+		r.findings = append(r.findings, err)
+		r.log.Error("FINDING", "error", err)
+	}
+}
+
+func (r *report) err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return errors.Join(r.findings...)
+}
+
+func (r *report) count(what string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.counts[what]++
+}
+
+// execute runs a scenario, and saves its evidence in dir. bubble must run a function in a bubble of testing/synctest.
+// The scenario and the log are written early, because a panic of a member ends the program.
+func execute(s scenario, dir string, bubble func(func())) (*report, error) {
+	if err := os.WriteFile(filepath.Join(dir, "scenario.txt"), []byte(s.String()), 0o600); err != nil {
+		return nil, err
+	}
+	logFile, err := os.Create(filepath.Join(dir, "log.txt"))
+	if err != nil {
+		return nil, err
+	}
+	defer logFile.Close()
+	log := newLogger(logFile)
+	r, h := newReport(log), newHistory()
+
+	var ticks atomic.Int64
+	stopWatchdog := startWatchdog(&ticks, freezeLimit, func() { abortFrozen(dir) })
+	bubble(func() {
+		defer tick(&ticks)()
+		c := newCluster(s, log, r)
+		defer c.shutDown()
+		if err := runRounds(c, h, s.rounds); err != nil {
+			r.fail("%w", err)
+		}
+	})
+	stopWatchdog()
+
+	if err := h.check(); err != nil {
+		r.fail("history of the clients: %w", err)
+	}
+	if r.err() == nil {
+		return r, nil
+	}
+	var text bytes.Buffer
+	h.writeTo(&text)
+	return r, os.WriteFile(filepath.Join(dir, "history.txt"), text.Bytes(), 0o600)
+}
+
+// newLogger omits the date, because each bubble starts at the same midnight.
+func newLogger(w io.Writer) *slog.Logger {
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey && a.Value.Kind() == slog.KindTime {
+			return slog.String(a.Key, a.Value.Time().UTC().Format("04:05.0000"))
+		}
+		return a
+	}}))
+}
+
+func runRounds(c *cluster, h *history, rounds []round) error {
+	voters, err := c.form()
+	if err != nil {
+		return fmt.Errorf("form the cluster: %w", err)
+	}
+	w := newWorkload(c, h)
+	for i, r := range rounds {
+		c.log.Info("ROUND begins", "number", i+1, "voters", voters)
+		stopClients := w.start(i+1, r)
+		c.runSteps(r, voters)
+		c.log.Info("ROUND has no more faults", "number", i+1)
+		voters, err = c.recover()
+		if err == nil {
+			err = w.finishRound()
+		}
+		stopClients()
+		if err != nil || c.report.err() != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// form starts the cluster without faults, and returns the number of its voters.
+func (c *cluster) form() (voters int, err error) {
+	for range c.founders {
+		c.addMachine()
+	}
+	for _, m := range c.planned() {
+		c.supervise(m)
+	}
+	if _, err := c.recover(); err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	err = c.running()[0].node.Load().ChangeSettings(ctx, func(s *member.Settings) {
+		s.DeadAfter = c.deadAfter
+		s.RemoveAfter = c.removeAfter
+		s.LeaderReads = c.leaderReads
+	})
+	if err != nil {
+		return 0, err
+	}
+	for range c.latecomers {
+		c.addLatecomer()
+	}
+	return c.recover()
+}
+
+// freezeLimit is the real time in which virtual time must advance. It stands still in an endless loop, in a deadlock,
+// and while a goroutine waits for a mutex whose holder sleeps.
+const freezeLimit = time.Minute
+
+// tick counts virtual time in the bubble until stop is called.
+func tick(ticks *atomic.Int64) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		for sleep(ctx, time.Second) {
+			ticks.Add(1)
+		}
+	}()
+	return cancel
+}
+
+// startWatchdog calls frozen if ticks does not change for the time limit. It must be called outside the bubble.
+func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		for last := ticks.Load(); sleep(ctx, limit); last = ticks.Load() {
+			if ticks.Load() == last {
+				frozen()
+				return
+			}
+		}
+	}()
+	return cancel
+}
+
+// abortFrozen ends the program, because nothing can end the goroutines of a frozen bubble.
+func abortFrozen(dir string) {
+	var stacks bytes.Buffer
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a buffer returns no error
+	err := os.WriteFile(filepath.Join(dir, "goroutines.txt"), stacks.Bytes(), 0o600)
+	panic(errors.Join(fmt.Errorf("virtual time has stood still for %v; see %s", freezeLimit, dir), err))
+}

@@ -1,0 +1,178 @@
+package search
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	state "github.com/concord-kv/concord/internal/state/machine"
+)
+
+// scenario is everything that a seed determines.
+type scenario struct {
+	seed uint64
+	settings
+	rounds []round
+}
+
+// settings describe the cluster at its start.
+type settings struct {
+	// founders is the number of members that form the cluster. The latecomers join before the first round.
+	founders, latecomers int
+	level                uint32
+	snapshotBytes        int64         // 0: the default
+	deadAfter            time.Duration // 0: the default
+	removeAfter          time.Duration // 0: the default
+	leaderReads          bool
+	canExchange          bool // see vfs.Mem
+	latency              time.Duration
+}
+
+// round is a time with faults, after which the cluster must recover.
+type round struct {
+	// pause is the longest time between two requests of a client. Some faults need an idle cluster.
+	pause time.Duration
+	steps []step
+}
+
+// step applies faults to one member at the same moment.
+type step struct {
+	at     time.Duration // from the start of the round until the step begins to wait for its moment
+	moment moment
+	// target is theLeader or a number, which selects one of the machines that exist at that time.
+	target int
+	faults []plannedFault
+}
+
+const theLeader = -1
+
+// moment is the time at which the nth event of a kind happens on the target. The zero moment is immediately.
+type moment struct {
+	event event
+	n     int
+}
+
+// event is something that happens in a member.
+type event string
+
+const (
+	diskChange       event = "change of the disk"
+	startupChange    event = "change of the disk since a start"
+	membershipChange event = "membership change"
+	lostEntries      event = "exit because of lost entries"
+)
+
+type plannedFault struct {
+	*fault
+	lasts time.Duration
+	seed  uint64 // for the details, such as the bit to flip
+}
+
+// faultWindow is the part of a round in which its steps begin.
+const faultWindow = 12 * time.Second
+
+func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// upTo returns a positive duration that is at most limit.
+func upTo(rng *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(1+rng.Int64N(limit.Milliseconds())) * time.Millisecond
+}
+
+func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
+
+// drawScenario enables a random subset of the faults, so that each of them is frequent in some scenarios.
+// Source: Groce et al., "Swarm Testing", ISSTA 2012.
+func drawScenario(seed uint64, faults []*fault) scenario {
+	rng := newRand(seed)
+	s := scenario{seed: seed, settings: settings{
+		founders:      pick(rng, 1, 2, 3, 3, 3, 3, 3, 5),
+		latecomers:    pick(rng, 0, 0, 1, 1, 2),
+		level:         pick[uint32](rng, 1, 2, 3, 4, 4, 4),
+		snapshotBytes: pick[int64](rng, 0, 2<<10, 16<<10),
+		deadAfter:     pick(rng, 0, 4*time.Second, 10*time.Second),
+		leaderReads:   pick(rng, false, true),
+		canExchange:   pick(rng, false, true, true),
+		latency:       pick(rng, 100*time.Microsecond, time.Millisecond, 10*time.Millisecond),
+	}}
+	if s.level >= state.Level3 {
+		s.removeAfter = pick(rng, 0, s.deadAfter)
+	}
+	var enabled []*fault
+	for len(enabled) == 0 {
+		share := pick(rng, 0.2, 0.4, 0.8)
+		enabled = slices.DeleteFunc(slices.Clone(faults), func(*fault) bool { return rng.Float64() >= share })
+	}
+	for range 3 {
+		s.rounds = append(s.rounds, drawRound(rng, enabled))
+	}
+	return s
+}
+
+func drawRound(rng *rand.Rand, enabled []*fault) round {
+	r := round{pause: pick(rng, 100*time.Millisecond, 500*time.Millisecond, 4*time.Second)}
+	// A round has one main fault, and only companions with which the cluster must keep its data and its majority.
+	main := pick(rng, enabled...)
+	companions := slices.DeleteFunc(slices.Clone(enabled), func(f *fault) bool { return !main.class.permits(f.class) })
+	r.steps = append(r.steps, drawStep(rng, main))
+	if len(companions) == 0 {
+		return r
+	}
+	for range 1 + rng.IntN(8) {
+		s := drawStep(rng, pick(rng, companions...))
+		for rng.IntN(3) == 0 {
+			s.faults = append(s.faults, planFault(rng, pick(rng, companions...)))
+		}
+		r.steps = append(r.steps, s)
+	}
+	slices.SortStableFunc(r.steps, func(a, b step) int { return int(a.at - b.at) })
+	return r
+}
+
+func drawStep(rng *rand.Rand, f *fault) step {
+	s := step{at: upTo(rng, faultWindow), target: pick(rng, theLeader, rng.IntN(60), rng.IntN(60)), faults: []plannedFault{planFault(rng, f)}}
+	if f.class == passing {
+		s.moment = pick(rng, moment{}, moment{}, moment{},
+			moment{event: diskChange, n: 1 + rng.IntN(20)},
+			moment{event: startupChange, n: 1 + rng.IntN(80)},
+			moment{event: membershipChange, n: 1 + rng.IntN(2)})
+	}
+	if s.moment.event == startupChange || s.moment.event == membershipChange {
+		s.at = 0 // these events are rare
+	}
+	return s
+}
+
+func planFault(rng *rand.Rand, f *fault) plannedFault {
+	limit := pick(rng, 100*time.Millisecond, 3*time.Second, 8*time.Second, 20*time.Second)
+	return plannedFault{fault: f, lasts: upTo(rng, limit), seed: rng.Uint64()}
+}
+
+func (s scenario) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "seed %d: %d founders, %d latecomers, level %d, latency %v\n", s.seed, s.founders, s.latecomers, s.level, s.latency)
+	fmt.Fprintf(&b, "snapshot bytes %d, dead after %v, remove after %v, leader reads %v, exchange of files %v\n",
+		s.snapshotBytes, s.deadAfter, s.removeAfter, s.leaderReads, s.canExchange)
+	for i, r := range s.rounds {
+		fmt.Fprintf(&b, "round %d: clients pause for up to %v\n", i+1, r.pause)
+		for _, step := range r.steps {
+			fmt.Fprintf(&b, "  %v\n", step)
+		}
+	}
+	return b.String()
+}
+
+func (s step) String() string {
+	text := fmt.Sprintf("after %v, target %d", s.at, s.target)
+	if s.target == theLeader {
+		text = fmt.Sprintf("after %v, the leader", s.at)
+	}
+	if s.moment.event != "" {
+		text += fmt.Sprintf(", at %s number %d", s.moment.event, s.moment.n)
+	}
+	for _, f := range s.faults {
+		text += fmt.Sprintf("; %s (%v)", f.name, f.lasts)
+	}
+	return text
+}

@@ -1,0 +1,124 @@
+package search
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+var (
+	seeds     = flag.Int("search.seeds", 0, "number of scenarios of TestSearch")
+	start     = flag.Uint64("search.start", 0, "first seed; 0 means a random one")
+	timeLimit = flag.Duration("search.time", 0, "start no scenario after this time; 0 means no limit")
+	repeat    = flag.Bool("search.repeat", false, "run only the first seed, until it fails")
+	without   = flag.String("search.without", "", "names of faults that no scenario uses, with commas")
+	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
+)
+
+// run executes a scenario in a new bubble.
+func run(t *testing.T, s scenario, dir string) *report {
+	t.Helper()
+	r, err := execute(s, dir, func(f func()) { synctest.Test(t, func(*testing.T) { f() }) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// runSeed keeps the directory with the evidence unless the scenario passes.
+func runSeed(t *testing.T, seed uint64, without string) *report {
+	t.Helper()
+	dir, err := os.MkdirTemp("", fmt.Sprintf("concord-search-%d-", seed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Printf("seed %d runs in %s\n", seed, dir) // a panic of a member would discard the log of the test
+	r := run(t, drawScenario(seed, faultsWithout(t, without)), dir)
+	if err := r.err(); err != nil {
+		t.Errorf("seed %d: %v\nevidence: %s\nrepeat it until it fails: make search-repeat SEED=%d WITHOUT=%s", seed, err, dir, seed, without)
+		return r
+	}
+	if err := os.RemoveAll(dir); err != nil {
+		t.Error(err)
+	}
+	return r
+}
+
+func faultsWithout(t *testing.T, names string) []*fault {
+	t.Helper()
+	faults := slices.Clone(allFaults)
+	for _, name := range strings.FieldsFunc(names, func(r rune) bool { return r == ',' }) {
+		i := slices.IndexFunc(faults, func(f *fault) bool { return f.name == name })
+		if i < 0 {
+			t.Fatalf("unknown fault %q", name)
+		}
+		faults = slices.Delete(faults, i, i+1)
+	}
+	return faults
+}
+
+// TestSeeds uses fixed seeds, so that a change of the product is the likely cause of a new failure.
+func TestSeeds(t *testing.T) {
+	count := uint64(1)
+	if need.IsLong {
+		count = 8
+	}
+	for seed := range count {
+		if r := runSeed(t, seed+1, ""); r.counts["vote"] == 0 {
+			t.Errorf("seed %d: the checker has seen no vote", seed+1)
+		}
+	}
+}
+
+func TestSeedDeterminesScenario(t *testing.T) {
+	var all strings.Builder
+	for seed := range uint64(100) {
+		first, second := drawScenario(seed, allFaults).String(), drawScenario(seed, allFaults).String()
+		if first != second {
+			t.Fatalf("two scenarios for one seed:\n%s\n%s", first, second)
+		}
+		all.WriteString(first)
+	}
+	for _, f := range allFaults {
+		if !strings.Contains(all.String(), "; "+f.name+" (") {
+			t.Errorf("no scenario has the fault %s", f.name)
+		}
+	}
+}
+
+// TestSearch is the program behind 'make search'.
+func TestSearch(t *testing.T) {
+	need.That(t, *seeds > 0, "the flag -search.seeds")
+	seed, began := *start, time.Now()
+	if seed == 0 {
+		seed = 1 + rand.Uint64N(1e12)
+	}
+	counts := map[string]int{}
+	scenarios, failed := 0, 0
+	for scenarios < *seeds && failed < *failures && (*timeLimit == 0 || time.Since(began) < *timeLimit) {
+		r := runSeed(t, seed, *without)
+		scenarios++
+		if r.err() != nil {
+			failed++
+		}
+		for what, n := range r.counts {
+			counts[what] += n
+		}
+		if !*repeat {
+			seed++
+		}
+	}
+	for _, what := range slices.Sorted(maps.Keys(counts)) {
+		t.Logf("%7d  %s", counts[what], what)
+	}
+	t.Logf("%d of %d scenarios have failed in %v", failed, scenarios, time.Since(began).Round(time.Second))
+}

@@ -1,0 +1,228 @@
+package search
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cli/clierr"
+	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/testhooks"
+	"github.com/concord-kv/concord/internal/replica"
+	state "github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+const (
+	// dataDir must not exist on the real machine, because a member asks the operating system about its directory.
+	dataDir = "/simulated-disk/data"
+	// restartDelay is RestartSec in deploy/systemd/concord.service.
+	restartDelay = 3 * time.Second
+)
+
+// process is one run of a member, from Open to Close. It has one member ID.
+type process struct {
+	machine *machine
+	// ctx ends when the process is told to stop, crashes, or has failed.
+	ctx  context.Context
+	stop context.CancelFunc
+	// ended is closed when the process uses the disk no more.
+	ended chan struct{}
+
+	node atomic.Pointer[member.Node] // nil until Open has succeeded
+	// After a crash, the goroutines of the member run until it is closed, but reach neither the disk nor the network.
+	crashed, lostPower atomic.Bool
+	sawFullDisk        atomic.Bool
+	diskChanges        atomic.Int64
+	applied            atomic.Uint64
+}
+
+func (p *process) id() kv.MemberID {
+	_, id, _ := p.node.Load().Identity()
+	return id
+}
+
+// supervise runs the member of m until the machine is retired.
+func (c *cluster) supervise(m *machine) {
+	c.supervisors.Go(func() {
+		for !m.state().retired {
+			p, listener := c.newProcess(m)
+			if p == nil {
+				time.Sleep(20 * time.Millisecond)
+				continue
+			}
+			interrupted, err := c.runProcess(p, listener)
+			if !interrupted {
+				time.Sleep(c.handleExit(p, err))
+			}
+		}
+	})
+}
+
+// newProcess returns nil if the member may not start now.
+func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, change := range m.beforeStart {
+		change()
+	}
+	m.beforeStart = nil
+	if m.holds > 0 || m.parked || m.retired {
+		return nil, nil
+	}
+	p := &process{machine: m, ended: make(chan struct{})}
+	p.ctx, p.stop = context.WithCancel(context.Background())
+	p.sawFullDisk.Store(m.fillers > 0)
+	m.process = p
+	return p, c.net.Listen(m.addr)
+}
+
+// runProcess returns when the member is closed. interrupted is true if the member has not ended by itself.
+func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
+	m, env := p.machine, c.environment(p)
+	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
+	if err == nil {
+		p.node.Store(node)
+		m.update(func(s *machineState) { s.rejoin, s.refusals = false, 0 })
+		select {
+		case <-p.ctx.Done():
+		case <-node.Done():
+		}
+		err = node.Err()
+	}
+	interrupted = p.ctx.Err() != nil && err == nil || errors.Is(err, context.Canceled)
+	p.stop()
+	switch {
+	case node == nil:
+	case p.crashed.Load():
+		_ = env.Member.Kill() // its disk returns errors
+	default:
+		err = errors.Join(err, node.Close())
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c.net.Stop(m.addr)
+	m.disk.Kill()
+	if p.lostPower.Load() {
+		m.disk.Crash(newRand(c.seed + uint64(time.Since(c.start))))
+	}
+	close(p.ended)
+	c.log.Info("PROCESS has ended", "member", m.name, "crashed", p.crashed.Load(), "error", err)
+	return interrupted || p.crashed.Load(), err
+}
+
+func (c *cluster) environment(p *process) *testhooks.Environment {
+	return &testhooks.Environment{
+		Files: processDisk{Mem: p.machine.disk, process: p},
+		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, p.machine.addr, addr) },
+		Now:   func() int64 { return int64(time.Since(c.start)) },
+	}
+}
+
+func (c *cluster) config(p *process, listener net.Listener) member.Config {
+	m := p.machine
+	peers := map[string]string{m.name: m.addr}
+	for _, other := range c.planned() {
+		peers[other.name] = other.addr
+	}
+	return member.Config{
+		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener, Logger: c.log.With("member", m.name),
+		Heal: true, ServeConflict: true, Rejoin: m.state().rejoin,
+		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
+		Hooks: member.Hooks{
+			Heap: func() int64 { return 0 }, // all members share the real heap
+			WrapMachine: func(inner replica.Machine) replica.Machine {
+				return observedMachine{Machine: inner, process: p, raft: c.raft}
+			},
+			WrapTransport: func(inner replica.Transport) replica.Transport {
+				return observedTransport{Transport: inner, process: p, raft: c.raft}
+			},
+		},
+	}
+}
+
+// handleExit acts as 'concord serve' and systemd do after a member has ended by itself. It returns the time until the next start.
+func (c *cluster) handleExit(p *process, err error) time.Duration {
+	m, opened := p.machine, p.node.Load() != nil
+	m.update(func(s *machineState) { s.exit = err })
+	if !c.isExcused(p, err) {
+		c.report.fail("%s has ended without a cause: %v", m.name, err)
+	}
+	switch {
+	case opened && errors.Is(err, member.ErrRemovedWhileAbsent):
+		c.report.count("a member was removed while it was absent")
+		return 0
+	case opened && errors.Is(err, member.ErrLostEntries):
+		c.report.count("a member has noticed lost entries")
+		if !p.sawFullDisk.Load() { // otherwise it may have been unable to record this
+			c.raft.forbid(p.id(), "it has noticed that its log lacks acknowledged entries")
+		}
+		m.notify(lostEntries, 0)
+		return 0
+	case err == nil, clierr.ExitCode(err) == clierr.ExitConflict:
+		m.update(func(s *machineState) { s.parked = true })
+		return 0
+	}
+	m.update(func(s *machineState) { s.refusals++ })
+	return restartDelay
+}
+
+// isExcused reports whether a fault explains the end of a member. Crashes and broken links explain none.
+func (c *cluster) isExcused(p *process, err error) bool {
+	s := p.machine.state()
+	switch {
+	case errors.Is(err, member.ErrRemovedWhileAbsent):
+		return true
+	case err == nil:
+		return s.removing
+	case errors.Is(err, member.ErrRemoved):
+		return s.removing || s.damaged || c.level < state.Level3 // lower levels do not store who has removed a member
+	}
+	return s.damaged || p.sawFullDisk.Load()
+}
+
+// crash ends the process of m immediately. With lostPower, the disk loses unsynced data. crash does not block, so the
+// goroutines of the member can call it.
+func (c *cluster) crash(m *machine, lostPower bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.process
+	if p == nil {
+		return
+	}
+	select {
+	case <-p.ended:
+		if lostPower {
+			m.disk.Crash(newRand(c.seed + uint64(time.Since(c.start))))
+		}
+		return
+	default:
+	}
+	c.net.Stop(m.addr)
+	p.crashed.Store(true)
+	if lostPower {
+		p.lostPower.Store(true)
+	}
+	p.stop()
+}
+
+// hold prevents starts of the member until release is called.
+func (m *machine) hold() (release func()) {
+	m.update(func(s *machineState) { s.holds++ })
+	return func() { m.update(func(s *machineState) { s.holds-- }) }
+}
+
+// terminate begins a clean stop, like SIGTERM. The result is closed when the process has ended.
+func (m *machine) terminate() <-chan struct{} {
+	p := m.state().process
+	if p == nil {
+		ended := make(chan struct{})
+		close(ended)
+		return ended
+	}
+	p.stop()
+	return p.ended
+}
