@@ -151,6 +151,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	m.PauseBackups()
+	m.ClearMismatchAlarms()
 	if err := r.removeOtherMembers(m, machine.Position{Index: at.Index, Term: at.Term, Now: now}); err != nil {
 		return err
 	}

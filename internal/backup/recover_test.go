@@ -462,9 +462,6 @@ func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
 			t.Fatalf("recovered: %v, but member.json is %+v", recovered, f)
 		}
 	}
-	if left, _ := disk.ReadDir(filepath.Join(dir, datadir.RecoveryDir)); len(left) > 0 {
-		t.Fatalf("the files %v remain", left)
-	}
 	return recovered
 }
 
@@ -516,7 +513,25 @@ func TestRecoveryIsAtomic(t *testing.T) {
 	}
 }
 
-// The file system in memory copies the snapshot. A real one renames it.
+// separateDirs moves no file to another directory, as if each directory were a file system.
+type separateDirs struct{ vfs.FS }
+
+func (f separateDirs) Rename(from, to string) error {
+	if filepath.Dir(from) != filepath.Dir(to) {
+		return syscall.EXDEV
+	}
+	return f.FS.Rename(from, to)
+}
+
+func TestRecoverWithSnapshotsOnAnotherDisk(t *testing.T) {
+	dir := newDirOfRemovedMember(t)
+	_, err := recoverFrom(separateDirs{vfs.OS()}, dir, time.Time{})
+	must(t, err)
+	if !checkOldOrNew(t, vfs.OS(), dir) {
+		t.Error("the recovery had no effect")
+	}
+}
+
 func TestRecoveryIsAtomicOnDisk(t *testing.T) {
 	need.Long(t)
 	master := newDirOfRemovedMember(t)
@@ -527,6 +542,9 @@ func TestRecoveryIsAtomicOnDisk(t *testing.T) {
 		_, err := recoverFrom(fsys, dir, time.Time{})
 		if recovered := checkOldOrNew(t, vfs.OS(), dir); err == nil && !recovered {
 			t.Fatalf("step %d: the recovery has succeeded without an effect", steps)
+		}
+		if _, err := os.Stat(filepath.Join(dir, datadir.RecoveryDir)); err == nil {
+			t.Fatalf("step %d: the temporary directory remains", steps)
 		}
 		must(t, os.RemoveAll(dir))
 		if err == nil {
@@ -542,5 +560,21 @@ func TestRecoverCreatesNoLog(t *testing.T) {
 	_, err := Recover(dir, time.Time{})
 	if exists, _ := wal.Exists(vfs.OS(), filepath.Join(dir, "wal")); exists || !errors.Is(err, kv.ErrCorrupt) {
 		t.Errorf("Recover returned %v; the log exists: %v", err, exists)
+	}
+}
+
+// The only member is compared with no other, so nothing would end its quarantine.
+func TestRecoverClearsMismatchAlarms(t *testing.T) {
+	dir := newDirOfRemovedMember(t)
+	n := startMember(t, dir)
+	noSpace := kv.Alarm{Member: 7, Type: kv.AlarmNoSpace}
+	for _, alarm := range []kv.Alarm{{Member: 7, Type: kv.AlarmDataMismatch}, noSpace} {
+		n.propose(t, machine.EncodeAlarm(nil, alarm, true))
+	}
+	n.stop()
+	_, err := Recover(dir, time.Time{})
+	must(t, err)
+	if got := startMember(t, dir).m.Alarms(); !slices.Equal(got, []kv.Alarm{noSpace}) {
+		t.Errorf("got the alarms %v", got)
 	}
 }

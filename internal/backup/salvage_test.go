@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -167,7 +166,7 @@ func TestLostFilesAreDamage(t *testing.T) {
 		dir := copyOf(t, master)
 		must(t, harm(dir))
 		r, err := Check(dir)
-		if _, mismatch := errors.AsType[*replica.MismatchError](err); !mismatch || len(r.Damage) != 1 {
+		if damage, ok := errors.AsType[*DamageError](err); !ok || damage.Next != nextRejoin || len(r.Damage) != 1 {
 			t.Errorf("%s: Check returned %v", name, err)
 		}
 		if found, _ := Inspect(dir); len(found.Damage) != 1 {

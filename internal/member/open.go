@@ -18,9 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
-	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
@@ -114,7 +112,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 }
 
 // enterCluster starts the transport. A member without a cluster then forms or joins one, and may learn its members.
-func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (_ memberfile.File, members []kv.Member, err error) {
+func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
+	_ memberfile.File, members []kv.Member, err error,
+) {
 	if _, err := loadRecord(id); err != nil {
 		return id, nil, err
 	}
@@ -261,9 +261,7 @@ func (n *Node) maxCommandBytes() int {
 }
 
 func (n *Node) corruptionError(err error) error {
-	var log *wal.CorruptError
-	var snap *snapshot.CorruptError
-	if !errors.As(err, &log) && !errors.As(err, &snap) {
+	if !replica.IsDamage(err) {
 		return err
 	}
 	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+
+	"github.com/concord-kv/concord/internal/storage/snapshot"
+	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
 // Stored is the data that a stopped member has on its disk.
@@ -36,6 +39,14 @@ func (e *MismatchError) Error() string { return e.Reason }
 
 func mismatch(format string, args ...any) error {
 	return &MismatchError{Reason: fmt.Sprintf(format, args...)}
+}
+
+// IsDamage reports whether err means that the log or the snapshots are damaged or incomplete.
+func IsDamage(err error) bool {
+	_, damagedLog := errors.AsType[*wal.CorruptError](err)
+	_, damagedSnapshot := errors.AsType[*snapshot.CorruptError](err)
+	_, lost := errors.AsType[*MismatchError](err)
+	return damagedLog || damagedSnapshot || lost
 }
 
 // ErrOtherCluster means that a snapshot was copied from the data directory of another cluster.
@@ -87,7 +98,8 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 		}
 		return c, s.checkLogEnd(c)
 	}
-	if len(s.Snapshots) == 0 && s.Log.LastIndex() == 0 { // the member has joined, and has received no data yet
+	hasNoDataYet := len(s.Snapshots) == len(c.Contradicted) && s.Log.LastIndex() == 0
+	if hasNoDataYet {
 		return c, s.checkLogEnd(c)
 	}
 	return c, s.missingSnapshot(failed)
@@ -99,6 +111,9 @@ func commitInLog(log LogReader) uint64 {
 }
 
 func fitOf(m SnapshotMeta, log LogReader) (fit, error) {
+	if m.Index == 0 { // a new member of a release up to 0.4.0 wrote such a snapshot on a full disk; it has no content
+		return contradicted, nil
+	}
 	if m.Index+1 < log.FirstIndex() {
 		return beforeLog, nil
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -21,7 +22,13 @@ func restore(cfg Config, index uint64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(cfg.Machine.Restore(rd), rd.Close())
+	err = cfg.Machine.Restore(rd)
+	if err != nil {
+		// The machine need not wrap the error of the reader, whose type tells a damaged file from other failures.
+		_, readErr := io.Copy(io.Discard, rd)
+		err = cmp.Or(readErr, err)
+	}
+	return errors.Join(err, rd.Close())
 }
 
 func snapshotInfo(m SnapshotMeta) (SnapshotInfo, error) {
@@ -62,6 +69,9 @@ func (s *snapshotRequests) close(err error) {
 // Snapshot takes a snapshot, or returns the newest one if it contains all applied
 // entries. When it returns, the snapshot is durable and verified.
 func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
+	if r.progress.applied.Load() == 0 { // the snapshot would have no voters, and no start could load it
+		return SnapshotMeta{}, errors.New("replica: no snapshot is possible before the member has received the data of its cluster")
+	}
 	w := newWaiter(&r.proposals.waiters)
 	r.snapshots.mu.Lock()
 	err := r.snapshots.err
@@ -155,6 +165,9 @@ func RemoveOldSnapshots(s interface {
 // the older snapshots need. If there is only one snapshot, it first takes a new one.
 func (r *Replica) FreeDiskSpace(ctx context.Context) error {
 	index := r.progress.applied.Load()
+	if index == 0 {
+		return nil // the member has no data yet
+	}
 	isNewer := func(m SnapshotMeta) bool { return m.Index > index }
 	if len(slices.DeleteFunc(r.cfg.Snapshots.List(), isNewer)) < 2 {
 		m, err := r.Snapshot(ctx)

@@ -129,6 +129,14 @@ func hasPut(t *kv.Txn) bool {
 // expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do not expire.
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
+// ClearMismatchAlarms clears the alarms about members with different data. A recovery needs it: the operator has chosen this
+// data, and no comparison with other members could end the quarantine of the only one.
+func (m *Machine) ClearMismatchAlarms() {
+	c := *m.config.Load()
+	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
+	m.setConfig(&c)
+}
+
 // Alarms returns the alarms, sorted by type and member.
 func (m *Machine) Alarms() []kv.Alarm { return slices.Clone(m.config.Load().alarms) }
 
