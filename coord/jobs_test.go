@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -293,4 +294,102 @@ func TestWorkWaitsForSpace(t *testing.T) {
 		s.fail = func(kv.Txn) error { return kv.ErrNoMemory }
 		wantError(t, "Work", q.Work(ctx, func(context.Context, *Job) error { cancel(); return nil }), context.Canceled)
 	})
+}
+
+// The member of worker A is cut off for four seconds while A claims a job. Worker B receives the job meanwhile.
+// B is healthy all the time, so it must keep the job.
+func TestFailedClaimLeavesTheClaimOfAnotherWorker(t *testing.T) {
+	onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var group sync.WaitGroup
+		defer group.Wait()
+		defer cancel()
+		leader := c.Leader()
+		cutOff := (leader + 1) % 3
+		b := NewQueue(c.Node(leader), "q")
+		if _, err := b.Add(ctx, nil); err != nil {
+			t.Fatal(err)
+		}
+		var once sync.Once
+		a := NewQueue(&hookStore{Store: c.Node(cutOff), before: func(txn *kv.Txn) { // the hook only chooses the moment
+			if !txn.ReadOnly() {
+				once.Do(func() { c.Partition([]int{cutOff}) })
+			}
+		}}, "q")
+		var second atomic.Pointer[Job]
+		group.Go(func() {
+			if j, _ := a.Next(ctx); j != nil {
+				second.Store(j)
+				<-ctx.Done()
+				_ = j.Interrupt(ctx)
+			}
+		})
+		time.Sleep(time.Second)
+		j, err := b.Next(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		c.Heal()
+		time.Sleep(3 * time.Second)
+		if other := second.Load(); other != nil {
+			t.Errorf("A has received the job of B as attempt %d", other.Attempt)
+		}
+		if lost := context.Cause(j.Lock().Context()); lost != nil {
+			t.Errorf("B has lost its job, although its lease has the error %v: %v", j.Lock().Lease().Context().Err(), lost)
+		}
+		wantError(t, "Done of B", j.Done(ctx), nil)
+	})
+}
+
+// An operator revokes the lease of a worker once. The job takes 5 s, and its function needs 100 ms to stop.
+// The second attempt must finish the job, and no two later attempts may overlap.
+func TestWorkerThatLostItsJobLeavesTheNextClaim(t *testing.T) {
+	for name, limit := range map[string]int{"no limit": 0, "five attempts": 5} {
+		t.Run(name, func(t *testing.T) {
+			onCluster(t, 3, func(t *testing.T, c *concordtest.Cluster) {
+				ctx, cancel := context.WithCancel(t.Context())
+				var group sync.WaitGroup
+				defer group.Wait()
+				defer cancel()
+				var attempts, running, overlaps, finished atomic.Int64
+				first := make(chan kv.LeaseID, 1)
+				work := func(ctx context.Context, j *Job) error {
+					if attempts.Add(1) == 1 {
+						first <- j.Lock().Lease().ID()
+					}
+					defer running.Add(-1)
+					if running.Add(1) > 1 && j.Attempt > 2 { // the revocation itself explains one overlap
+						overlaps.Add(1)
+					}
+					if !retry.Sleep(ctx, 5*time.Second) {
+						time.Sleep(100 * time.Millisecond)
+						return context.Cause(ctx)
+					}
+					finished.Add(1)
+					return nil
+				}
+				if _, err := NewQueue(c.Node(0), "q").Add(ctx, nil); err != nil {
+					t.Fatal(err)
+				}
+				for i := range 3 {
+					q := NewQueue(c.Node(i), "q", MaxAttempts(limit), Logger(slog.New(slog.DiscardHandler)))
+					group.Go(func() { _ = q.Work(ctx, work) })
+					time.Sleep(500 * time.Millisecond)
+				}
+				if _, err := c.Node(2).Revoke(ctx, <-first); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(2 * time.Minute)
+				dead, err := c.Node(2).Range(ctx, kv.Range{Key: []byte("q/dead/"), End: kv.Prefix([]byte("q/dead/")), CountOnly: true})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if attempts.Load() != 2 || overlaps.Load() != 0 || finished.Load() != 1 {
+					t.Errorf("after two minutes: %d attempts, %d overlaps, %d finished, dead letter: %t; want 2, 0, 1, false",
+						attempts.Load(), overlaps.Load(), finished.Load(), dead.Count > 0)
+				}
+			})
+		})
+	}
 }

@@ -262,7 +262,7 @@ func (l *Lease) setRevoked() {
 func (l *Lease) deleteAbandoned() {
 	for key, s := range l.keys { // the order has no effect
 		if s != nil {
-			l.renewals.Go(func() { _, _ = kv.Delete(l.ctx, s, key) }) // the next renewal tries again
+			l.renewals.Go(func() { _, _ = s.Txn(l.ctx, deleteIf(attachedTo([]byte(key), l.id))) }) // the next renewal tries again
 		}
 	}
 }

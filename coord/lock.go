@@ -235,17 +235,34 @@ func (l *Lock) Release(ctx context.Context) error {
 	return l.released
 }
 
-// deleteKey deletes the key of the lock. It retries until the lease expires.
+// deleteKey deletes the key of the lock, if it still belongs to this acquisition. It retries until the lease expires.
 func (l *Lock) deleteKey(ctx context.Context) error {
+	own := l.Held()
+	if l.place.created == 0 { // the outcome of the creation is unknown
+		own = attachedTo(l.place.key, l.lease.id)
+	}
 	ctx, cancel := forCleanup(ctx)
 	defer cancel()
 	ctx, cancel = context.WithDeadline(ctx, l.lease.Expires())
 	defer cancel()
 	return l.retry(ctx, func() error {
-		_, err := kv.Delete(retry.Unpaced(ctx), l.place.store, l.place.key)
+		_, err := l.place.store.Txn(retry.Unpaced(ctx), deleteIf(own))
 		if errors.Is(err, kv.ErrRateLimited) && l.lease.retireIfUsedOnce() { // revocations have their own limit
 			return l.lease.Close(ctx)
 		}
 		return err
 	})
+}
+
+// deleteIf returns the transaction that deletes the key of the condition own. Without a condition, a deletion could end
+// another acquisition: all workers use the same key for the claim of a job, and a late copy of a request can arrive after this
+// process has acquired the lock again.
+func deleteIf(own kv.Compare) kv.Txn {
+	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
+}
+
+// attachedTo returns the condition that key has the given lease. It identifies an acquisition only if the key
+// stays reserved; see [Lease.free].
+func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
+	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

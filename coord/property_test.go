@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -28,6 +29,8 @@ type holders struct {
 	slots map[*Lock]int // by holder: the number of slots, 0 for shared locks
 	last  kv.Revision   // highest token of an exclusive holder
 	total int
+	// workers contains the claim of the latest worker, by the ID of the job.
+	workers map[string]*Lock
 }
 
 // enter records a holder and forgets the holders whose context has ended.
@@ -60,8 +63,87 @@ func (h *holders) enter(l *Lock, slots int) {
 	}
 }
 
-// TestNeverTwoHolders runs clients that lock, wait, fail and end at random, while members are
-// partitioned and killed. COORD_SEEDS sets the number of runs.
+// enterJob records the worker of a job, and checks that the context of its previous worker has ended.
+func (h *holders) enterJob(j *Job) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if j.Lock().Context().Err() != nil {
+		return
+	}
+	if previous := h.workers[j.ID]; previous != nil && previous.Context().Err() == nil {
+		h.t.Errorf("seed %d: job %s has two workers", h.seed, j.ID)
+	}
+	h.workers[j.ID] = j.Lock()
+}
+
+// hold keeps a lock for a random time. Nobody breaks a lock in this test, so its key may end only with its lease.
+func (h *holders) hold(l *Lock, r *rand.Rand) {
+	retry.Sleep(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
+	if lost := context.Cause(l.Context()); errors.Is(lost, errDeleted) && l.Lease().Context().Err() == nil {
+		h.t.Errorf("seed %d: %s was deleted while its lease was valid", h.seed, l.Key())
+	}
+}
+
+// failoverStore changes to the next member after a temporary error. Unlike with one embedded member, a request
+// can therefore overtake an earlier one.
+type failoverStore struct {
+	kv.Store // for the methods that the test does not need
+	cluster  *concordtest.Cluster
+	member   atomic.Int64
+}
+
+// viaMember calls the current member of s. It waits at most one second, and repeats nothing.
+func viaMember[R any](ctx context.Context, s *failoverStore, call func(context.Context, kv.Store) (R, error)) (R, error) {
+	limited, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	i := s.member.Load()
+	res, err := call(limited, s.cluster.Node(int(i)))
+	return res, s.leaveAfter(i, err)
+}
+
+func (s *failoverStore) leaveAfter(member int64, err error) error {
+	if errors.Is(err, kv.ErrClosed) { // the next member is open
+		err = kv.ErrNoLeader
+	}
+	if retry.Temporary(err) {
+		s.member.CompareAndSwap(member, (member+1)%3)
+	}
+	return err
+}
+
+func (s *failoverStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	return viaMember(ctx, s, func(ctx context.Context, m kv.Store) (kv.RangeResult, error) { return m.Range(ctx, r) })
+}
+
+func (s *failoverStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	return viaMember(ctx, s, func(ctx context.Context, m kv.Store) (kv.TxnResult, error) { return m.Txn(ctx, t) })
+}
+
+func (s *failoverStore) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
+	return viaMember(ctx, s, func(ctx context.Context, m kv.Store) (kv.LeaseResult, error) { return m.Grant(ctx, g) })
+}
+
+func (s *failoverStore) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, error) {
+	return viaMember(ctx, s, func(ctx context.Context, m kv.Store) (kv.LeaseResult, error) { return m.KeepAlive(ctx, id) })
+}
+
+func (s *failoverStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
+	return viaMember(ctx, s, func(ctx context.Context, m kv.Store) (kv.Header, error) { return m.Revoke(ctx, id) })
+}
+
+func (s *failoverStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	return func(yield func(kv.WatchBatch, error) bool) {
+		i := s.member.Load()
+		for batch, err := range s.cluster.Node(int(i)).Watch(ctx, w) {
+			if !yield(batch, s.leaveAfter(i, err)) {
+				return
+			}
+		}
+	}
+}
+
+// TestNeverTwoHolders runs clients that lock, wait, work on jobs, fail and end at random, while members are
+// partitioned and killed. Half of the clients change their member. COORD_SEEDS sets the number of runs.
 func TestNeverTwoHolders(t *testing.T) {
 	need.Long(t)
 	runs, err := strconv.Atoi(os.Getenv("COORD_SEEDS"))
@@ -77,20 +159,30 @@ func TestNeverTwoHolders(t *testing.T) {
 }
 
 func neverTwoHolders(t *testing.T, c *concordtest.Cluster, seed uint64) {
-	const clients = 8
-	h := &holders{t: t, seed: seed, slots: map[*Lock]int{}}
+	const clients, workers = 8, 4
+	h := &holders{t: t, seed: seed, slots: map[*Lock]int{}, workers: map[string]*Lock{}}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var group sync.WaitGroup
-	for i := range clients {
+	for i := range clients + workers {
 		r := rand.New(rand.NewPCG(seed, uint64(i)))
+		failover := &failoverStore{Store: c.Node(i % 3), cluster: c}
+		failover.member.Store(int64(i % 3))
 		group.Go(func() {
 			for ctx.Err() == nil {
-				h.client(ctx, c.Node(i%3), r)
+				var s kv.Store = failover
+				if i%2 == 0 {
+					s = c.Node(i % 3)
+				}
+				if i < clients {
+					h.client(ctx, s, r)
+				} else {
+					h.worker(ctx, s, r)
+				}
 			}
 		})
 	}
-	r := rand.New(rand.NewPCG(seed, clients))
+	r := rand.New(rand.NewPCG(seed, clients+workers))
 	for ctx.Err() == nil {
 		retry.Sleep(ctx, time.Duration(r.IntN(8))*time.Second)
 		switch i := r.IntN(3); r.IntN(3) {
@@ -106,13 +198,13 @@ func neverTwoHolders(t *testing.T, c *concordtest.Cluster, seed uint64) {
 		c.WaitReady()
 	}
 	group.Wait()
-	if h.total < clients {
-		t.Errorf("seed %d: only %d locks were acquired", seed, h.total)
+	if h.total < clients || len(h.workers) == 0 {
+		t.Errorf("seed %d: only %d locks were acquired, and %d jobs were claimed", seed, h.total, len(h.workers))
 	}
 }
 
 // client acquires a lock with a random mode, holds it for a random time, and releases it.
-func (h *holders) client(ctx context.Context, s *concord.Node, r *rand.Rand) {
+func (h *holders) client(ctx context.Context, s kv.Store, r *rand.Rand) {
 	slots := []int{1, 1, 0, 2, 3}[r.IntN(5)]
 	opts := []Option{TTL(5 * time.Second), Slots(max(1, slots))}
 	if slots == 0 {
@@ -132,6 +224,28 @@ func (h *holders) client(ctx context.Context, s *concord.Node, r *rand.Rand) {
 		return
 	}
 	h.enter(l, slots)
-	retry.Sleep(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
+	h.hold(l, r)
 	_ = l.Release(ctx) // fails if the member is partitioned
+}
+
+// worker claims a job, holds it for a random time, and finishes or returns it. Jobs are rare, so that the workers compete.
+func (h *holders) worker(ctx context.Context, s kv.Store, r *rand.Rand) {
+	q := NewQueue(s, "q", TTL(10*time.Second))
+	if r.IntN(2) == 0 {
+		_, _ = q.Add(ctx, nil) // fails if the member is partitioned
+	}
+	wait, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(20_000))*time.Millisecond)
+	defer cancel()
+	j, err := q.Next(wait)
+	if err != nil {
+		retry.Sleep(ctx, 100*time.Millisecond)
+		return
+	}
+	h.enterJob(j)
+	h.hold(j.Lock(), r)
+	if r.IntN(2) == 0 {
+		_ = j.Done(ctx)
+	} else {
+		_ = j.Return(ctx)
+	}
 }

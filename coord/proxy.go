@@ -136,7 +136,7 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 // leave deletes the key of the lease and returns [ErrHeld]. If a blocking key is gone, it does nothing and returns nil,
 // because a concurrent copy of the call may have reported that the lease holds the lock.
 func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
-	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: own.key}}}
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}}}
 	for _, k := range blocking {
 		t.Compare = append(t.Compare, createdAt(k.Key, k.CreateRevision))
 	}

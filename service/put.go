@@ -215,7 +215,10 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	r := in.ref()
 	// Delete the health check of an earlier registration with this ID, if the caller is permitted to.
 	if _, err = kv.Get(ctx, s, r.HealthKey(), kv.Strong); err == nil {
-		_, err = kv.Delete(ctx, s, r.CheckKey())
+		_, err = s.Txn(ctx, kv.Txn{
+			Compare: []kv.Compare{unchangedSince(r.InstanceKey(), res.Revision)},
+			Success: []kv.Op{{Kind: kv.OpDelete, Key: r.CheckKey()}},
+		})
 	}
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
@@ -290,13 +293,26 @@ func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv
 	return deleteOwn(ctx, s, ref, lease)
 }
 
+// deleteOwn removes an instance that has the given lease. It reads the current revision first, because the same lease can register
+// the instance again before a late copy of a transaction arrives.
 func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseID) (removed bool, err error) {
 	key := ref.InstanceKey()
-	res, err := s.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}}, Success: deleteOps(ref)})
+	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})
+	if err != nil {
+		return false, err
+	}
+	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
+	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
 	if err == nil && !res.Succeeded { // the lease has expired, but a retained copy can exist
-		res, err = s.Txn(ctx, kv.Txn{Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate}}, Success: deleteOps(ref)})
+		expired := []kv.Compare{{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision)}
+		res, err = s.Txn(ctx, kv.Txn{Compare: expired, Success: deleteOps(ref)})
 	}
 	return res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted > 0, err
+}
+
+// unchangedSince returns the condition that key is missing, or was not written after rev.
+func unchangedSince(key []byte, rev kv.Revision) kv.Compare {
+	return kv.Compare{Key: key, Target: kv.CompareMod, Relation: kv.Less, Number: int64(rev + 1)}
 }
 
 func deleteOps(r servicekey.Ref) []kv.Op {

@@ -58,9 +58,19 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 	return nil
 }
 
-// unlock deletes a key.
+// unlock deletes a key. The request names no acquisition, so unlock reads the current revision first: a transaction that is
+// delayed in this member must not end a later acquisition with the same lease.
 func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
-	res, err := kv.Delete(ctx, s.store, r.Bytes("key"))
+	key := r.Bytes("key")
+	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key}}}
+	found, err := s.store.Range(ctx, kv.Range{Key: key, KeysOnly: true})
+	switch {
+	case err == nil:
+		t.Compare = []kv.Compare{{Key: key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)}}
+	case !errors.Is(err, kv.ErrPermissionDenied): // as in etcd, the permission to write is sufficient
+		return err
+	}
+	res, err := s.store.Txn(ctx, t)
 	if err != nil {
 		return err
 	}

@@ -248,3 +248,30 @@ func TestLockEndsWithServer(t *testing.T) {
 	wantStatus(t, (<-waiting).err, codes.Unavailable, "etcdserver: server stopped")
 	s.waitKey("l/"+hex(second), false)
 }
+
+// lastTxn records the latest transaction.
+type lastTxn struct {
+	*kvtest.Model
+	txn atomic.Pointer[kv.Txn]
+}
+
+func (s *lastTxn) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	s.txn.Store(&t)
+	return s.Model.Txn(ctx, t)
+}
+
+func TestLateUnlockLeavesTheNextAcquisition(t *testing.T) {
+	store := &lastTxn{Model: model()}
+	s := &lockClient{t: t, conn: serve(t, store, leaderID, options{}), schema: lockpb.New(), store: store.Model}
+	lease := s.grantLease()
+	key := s.mustCall("Lock", named("l", lease)).Bytes("key")
+	s.mustCall("Unlock", func(m lockpb.Message) { m.With("key", key) })
+	late := store.txn.Load()
+	s.mustCall("Lock", named("l", lease))
+	if _, err := store.Txn(t.Context(), *late); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := kv.Get(t.Context(), store, key, kv.Strong); err != nil {
+		t.Errorf("the key of the second acquisition: %v", err)
+	}
+}

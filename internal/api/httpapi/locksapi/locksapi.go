@@ -136,7 +136,12 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	if keepLease {
+	if keepLease { // a late copy of the transaction must not end a later acquisition with this lease
+		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
+		if err != nil {
+			return wire.ReleasedLock{}, err
+		}
+		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
 		// The revocation deletes all keys at one revision. The store retains the result of this check only if it can write.
