@@ -6,8 +6,20 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/suspend"
 	"github.com/concord-kv/concord/kv"
 )
+
+// suspendedTime is a variable for tests.
+var suspendedTime = suspend.Total
+
+// leaseNow reads the clock for all times of a [Lease] and a keeper. Unlike Go's monotonic clock, it continues while the
+// machine is suspended, as the TTL in the store does.
+func leaseNow() time.Time { return time.Now().Add(suspendedTime()) }
+
+// resumeCheck is the longest timer of a keeper. Timers stop while the machine is suspended, so this is how long a
+// lock can outlast its deadline after the machine resumes.
+const resumeCheck = 250 * time.Millisecond
 
 // keepers contains, for each store, the keeper that renews its leases. The variable is global
 // because [NewLease] receives only the store, and cannot attach state to it.
@@ -27,7 +39,7 @@ type keeper struct {
 	mu     sync.Mutex // guards the following fields, and the times of all leases
 	leases map[*Lease]struct{}
 	timer  *time.Timer
-	next   time.Time // when the timer fires
+	next   time.Time // when renewDue must run
 }
 
 // add starts the renewal of l.
@@ -69,7 +81,7 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	defer k.mu.Unlock()
 	tried := 0
 	for l := range k.leases { // any lease is suitable
-		if l.shared && !l.retired && l.requested == ttl && l.ctx.Err() == nil && time.Now().Before(l.deadline) && l.reserve(keyOf(l.id)) {
+		if l.shared && !l.retired && l.requested == ttl && l.ctx.Err() == nil && leaseNow().Before(l.deadline) && l.reserve(keyOf(l.id)) {
 			return l
 		}
 		tried++
@@ -148,11 +160,12 @@ func (t *keeperTable) removeIdle(k *keeper) {
 
 // wakeAt schedules the next call of k.run no later than t. The caller holds k.mu.
 func (k *keeper) wakeAt(t time.Time) {
+	wait := min(t.Sub(leaseNow()), resumeCheck)
 	switch {
 	case k.timer == nil:
-		k.timer = time.AfterFunc(time.Until(t), k.run)
+		k.timer = time.AfterFunc(wait, k.run)
 	case t.Before(k.next):
-		k.timer.Reset(time.Until(t))
+		k.timer.Reset(wait)
 	default:
 		return
 	}
@@ -176,7 +189,11 @@ func (k *keeper) renewDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.timer = nil
-	now := time.Now()
+	now := leaseNow()
+	if len(k.leases) > 0 && now.Before(k.next) {
+		k.wakeAt(k.next)
+		return true
+	}
 	var next time.Time
 	for l := range k.leases { // the order has no effect: all are renewed at the same time
 		if !now.Before(l.deadline) {

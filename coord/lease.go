@@ -27,7 +27,8 @@ var (
 //
 // If renewals fail, the context of the lease ends before the store can delete the lease. The margin
 // is one fifth of the TTL. Work that needs the lease must stop within this margin. The margin also
-// compensates for clocks that run at different speeds.
+// compensates for clocks that run at different speeds. On Linux and macOS, the time for which the
+// machine was suspended counts towards the TTL.
 type Lease struct {
 	// Set by NewLease, then read only.
 	store     kv.Leaser
@@ -42,7 +43,7 @@ type Lease struct {
 	close    sync.Once
 	closed   error // the result of Close
 
-	// The mutex of the keeper guards the following fields.
+	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
 
 	ttl time.Duration
 	// expires is the earliest time at which the store can delete the lease. It is the time at which
@@ -169,14 +170,14 @@ func (l *Lease) isUsed() bool {
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
 	started, id, mine := time.Now(), randomLeaseID(), false
 	for {
-		sent = time.Now()
+		sent = leaseNow()
 		res, err = s.Grant(ctx, kv.Grant{ID: id, TTL: ttl})
 		if errors.Is(err, kv.ErrLeaseExists) {
 			if !mine {
 				id = randomLeaseID()
 				continue
 			}
-			sent = time.Now()
+			sent = leaseNow()
 			res, err = s.KeepAlive(ctx, id)
 		}
 		mine = mine || err != nil
@@ -206,7 +207,7 @@ func (l *Lease) Context() context.Context { return l.ctx }
 func (l *Lease) Deadline() time.Time {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
-	return l.deadline
+	return l.deadline.Add(-suspendedTime())
 }
 
 // Expires returns the earliest time at which the store can delete the lease unless another
@@ -214,7 +215,7 @@ func (l *Lease) Deadline() time.Time {
 func (l *Lease) Expires() time.Time {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
-	return l.expires
+	return l.expires.Add(-suspendedTime())
 }
 
 // extend updates the expiry time after a renewal. The caller holds l.keeper.mu, unless no other
@@ -230,10 +231,7 @@ func (l *Lease) extend(sent time.Time, ttl time.Duration) {
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is
 // still waiting for its response.
 func (l *Lease) renew(sent time.Time) {
-	l.keeper.mu.Lock()
-	deadline := l.deadline
-	l.keeper.mu.Unlock()
-	ctx, cancel := context.WithDeadline(l.ctx, deadline)
+	ctx, cancel := context.WithDeadline(l.ctx, l.Deadline())
 	defer cancel()
 	res, err := l.store.KeepAlive(ctx, l.id)
 	if errors.Is(err, kv.ErrLeaseNotFound) {
@@ -245,7 +243,7 @@ func (l *Lease) renew(sent time.Time) {
 	if err == nil {
 		l.extend(sent, res.TTL)
 		l.deleteAbandoned()
-	} else if soon := time.Now().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
+	} else if soon := leaseNow().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
 		l.nextRenewal = soon
 		l.keeper.wakeAt(soon)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -260,5 +261,29 @@ func TestIdleLeaseIsRevoked(t *testing.T) {
 			}
 		}
 		wantError(t, "release", held.Release(ctx), nil)
+	})
+}
+
+// A machine resumes without a connection to the cluster. Its timers have stopped, but the TTL in the store has not.
+func TestDeadlineIncludesSuspension(t *testing.T) {
+	var suspended atomic.Int64
+	original := suspendedTime
+	suspendedTime = func() time.Duration { return time.Duration(suspended.Load()) }
+	defer func() { suspendedTime = original }()
+	onFaultyStore(t, func(t *testing.T, f *faultyStore) {
+		l := mustAcquire(t, f, "deploy")
+		defer func() { _ = l.Release(t.Context()) }()
+		suspended.Add(int64(DefaultTTL / 2))
+		time.Sleep(2 * DefaultTTL)
+		wantError(t, "after a short suspension", context.Cause(l.Context()), nil)
+
+		f.with(func() { f.dead = true })
+		suspended.Add(int64(DefaultTTL))
+		if left := time.Until(l.Lease().Expires()); left > 0 {
+			t.Errorf("after a suspension for the whole TTL, the lease expires in %v", left)
+		}
+		time.Sleep(resumeCheck)
+		synctest.Wait()
+		wantError(t, "after a long suspension", context.Cause(l.Context()), ErrLost)
 	})
 }

@@ -5,13 +5,15 @@
 
 import { randomBytes } from 'node:crypto';
 import { LockHeldError, LostError, toError, UnavailableError } from './errors.js';
-import { maxDelayMs, Scope, sleep, type Abortable } from './signals.js';
+import { leaseNow, maxDelayMs, Scope, sleep, type Abortable } from './signals.js';
 import { defaultPatienceMs, type Transport } from './transport.js';
 import { duration, rejectUnknown, withQuery, type Request, type Schemas } from './wire.js';
 
 /** The rest of the TTL is the time in which the owner stops its work. */
 const trustedShare = 0.8;
 const pollMs = 2000;
+/** Timers stop while the machine is suspended, so the deadline is also checked at this interval. */
+const resumeCheckMs = 250;
 const expired = 'it was not renewed in time';
 
 export interface LeaseOptions extends Abortable {
@@ -59,7 +61,7 @@ export class Keeper {
 
   /** The getter reads the clock, so the signal is also correct while the event loop is blocked. */
   get signal(): AbortSignal {
-    if (this.#remainingMs <= 0) this.#end(expired);
+    this.#checkDeadline();
     return this.#ended.signal;
   }
 
@@ -80,11 +82,15 @@ export class Keeper {
   }
 
   get #remainingMs(): number {
-    return this.#renewedAt + trustedShare * this.#ttlMs - performance.now();
+    return this.#renewedAt + trustedShare * this.#ttlMs - leaseNow();
   }
 
   get #patienceMs(): number {
     return Math.min(defaultPatienceMs, Math.max(this.#ttlMs / 10, 200));
+  }
+
+  #checkDeadline(): void {
+    if (this.#remainingMs <= 0) this.#end(expired);
   }
 
   #end(cause: string): void {
@@ -93,10 +99,11 @@ export class Keeper {
   }
 
   async #renew(): Promise<void> {
+    const resumeCheck = setInterval(() => this.#checkDeadline(), resumeCheckMs);
     while (!this.signal.aborted) {
       const deadline = setTimeout(() => this.#end(expired), this.#remainingMs);
       try {
-        await sleep(this.#renewedAt + this.#ttlMs / 4 - performance.now(), this.signal);
+        await sleep(this.#renewedAt + this.#ttlMs / 4 - leaseNow(), this.signal);
         const limits = { signal: this.signal, timeoutMs: Infinity, patienceMs: this.#patienceMs };
         const { sentAt } = await this.transport.send(this.renewal, limits);
         if (!this.signal.aborted) this.#renewedAt = sentAt;
@@ -105,6 +112,7 @@ export class Keeper {
       }
       clearTimeout(deadline);
     }
+    clearInterval(resumeCheck);
   }
 
   async #cleanUp(): Promise<void> {

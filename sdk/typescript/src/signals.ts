@@ -1,4 +1,5 @@
 import { setMaxListeners } from 'node:events';
+import os from 'node:os';
 import { setTimeout } from 'node:timers/promises';
 
 export interface Abortable {
@@ -8,6 +9,11 @@ export interface Abortable {
 
 /** Node.js runs a timer with a longer delay immediately. */
 export const maxDelayMs = 2 ** 31 - 1;
+
+/** Reads a monotonic clock in milliseconds. On Linux, it also runs while the machine is suspended, and has steps of 10 ms. */
+export function leaseNow(): number {
+  return process.platform === 'linux' ? os.uptime() * 1000 : performance.now();
+}
 
 /**
  * A controller that also aborts with one of its parents, and then removes its listeners from them. In Node.js 20,

@@ -6,7 +6,7 @@ import { Connections, type Attempt } from './http.js';
 import { jwtSource } from './jwt.js';
 import { Members, type Endpoint } from './members.js';
 import { readToken, reloaded, type Settings } from './settings.js';
-import { Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
+import { leaseNow, Scope, Semaphore, sleep, unlessAborted, type Abortable } from './signals.js';
 import { delayMs, withQuery, type Request, type Schemas } from './wire.js';
 
 /** The time without data after which a member counts as paused. It grows if all members are that slow. */
@@ -67,7 +67,7 @@ export class Transport {
     }, signal);
   }
 
-  /** Returns the JSON response, and the start time of the successful attempt. The request does not wait behind others. */
+  /** Returns the JSON response, and `leaseNow` before the successful attempt. The request does not wait behind others. */
   async send<T>(request: Request, limits: Limits = {}): Promise<{ body: T; sentAt: number }> {
     const sequence = request.once && (this.#sequences.pop() ?? { client: randomUUID(), last: 0 });
     // An old member would ignore the header for request IDs, but it rejects the parameter.
@@ -76,7 +76,7 @@ export class Transport {
     const timeoutMs = (limits.timeoutMs ?? this.timeoutMs) + delayMs(request);
     try {
       return await this.retry({ ...limits, timeoutMs, signal: scope.signal, request }, async (attempt) => {
-        const sentAt = performance.now();
+        const sentAt = leaseNow();
         const response = await this.connections.open(request, attempt);
         return { body: await response.json<T>(attempt.patienceMs), sentAt };
       });

@@ -20,6 +20,7 @@ from ._wire import Request, duration, seconds
 _TRUSTED_SHARE = 0.8
 """The rest of the TTL is the time in which the owner stops its work."""
 _POLL_SECONDS = 2.0
+_RESUME_CHECK_SECONDS = 0.25
 
 
 class Keeper(Resource):
@@ -49,6 +50,7 @@ class Keeper(Resource):
         self.transport.check_open()
         self._ttl = granted["ttl_ms"] / 1000
         self._task = asyncio.create_task(self._renew())
+        asyncio.get_running_loop().call_later(_RESUME_CHECK_SECONDS, self._check_deadline)
         self.transport.resources.add(self)
         return self
 
@@ -86,6 +88,13 @@ class Keeper(Resource):
             self.ended.set()
             if self.on_loss:
                 self.on_loss()
+
+    def _check_deadline(self) -> None:
+        """End the lease soon after a suspension of the machine, during which the timers of the event loop stop."""
+        if self.remaining:
+            asyncio.get_running_loop().call_later(_RESUME_CHECK_SECONDS, self._check_deadline)
+        else:
+            self._task.cancel()
 
     async def _renew(self) -> None:
         cause = ""
