@@ -26,7 +26,9 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// readOnly is like alwaysRetry, but errors do not mention the outcome of a change.
+	// harmless is like alwaysRetry for requests whose late execution does no harm, so that the error of a retry is final.
+	harmless
+	// readOnly is like harmless, but errors do not mention the outcome of a change.
 	readOnly
 )
 
@@ -46,7 +48,7 @@ func unary[C, Q, R any](
 // error that cannot be retried, or times out.
 func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	if again == readOnly {
-		res, err := call(ctx, c, alwaysRetry, f)
+		res, err := call(ctx, c, harmless, f)
 		return res, wire.ForRead(err)
 	}
 	return retry.InTurn(ctx, func(ctx context.Context) (R, error) { return callNow(ctx, c, again, f) })
@@ -208,7 +210,7 @@ func retriable(err error) bool {
 // mayRepeat reports whether a call that may have reached the server may be sent again.
 func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
-		return again == alwaysRetry
+		return again != neverRetry
 	}
 	pause := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
 	for { // the outage that has interrupted the first call of a client also hides the kind of the server
@@ -221,21 +223,14 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 
 // keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server
 // may have executed an earlier attempt, the parameter unknown is the error of that attempt. The
-// returned error then reports an unknown outcome, unless the earlier attempt must also have failed
-// with err.
+// returned error then reports an unknown outcome, and does not wrap err. No error of a retry settles
+// the earlier attempt: that attempt can still wait in a member that is cut off, and the store does
+// not retain errors for a request ID.
 func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
-	if unknown == nil || again == alwaysRetry || errors.Is(err, kv.ErrUnavailable) {
+	if unknown == nil || again == harmless || errors.Is(err, kv.ErrUnavailable) {
 		return err
 	}
-	switch kv.CodeOf(err) {
-	case kv.Unavailable, kv.ResourceExhausted, kv.PermissionDenied, kv.Unauthenticated:
-	default:
-		return err // the state machine returned it, or a check that also rejected the first try
-	}
-	return &kv.Error{
-		Code: kv.Unavailable, Err: unknown,
-		Message: fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown),
-	}
+	return unavailable(fmt.Sprintf("%v; an earlier attempt of the same call failed: %v", err, unknown), kv.ErrUnavailable, unknown)
 }
 
 // finalError returns the error of a call that is not retried any more. The parameter last is the
@@ -283,7 +278,7 @@ func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
 		if kind := serverKind(c.server.Load()); kind != unknownServer {
 			return kind, nil
 		}
-		if _, _, err = attempt(ctx, c, e, alwaysRetry, c.fetchServerKind); err == nil {
+		if _, _, err = attempt(ctx, c, e, harmless, c.fetchServerKind); err == nil {
 			break
 		}
 	}

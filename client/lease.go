@@ -94,7 +94,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 		resp := new(pb.LeaseKeepAliveResponse)
 		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
 	}
-	resp, err := callNow(ctx, c, alwaysRetry, renew)
+	resp, err := callNow(ctx, c, harmless, renew)
 	if err != nil {
 		return kv.LeaseResult{}, err
 	}

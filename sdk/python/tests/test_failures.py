@@ -4,10 +4,12 @@ import threading
 import warnings
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 from support import ADDRESS, LONG, Case, Relay, command, some, until
 
 import concord
+from concord._transport import now
 
 
 class Failures(Case):
@@ -54,6 +56,23 @@ class Failures(Case):
             with self.assertRaises(concord.UnavailableError) as raised:
                 client.put(self.name, "1")
             self.assertEqual(raised.exception.outcome_unknown, unknown)
+
+    def test_no_error_is_final_after_an_unknown_outcome(self) -> None:
+        errors = [
+            concord.UnavailableError("no response", code="unavailable", outcome_unknown=True),
+            concord.ConcordError("lease not found", code="not_found"),
+        ]
+        self.client.get(self.name)
+        with mock.patch("concord._transport.Transport.exchange", side_effect=errors), self.assertRaises(concord.ConcordError) as raised:
+            self.client.put(self.name, "1")
+        self.assertEqual((raised.exception.code, raised.exception.outcome_unknown), ("not_found", True))
+
+    def test_lock_ends_after_a_suspension(self) -> None:
+        with self.assertRaises(concord.LostError), self.client.lock(self.name, ttl=3600) as lock:
+            started = now()
+            with mock.patch("concord._keeper.now", lambda: now() + 3600):
+                self.assertTrue(lock.wait_lost(LONG))
+            self.assertLess(now() - started, LONG)
 
     def test_watch_leaves_a_paused_member(self) -> None:
         relay, client = self.relayed(ADDRESS)

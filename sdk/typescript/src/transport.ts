@@ -123,8 +123,8 @@ export class Transport {
         if (signal.aborted) break;
         if (error instanceof AccessError && ++rejections <= 3 && this.#replaceToken(attempt.token, error)) continue;
         if (!isTemporary(error)) {
-          // These checks precede the lookup of the request ID, so they prove nothing about earlier attempts.
-          error.outcomeUnknown ||= outcomeUnknown && (error instanceof AccessError || error.code === 'resource_exhausted');
+          // An earlier attempt can still wait in a member that is cut off, and members do not retain errors.
+          error.outcomeUnknown ||= outcomeUnknown;
           throw error;
         }
         if (attempt.patienceMs >= leastMs || !failures.has(endpoint)) failures.set(endpoint, error); // a short attempt hides the cause

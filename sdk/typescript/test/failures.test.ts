@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
+import os from 'node:os';
 import { after, test } from 'node:test';
-import { unavailable } from '../src/errors.js';
+import { ConcordError, unavailable } from '../src/errors.js';
 import { Transport } from '../src/transport.js';
 import { address, command, keys, open, relayed, until } from './support.js';
 
@@ -61,6 +62,23 @@ test('outcome', async (t) => {
   relay.losesResponses = true;
   await assert.rejects(client.put(t.name, '1'), { name: 'UnavailableError', outcomeUnknown: true });
   await assert.rejects(client.put(t.name, '1'), { name: 'UnavailableError', outcomeUnknown: false }); // it gets no connection
+});
+
+test('no error is final after an unknown outcome', async ({ signal }) => {
+  const transport = new Transport({ endpoints: address }, 60_000, assert.ifError);
+  for (const method of ['PUT', 'GET'] as const) {
+    const errors = [new ConcordError('lease not found', { code: 'not_found' }), unavailable('no response', { outcomeUnknown: true })];
+    const call = transport.retry({ signal, request: { method, path: '/v1/keys' } }, () => Promise.reject(errors.pop() ?? new Error()));
+    await assert.rejects(call, { code: 'not_found', outcomeUnknown: method === 'PUT' });
+  }
+});
+
+test('a lock ends after a suspension', { skip: process.platform !== 'linux' }, async (t) => {
+  const { client } = await relayed(t, []);
+  const { signal } = await client.lock(t.name, { ttlMs: 3_600_000 });
+  const { uptime } = os;
+  t.mock.method(os, 'uptime', () => uptime() + 3600);
+  await until(() => signal.aborted);
 });
 
 test('a watch leaves a paused member', async (t) => {

@@ -165,8 +165,8 @@ class Transport:
                 if isinstance(error, AccessError) and (rejections := rejections + 1) <= 3 and self._replace_token(token, error):
                     continue
                 if not is_temporary(error):
-                    # These checks precede the lookup of the request ID, so they prove nothing about earlier attempts.
-                    error.outcome_unknown |= unknown and (isinstance(error, AccessError) or error.code == "resource_exhausted")
+                    # An earlier attempt can still wait in a member that is cut off, and members do not retain errors.
+                    error.outcome_unknown |= unknown
                     raise
                 if limit < left or endpoint not in failures:  # a shortened attempt must not hide the cause
                     failures[endpoint] = error
