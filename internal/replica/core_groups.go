@@ -1,9 +1,12 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 
@@ -27,13 +30,31 @@ type groupQueue struct {
 	lastAbandoned uint64
 }
 
+// maxGroupAge is the age from which a member no longer forwards or appends a group. The client may long have repeated
+// its commands at another member, and the state machine can forget their request IDs after five minutes. It would
+// then execute them a second time.
+const maxGroupAge = time.Minute
+
+func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
+
+// failOldUnsentGroups fails the groups that are too old to be sent. They have had no effect.
+func (c *Core) failOldUnsentGroups() {
+	q := &c.queue
+	for i := len(q.groups) - 1; i >= q.sent; i-- {
+		if c.isTooOld(q.groups[i]) {
+			c.failGroup(i, ErrNoLeader)
+		}
+	}
+}
+
 func (c *Core) enqueueGroup(g *Group) {
 	if g.Seq <= c.queue.lastSeq {
 		panic(fmt.Sprintf("replica: group %d was proposed after group %d", g.Seq, c.queue.lastSeq))
 	}
 	c.queue.lastSeq = g.Seq
+	g.CreatedAt = cmp.Or(g.CreatedAt, c.now)
 	switch {
-	case c.state.Leaderless:
+	case c.state.Leaderless, c.isTooOld(g):
 		c.respond(ResponseGroup, g.Seq, ErrNoLeader)
 	case g.RequiredTerm != 0 && !(c.isLeader() && g.RequiredTerm == c.state.Term):
 		c.respond(ResponseGroup, g.Seq, ErrNotLeader)
@@ -87,10 +108,11 @@ func (c *Core) requeueLostGroups(term uint64) {
 	}
 	clear(q.groups[len(keep):])
 	q.groups, q.sent = keep, 0
+	c.failOldUnsentGroups()
 }
 
-// abandonSentGroups fails all commands that were sent to a leader. It is called after a snapshot
-// was installed, when their results are unknown.
+// abandonSentGroups fails all commands that were sent to a leader. Their results are unknown
+// after a snapshot was installed, and if they are too old to be sent again.
 func (c *Core) abandonSentGroups() {
 	q := &c.queue
 	for _, g := range q.groups[:q.sent] {
@@ -161,6 +183,7 @@ func (c *Core) sendGroup(g *Group) {
 // checkForwardedGroups asks the leader which group of commands it expects next, if no group was
 // applied for two heartbeat intervals. After the response, this member sends lost groups again.
 func (c *Core) checkForwardedGroups() {
+	c.failOldUnsentGroups()
 	q := &c.queue
 	if q.sent == 0 || c.now < q.resendAt || c.isLeader() || c.state.Leader == raft.None || c.awaitingOldTerm() {
 		return
@@ -179,6 +202,10 @@ func (c *Core) receiveForwardStatus(from uint64, m peerMessage) error {
 		return nil
 	}
 	q := &c.queue
+	isLostAndOld := func(g *Group) bool { return g.stream >= next && c.isTooOld(g) }
+	if slices.ContainsFunc(q.groups[:q.sent], isLostAndOld) {
+		c.abandonSentGroups()
+	}
 	first := q.lastStream + 1
 	if q.sent > 0 {
 		first = q.groups[0].stream

@@ -14,6 +14,8 @@ type Group struct {
 	Count int
 	// Data contains the commands. The length of each command precedes it, as a uvarint.
 	Data []byte
+	// CreatedAt is the time of the first command, as in Input.Now. 0 means the time at which the core receives the group.
+	CreatedAt int64
 
 	lengthBytes int // size of the lengths in Data
 

@@ -46,6 +46,7 @@ type proposals struct {
 	maxCount      int
 	maxBytes      int64
 	maxGroupBytes int
+	coreTime      func() int64 // Config.Now
 	wakeCore      func()
 
 	waiters sync.Pool
@@ -65,9 +66,9 @@ type proposals struct {
 	bytes       int64                    // size of these commands
 }
 
-func newProposals(o Options, wakeCore func()) *proposals {
+func newProposals(o Options, coreTime func() int64, wakeCore func()) *proposals {
 	return &proposals{
-		maxCount: o.MaxPending, maxBytes: o.MaxPendingBytes, maxGroupBytes: o.MaxEntryBytes, wakeCore: wakeCore,
+		maxCount: o.MaxPending, maxBytes: o.MaxPendingBytes, maxGroupBytes: o.MaxEntryBytes, coreTime: coreTime, wakeCore: wakeCore,
 		open: &pendingGroup{}, submitted: make(map[uint64]*pendingGroup), changes: make(map[uint64]*waiter),
 	}
 }
@@ -99,6 +100,9 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	g.group.Add(cmd)
 	g.waiters = append(g.waiters, w)
 	n := len(g.waiters)
+	if n == 1 {
+		g.group.CreatedAt = p.coreTime()
+	}
 	if delay > 0 && n == 1 {
 		g.delay = time.AfterFunc(delay, func() { p.delayPassed(g) })
 	}

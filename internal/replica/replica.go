@@ -131,7 +131,7 @@ func New(cfg Config) (*Replica, error) {
 		inbox: newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))), writes: newWorkQueue[logWork](), tasks: newWorkQueue[applyWork](),
 		peersRequests: make(chan chan<- Peers),
 	}
-	r.proposals = newProposals(opt, r.inbox.wakeUp)
+	r.proposals = newProposals(opt, cfg.Now, r.inbox.wakeUp)
 	r.running.ctx, r.running.cancel = context.WithCancelCause(context.Background())
 	r.progress.applied.Store(snapshot.Index)
 	r.state.Store(new(core.state))
