@@ -59,6 +59,9 @@ func (f *filteredWatch) Take(b kv.WatchBatch, err error) (more bool) {
 	return f.to.Take(b, nil)
 }
 
+// Admit implements [watch.Admit] for the filtered watch.
+func (f *filteredWatch) Admit(from, to kv.Revision) kv.Revision { return f.to.Admit(from, to) }
+
 // notificationDue reports whether the filtered watch must send a progress notification itself. The
 // store sends notifications only to watches that receive no events. If the filter discards all
 // events, the client would otherwise receive nothing.

@@ -28,7 +28,9 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	wake        sync.Cond
+	// admitted is the highest result of [watch.Admit]. No later request has a lower minRevision.
+	admitted kv.Revision
+	wake     sync.Cond
 }
 
 // requestProgress handles a progress request. As in etcd, there is no response if the
@@ -51,7 +53,7 @@ func (ws *watchStream) startProgress() {
 	}
 	p := &ws.progress
 	p.again = false
-	p.minRevision = max(ws.delivered, ws.api.currentHeader().Revision)
+	p.minRevision = max(ws.delivered, p.admitted, ws.api.currentHeader().Revision)
 	for _, w := range ws.watches {
 		if w.startsAfter(p.minRevision) {
 			return
@@ -111,6 +113,22 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 		}
 	}
 	return true
+}
+
+// Admit is called by the store before it reserves memory for large events. It waits for a pending progress response, so
+// that w never waits for it with a reservation: the response needs the events of other watches, which can need the same memory.
+func (w *watch) Admit(from, to kv.Revision) kv.Revision {
+	ws, p := w.stream, &w.stream.progress
+	ws.lockForWatch()
+	defer ws.mu.Unlock()
+	if !ws.isActive(w) || !ws.waitForProgress(w, from) {
+		return to // the watch ends when it receives the events
+	}
+	if p.pending {
+		to = min(to, p.minRevision)
+	}
+	p.admitted = max(p.admitted, to)
+	return to
 }
 
 // sendEvents sends events in one response, or in fragments if they are larger than maxFragment and the client

@@ -21,6 +21,9 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
+	// holdsOther is true if the request has a reservation that Release does not end. The request must then not wait for
+	// memory: it could wait for itself, or for a request that waits for it.
+	holdsOther bool
 }
 
 // ResultMemory returns the memory for the result of one store call. ctx ends a wait for memory.
@@ -54,12 +57,16 @@ func (m *ResultMemory) Reserve(bytes int64) error {
 
 // Read calls read. If the call fails because its result needs more memory,
 // Read waits until it can reserve this memory, and repeats the call. read must
-// pass m.Reserve to the store.
+// pass m.Reserve to the store. A request that holds other memory does not wait, and
+// fails with [kv.ErrOverloaded].
 func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 	for {
 		res, err := read()
 		if err == nil {
 			return res, nil
+		}
+		if m.release != nil && m.from.Interface == Gateway { // the gateway releases memory only after its response
+			m.holdsOther = true
 		}
 		m.Release()
 		if !errors.Is(err, errReserve) {
@@ -67,7 +74,7 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		}
 		// The next read can return more.
 		m.reserved = m.needed + m.needed/64
-		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, m.reserved, true); err != nil {
+		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, m.reserved, !m.holdsOther); err != nil {
 			return res, err
 		}
 	}

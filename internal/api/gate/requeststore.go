@@ -77,6 +77,7 @@ func (s *RequestStore) Reserve(bytes int64) error {
 		return err
 	}
 	s.collected += step
+	s.memory.holdsOther = true
 	s.releases = append(s.releases, release)
 	return nil
 }
@@ -88,4 +89,5 @@ func (s *RequestStore) Release() {
 		release()
 	}
 	s.collected, s.releases = 0, nil
+	s.memory.holdsOther = false
 }

@@ -44,6 +44,15 @@ func (r revisions) after(last kv.Revision) revisions {
 	return r
 }
 
+// upTo returns the revisions that are not above last.
+func (r revisions) upTo(last kv.Revision) revisions {
+	r.to = min(r.to, last)
+	for len(r.list) > 0 && r.list[len(r.list)-1] > last {
+		r.list = r.list[:len(r.list)-1]
+	}
+	return r
+}
+
 // each calls read for each range of consecutive revisions in r, until read returns false.
 func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) error {
 	if r.list == nil {
@@ -95,6 +104,13 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 	return true, nil
 }
 
+// OrderedHandler is a [kv.WatchHandler] whose events can have to wait for other watches.
+type OrderedHandler interface {
+	// Admit waits until the handler can take the revision from without a wait for other watches. It returns the last
+	// such revision, which is between from and to. All events before from have been passed to the handler.
+	Admit(from, to kv.Revision) kv.Revision
+}
+
 // deliverNext passes the next events to the handler. It returns the number of events and the last
 // revision that it has read. If the events are so large that memory must be reserved for them,
 // deliverNext reads them twice. The first read only measures their size.
@@ -106,6 +122,9 @@ func (w *Watch) deliverNext(r revisions) (events int, last kv.Revision, more boo
 	events, more, err = w.deliverRead(r, &limit)
 	if err != nil || !limit.exceeded() {
 		return events, limit.last, more, err
+	}
+	if h, ok := w.handler.(OrderedHandler); ok { // before the reservation, because the other watches may need this memory
+		r = r.upTo(h.Admit(r.from, r.to))
 	}
 	release, err := w.req.Reserve(w.ctx, limit.memory())
 	if err != nil {
