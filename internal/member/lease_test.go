@@ -2,6 +2,9 @@ package member
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,5 +35,33 @@ func TestRenewalDelay(t *testing.T) {
 				t.Errorf("the renewal after %v took %v and left %v, want %v and %v", test.age, took, renewed.Left, test.want, ttl)
 			}
 		}
+	})
+}
+
+// The keys that are due together exceed the size of a command. The limits are the defaults of "concord etcd".
+func TestLeasesExpireAfterManyLongKeysWithTTL(t *testing.T) {
+	n := open(t, t.TempDir(), Limits(kv.Limits{KeyBytes: 64 << 10, RequestBytes: 1536 << 10, Ops: 128}))
+	for batch := range 10 { // 1,000 keys of 3 KB
+		var txn kv.Txn
+		for i := range 100 {
+			key := fmt.Sprintf("%d-%d-%s", batch, i, strings.Repeat("k", 3000))
+			txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: []byte(key), TTL: time.Hour})
+		}
+		if _, err := n.Txn(t.Context(), txn); err != nil {
+			t.Fatal(err)
+		}
+	}
+	now, _ := hooks{n}.ClusterTime()
+	n.replica.AdvanceTime(now + 2*time.Hour.Milliseconds())
+	lease, err := n.Grant(t.Context(), kv.Grant{TTL: time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() error {
+		_, err := n.TimeToLive(t.Context(), lease.ID, false)
+		if keys := n.Status().Keys; !errors.Is(err, kv.ErrLeaseNotFound) || keys > 0 {
+			return fmt.Errorf("%d expired keys remain, and the lease has the error %w", keys, err)
+		}
+		return nil
 	})
 }

@@ -10,17 +10,24 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless it has only one key. With each
+// request limit, a command may have 1 MiB. A larger command could never be proposed, and would stop all expiry.
+const maxExpiredKeyBytes = 512 << 10
+
 // Expired returns the leases and the keys with a TTL that have expired at the cluster time
-// now, earliest first, and at most max of each. more is true if others may have expired,
-// too. Any goroutine may call it.
+// now, earliest first, and at most max of each; see also maxExpiredKeyBytes. more is true if
+// others may have expired, too. Any goroutine may call it.
 func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []ExpiredKey, more bool) {
 	if m.expirySuspended() {
 		return nil, nil, false
 	}
 	m.mu.Lock()
 	expired, more := m.shared.leases.Expired(nil, now, max)
+	keyBytes := 0
 	for _, key := range m.shared.leases.ExpiredKeys(now) {
-		if len(keys) == max {
+		keyBytes += len(key)
+		tooLarge := len(keys) > 0 && keyBytes > maxExpiredKeyBytes
+		if len(keys) == max || tooLarge {
 			more = true
 			break
 		}

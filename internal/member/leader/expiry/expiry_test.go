@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -162,4 +164,19 @@ func TestFailedProposals(t *testing.T) {
 			t.Errorf("%d proposals in 950ms, want 10", len(m.proposed))
 		}
 	})
+}
+
+func TestRepeatedFailureIsAWarning(t *testing.T) {
+	for duration, want := range map[time.Duration]int{1500 * time.Millisecond: 0, 30 * time.Second: 1, 90 * time.Second: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			m := &fakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrRequestTooLarge}
+			ctx, cancel := context.WithTimeout(t.Context(), duration)
+			defer cancel()
+			_ = New(Config{Leader: m, Deadlines: m, Logger: slog.New(slog.NewTextHandler(&log, nil))}).Run(ctx) // the error of ctx
+			if got := strings.Count(log.String(), "level=WARN"); got != want {
+				t.Errorf("%d warnings in %v, want %d", got, duration, want)
+			}
+		})
+	}
 }
