@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
@@ -128,13 +129,20 @@ func (o *overlay) Rename(oldpath, newpath string) error {
 	return nil
 }
 
-// Remove implements vfs.FS for files.
+// Remove implements vfs.FS. A removed directory remains readable, but its parent does not list it.
 func (o *overlay) Remove(name string) error {
+	content, err := o.ReadDir(name)
+	isDir := err == nil
+	if len(content) > 0 {
+		return &fs.PathError{Op: "remove", Path: name, Err: syscall.ENOTEMPTY}
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	name = filepath.Clean(name)
-	if _, err := o.find(name); err != nil {
-		return err
+	if !isDir {
+		if _, err := o.find(name); err != nil {
+			return err
+		}
 	}
 	o.unlink(name)
 	return nil
