@@ -414,6 +414,8 @@ func (c *Core) send(m *raftpb.Message) {
 	case raftpb.MsgHeartbeatResp:
 		header = c.heartbeatRespHeader(m)
 		c.addCompletion(m)
+	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
+		c.addCommitToRefusal(m)
 	}
 	payload := encodeRaft(header, m)
 	c.noteSize(payload)

@@ -69,6 +69,8 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		if m.GetTerm() > c.state.Term && !c.mayVote(m) {
 			return nil
 		}
+	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
+		defer c.commitFromRefusal(m) // after raft has counted the vote
 	case raftpb.MsgReadIndex:
 		c.requestForwarded()
 		c.receiveRead(m)

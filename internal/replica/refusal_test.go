@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+var lossesOfVote = map[string]ChangeKind{"removal": RemoveMember, "demotion": AddLearner}
+
+// The leader has appended the loss of its vote in an earlier term, so it accepts a command after this change.
+func TestReelectedLeaderLosesItsVote(t *testing.T) {
+	for name, kind := range lossesOfVote {
+		t.Run(name, func(t *testing.T) {
+			s, leader, followers := newIdleCluster(t, 2)
+			heir := followers[0]
+			index := leader.appendChange(MemberChange{kind, leader.id})
+			heir.crash()
+			s.runUntil("the leader has resigned", func() bool { return !leader.core.isLeader() })
+			heir.start()
+			s.runUntil("it is elected again", func() bool { return leader.core.isLeader() })
+			s.runUntil("the heir has the change and the empty entry", func() bool { return heir.log.LastIndex() > index })
+			heir.crash()
+			leader.propose("late")
+			s.runUntil("the leader has applied the change", func() bool { return leader.core.state.Applied >= index })
+			heir.start()
+			s.runUntil("the heir is the leader", func() bool { return heir.core.isLeader() })
+		})
+	}
+}
+
+// A follower loses its vote. The leader sends one more entry before its own disk has it, and crashes.
+func TestFollowerLosesItsVoteWithLongerLog(t *testing.T) {
+	for name, kind := range lossesOfVote {
+		t.Run(name, func(t *testing.T) {
+			s, leader, followers := newIdleCluster(t, 2)
+			other := followers[0]
+			index := leader.appendChange(MemberChange{kind, other.id})
+			s.runUntil("the leader has stored the change", func() bool { return leader.log.LastIndex() >= index })
+			leader.diskBusy = s.now + int64(300*time.Millisecond)
+			leader.propose("late")
+			s.run(200 * time.Millisecond)
+			leader.crash()
+			if other.core.state.Applied < index || other.log.LastIndex() <= leader.log.LastIndex() {
+				t.Fatal("the follower has not applied the change, or its log is not longer")
+			}
+			leader.start()
+			s.runUntil("the remaining voter is the leader", func() bool { return leader.core.isLeader() })
+		})
+	}
+}
