@@ -127,6 +127,14 @@ func interruptDiscard(t *testing.T, fsys *failingFS, mounted bool) (interrupted 
 	return fsys.changes >= fsys.at
 }
 
+func TestFinishRecoveryKeepsForeignFiles(t *testing.T) {
+	dir := t.TempDir()
+	foreign := []string{"recover/last-night.backup", "recover/upload.tmp"}
+	writeFiles(t, dir, foreign...)
+	must(t, FinishRecovery(vfs.OS(), dir))
+	checkFiles(t, dir, foreign...)
+}
+
 func TestOlderCopies(t *testing.T) {
 	const cluster, member = 7, 3
 	fsys, dir := vfs.OS(), filepath.Join(t.TempDir(), "d")

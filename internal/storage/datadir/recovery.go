@@ -4,7 +4,9 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"syscall"
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
@@ -16,11 +18,23 @@ import (
 // which resets the log to this snapshot. Before that write, no member may load the snapshot.
 const RecoveryDir = "recover"
 
+// stagedName matches the files that a recovery writes. An application can have a directory with the same name.
+var stagedName = regexp.MustCompile(`^([0-9a-f]{16}\.snap|[0-9]+\.tmp)$`)
+
 // FinishRecovery completes a recovery that has reset the log, and removes the files of one that has not. It must be called
 // before member.json is read. It may be repeated after a crash. dir must be locked, and its log must be closed.
 func FinishRecovery(fsys vfs.FS, dir string) error {
 	staging := filepath.Join(dir, RecoveryDir)
-	if _, err := fsys.ReadDir(staging); errors.Is(err, fs.ErrNotExist) {
+	names, err := fsys.ReadDir(staging)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	staged := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !stagedName.MatchString(name) })
+	hasForeignFiles := len(staged) < len(names)
+	if hasForeignFiles && len(staged) == 0 {
 		return nil
 	}
 	log, err := wal.Verify(fsys, filepath.Join(dir, "wal"))
@@ -35,6 +49,14 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
 			return err
 		}
+	}
+	for _, name := range staged {
+		if err := RemoveAll(fsys, filepath.Join(staging, name)); err != nil {
+			return err
+		}
+	}
+	if hasForeignFiles {
+		return fsys.SyncDir(staging)
 	}
 	if err := RemoveAll(fsys, staging); err != nil {
 		return err
