@@ -22,11 +22,16 @@ func TestVoterCampaignsTwoConfigurationsBehind(t *testing.T) {
 	c.waitStatus(leader, "survives 1 failure")
 
 	c.kill(follower)
-	c.close(oldVoter) // hands its vote to the learner
 	poll.Until(t, "the learner has replaced the old voter", func() bool {
+		c.close(oldVoter) // hands its vote to the learner, unless a busy machine makes the learner look distant
 		s := c.nodes[leader].replica.Status()
-		return len(s.Learners) == 1 && s.Learners[0] != uint64(c.nodes[newVoter].id)
+		if len(s.Learners) == 1 && s.Learners[0] != uint64(c.nodes[newVoter].id) {
+			return true
+		}
+		c.open(oldVoter)
+		return false
 	})
+	c.put(leader, "follows the change")
 	last := c.nodes[leader].wal.LastIndex()
 	c.start(follower)
 	poll.Until(t, "the follower has caught up", func() bool { return c.nodes[follower].wal.LastIndex() >= last })

@@ -99,7 +99,6 @@ func provenCommit(log LogReader, snapshot uint64) (uint64, error) {
 	return commit, nil
 }
 
-// InitialState implements raft.Storage.
 func (s *raftStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	st := s.log.State()
 	if st == (HardState{}) && s.snapshot.Index == 0 {

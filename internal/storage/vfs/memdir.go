@@ -220,7 +220,6 @@ func (m *Mem) mkdirAll(dir string) error {
 	return nil
 }
 
-// ReadDir implements FS.
 func (m *Mem) ReadDir(dir string) ([]string, error) {
 	if err := m.hook(Op{Kind: OpReadDir, Name: dir}); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
@@ -282,7 +281,6 @@ func (m *Mem) Exchange(a, b string) error {
 	return nil
 }
 
-// Remove implements FS.
 func (m *Mem) Remove(name string) error {
 	if err := m.hook(Op{Kind: OpRemove, Name: name}); err != nil {
 		return &fs.PathError{Op: "remove", Path: name, Err: err}
@@ -303,7 +301,6 @@ func (m *Mem) Remove(name string) error {
 	return nil
 }
 
-// SyncDir implements FS.
 func (m *Mem) SyncDir(dir string) error {
 	if err := m.hook(Op{Kind: OpSyncDir, Name: dir}); err != nil {
 		return &fs.PathError{Op: "sync", Path: dir, Err: err}
