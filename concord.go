@@ -30,7 +30,8 @@ var ErrRemoved = member.ErrRemoved
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
 // ErrLostEntries ends a member whose log lacks entries that it has acknowledged, for example because its directory is an
-// old copy. With the option [Heal], call [Node.Close], and [Open] with the same arguments.
+// old copy. With the option [Heal], call [Node.Close], and [Open] with the same arguments. The member never runs with
+// this data again. An error of Open matches ErrLostEntries only while another attempt can succeed.
 var ErrLostEntries = member.ErrLostEntries
 
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
