@@ -3,7 +3,6 @@ package backup
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -62,12 +61,7 @@ const (
 	nextSnapshot = "the member can start without it, from another snapshot and the log, and will write a new one later"
 )
 
-var (
-	errContradicted    = errors.New("contradicts the log; the member removes it when it starts")
-	errLostEntries     = errors.New("the log lacks entries that this member has acknowledged")
-	errNoDataDirectory = fmt.Errorf("not a data directory: file %s not found; specify the data directory of a member: %w",
-		memberfile.Name, fs.ErrNotExist)
-)
+var errContradicted = errors.New("contradicts the log; the member removes it when it starts")
 
 // Check verifies all files in the data directory of a stopped member and replays the log from the
 // snapshot that a start would load. It changes nothing. The returned error is the first damage found, and the
@@ -121,14 +115,6 @@ func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	return l.Close, nil
 }
 
-func loadMember(fsys vfs.FS, dir string) (memberfile.File, error) {
-	f, err := memberfile.Load(fsys, dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = errNoDataDirectory
-	}
-	return f, err
-}
-
 type checker struct {
 	fs     *overlay
 	dir    string
@@ -144,9 +130,13 @@ func (c *checker) run() error {
 	if err := datadir.FinishRecovery(c.fs, c.dir); err != nil {
 		return err
 	}
-	state, err := c.identity()
+	member, state, err := inspectIdentity(c.fs, c.dir, func(err error) { c.damage(err, nextRejoin) })
+	c.report.Member = member
 	if err != nil || state == start.New || state == start.Joining { // no cluster yet: no state
 		return err
+	}
+	if state == start.LostLog {
+		c.damage(errors.New("the wal directory with the log is missing or empty"), nextRejoin)
 	}
 	snaps, err := snapshot.Open(c.fs, filepath.Join(c.dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -157,43 +147,6 @@ func (c *checker) run() error {
 		return nil
 	}
 	return c.log(snaps)
-}
-
-// identity reports the damage for which a start refuses the directory before it reads the log and the snapshots.
-func (c *checker) identity() (start.State, error) {
-	facts, identityErr, err := start.Inspect(c.fs, c.dir)
-	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {
-		return 0, kv.Errorf(kv.FailedPrecondition, "%w", err)
-	}
-	if err != nil {
-		return 0, err
-	}
-	if facts.Identity == start.Valid {
-		c.report.Member = facts.File
-	}
-	state := start.Decide(facts, start.Options{}).State
-	switch {
-	case state == start.New && facts.Identity == start.Missing:
-		return state, errNoDataDirectory
-	case state == start.LostIdentity && facts.Identity == start.Missing:
-		c.damage(fmt.Errorf("%s is missing", memberfile.Name), nextRejoin)
-	case state == start.LostIdentity:
-		c.fileDamage(identityErr)
-	case state == start.LostLog:
-		c.damage(errors.New("the wal directory with the log is missing or empty"), nextRejoin)
-	case state == start.LostEntries:
-		c.damage(errLostEntries, nextRejoin)
-	}
-	_, err = memberfile.LoadBranches(c.fs, c.dir)
-	c.fileDamage(err)
-	return state, nil
-}
-
-// fileDamage replaces the advice in an error of package memberfile.
-func (c *checker) fileDamage(err error) {
-	if damaged, ok := errors.AsType[*memberfile.CorruptError](err); ok {
-		c.damage(fmt.Errorf("%s is damaged: %s", damaged.File, damaged.Reason), nextRejoin)
-	}
 }
 
 func (c *checker) snapshots(snaps *snapshot.Store) {

@@ -105,14 +105,9 @@ func (s *salvage) read() (err error) {
 	if err := datadir.FinishRecovery(o, s.dir); err != nil {
 		return err
 	}
-	var damaged *memberfile.CorruptError
-	if s.done.Member, err = loadMember(o, s.dir); errors.As(err, &damaged) {
-		s.damage(err)
-	} else if err != nil {
+	s.done.Member, _, err = inspectIdentity(o, s.dir, s.damage)
+	if err != nil {
 		return err
-	}
-	if s.done.Member.LogLost {
-		s.damage(errLostEntries)
 	}
 	snaps, err := snapshot.Open(o, filepath.Join(s.dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -162,10 +157,11 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 			errors.Join(append(s.done.Damage, kv.ErrCorrupt)...))
 	}
 	s.done.Snapshot = choice.Snapshot.Index
-	if logDamage == nil {
+	hasGap := choice.Snapshot.Index+1 < log.FirstIndex()
+	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})
 	}
-	// The truncation has also removed the intact entries after the damage, so read the original files.
+	// The files can still contain intact entries after the damage, or before the start of the log.
 	entries, err := wal.EntriesAfter(s.fs, dir, wal.Position{Index: choice.Snapshot.Index, Term: choice.Snapshot.Term})
 	if err != nil {
 		return err

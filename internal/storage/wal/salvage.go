@@ -37,6 +37,8 @@ type salvage struct {
 	chain uint64 // after the last intact write
 	// current is true if the log is known to have ended with start and entries after the last intact write.
 	current bool
+	// logCommit is the highest commit index in an intact write. The first committed elements of entries are known to be committed.
+	logCommit, committed uint64
 }
 
 // intactWrite is the content of a write whose checksums are valid.
@@ -45,7 +47,7 @@ type intactWrite struct {
 	records     []intactRecord
 }
 
-// intactRecord is an entry, or the position in a record of a reset or a snapshot.
+// intactRecord is an entry, the position in a record of a reset or a snapshot, or the commit index in a state record.
 type intactRecord struct {
 	kind byte
 	Entry
@@ -120,6 +122,8 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 			next = Position{Index: r.numbers[0], Term: r.numbers[1]}
 		case kindReset, kindSnapshot:
 			w.records = append(w.records, intactRecord{kind: r.kind, Entry: Entry{Index: r.numbers[0], Term: r.numbers[1]}})
+		case kindState:
+			w.records = append(w.records, intactRecord{kind: kindState, Entry: Entry{Index: r.numbers[2]}})
 		case kindEntry:
 			e := Entry{Index: next.Index, Term: next.Term, Type: r.entryType, Data: make([]byte, s.dataLeft)}
 			if err := s.read(e.Data); err != nil {
@@ -134,16 +138,34 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 func (s *salvage) add(r intactRecord) {
 	isStart := Position{Index: r.Index, Term: r.Term} == s.start
 	switch {
+	case r.kind == kindState:
+		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
 		// The log contained start. Its next entry follows start, whichever term it has.
 		s.current = s.current || isStart && len(s.entries) == 0
 	case isStart:
-		s.entries = nil
+		s.keep(0)
 		s.current = true
 	case r.kind == kindEntry && r.Index > s.start.Index:
 		s.addEntry(r.Entry)
+	case r.kind == kindEntry:
+		s.keep(0)
+		s.current = false
 	default:
 		s.current = false
+	}
+}
+
+// keep removes the entries that a later write has replaced.
+func (s *salvage) keep(count uint64) {
+	s.entries = s.entries[:count]
+	s.committed = min(s.committed, count)
+}
+
+func (s *salvage) addCommit(index uint64) {
+	s.logCommit = max(s.logCommit, index)
+	if s.current && index > s.start.Index {
+		s.committed = max(s.committed, min(index-s.start.Index, uint64(len(s.entries))))
 	}
 }
 
@@ -153,13 +175,16 @@ func (s *salvage) addEntry(e Entry) {
 		s.current = false
 		return
 	}
+	s.keep(before)
 	previousTerm := s.start.Term
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// Two consecutive entries of one term are from the log of one leader, so no missing write can have separated them.
-	if s.current || e.Term == previousTerm {
-		s.entries = append(s.entries[:before], e)
+	// No missing write can have replaced the previous entry if it is from the log of the same leader, or if it was committed.
+	sameLeader := e.Term == previousTerm
+	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
+	if s.current || sameLeader || followsCommitted {
+		s.entries = append(s.entries, e)
 		s.current = true
 	}
 }

@@ -13,6 +13,7 @@ func TestEntriesAfter(t *testing.T) {
 	write := func(lo, hi, term uint64) Batch { return Batch{Entries: entries(lo, hi, term, 20)} }
 	start := Position{Index: 4, Term: 1}
 	stateOnly := Batch{State: State{Term: 2}}
+	commit := func(index uint64) Batch { return Batch{State: State{Term: 2, Commit: index}} }
 	for name, c := range map[string]struct {
 		writes  []Batch
 		damaged []int
@@ -27,6 +28,10 @@ func TestEntriesAfter(t *testing.T) {
 		"write without entries":    {[]Batch{write(1, 6, 1), stateOnly, write(6, 7, 1)}, []int{1}, []uint64{1, 1}},
 		"replacement is missing":   {[]Batch{write(1, 7, 1), write(6, 7, 2), write(7, 8, 2)}, []int{1}, []uint64{1, 1}},
 		"other entry at the start": {[]Batch{write(1, 4, 1), write(4, 5, 2), write(5, 7, 2)}, []int{1}, nil},
+		"committed, then new term": {[]Batch{write(1, 6, 1), commit(5), commit(5), write(6, 7, 2)}, []int{2}, []uint64{1, 2}},
+		"committed replacement":    {[]Batch{write(1, 6, 1), commit(4), commit(4), write(5, 7, 2)}, []int{2}, []uint64{2, 2}},
+		"unproved replacement":     {[]Batch{write(1, 8, 1), stateOnly, write(6, 7, 2)}, []int{1}, []uint64{1}},
+		"committed other entry":    {[]Batch{write(1, 6, 1), write(5, 6, 2), commit(5), write(6, 7, 2)}, []int{1}, []uint64{1}},
 		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1}},
 	} {
 		fs := &vfs.Mem{}

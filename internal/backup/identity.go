@@ -1,0 +1,44 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/start"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// inspectIdentity returns the state that a start finds before it reads the log and the snapshots. It calls damage for each
+// reason to refuse the start, except a missing log. The member is zero unless member.json is valid.
+func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
+	facts, identityErr, err := start.Inspect(fsys, dir)
+	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {
+		err = kv.Errorf(kv.FailedPrecondition, "%w", err)
+	}
+	if err != nil {
+		return member, state, err
+	}
+	state = start.Decide(facts, start.Options{}).State
+	switch {
+	case facts.Identity == start.Valid:
+		member = facts.File
+	case state == start.New:
+		return member, state, fmt.Errorf("not a data directory: file %s not found; specify the data directory of a member: %w",
+			memberfile.Name, fs.ErrNotExist)
+	case facts.Identity == start.Missing:
+		damage(fmt.Errorf("%s is missing", memberfile.Name))
+	}
+	if member.LogLost {
+		damage(errors.New("the log lacks entries that this member has acknowledged"))
+	}
+	_, branchesErr := memberfile.LoadBranches(fsys, dir)
+	for _, err := range []error{identityErr, branchesErr} {
+		if corrupt, ok := errors.AsType[*memberfile.CorruptError](err); ok {
+			damage(fmt.Errorf("%s is damaged: %s", corrupt.File, corrupt.Reason)) // without its advice
+		}
+	}
+	return member, state, nil
+}
