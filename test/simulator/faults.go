@@ -159,6 +159,9 @@ func (s *simulation) cutMode() cutMode { return pick(s.faultRand, cutDrop, cutDe
 func (s *simulation) faultIsolate() {
 	alone := s.faultTarget()
 	s.partition(func(from, to *member) bool { return from == alone || to == alone })
+	if alone.isLeader() && s.faultRand.chance(s.settings.crashes.receivedSnapshot) {
+		s.compactAfterElection(alone.state.Term, s.loop.now+3*int64(s.settings.election))
+	}
 }
 
 // faultPartition divides the members into two groups that cannot communicate.

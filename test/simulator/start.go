@@ -8,10 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
-	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/start"
-	"github.com/concord-kv/concord/internal/storage/wal"
-	"github.com/concord-kv/concord/kv"
 )
 
 // dataDir is the data directory on each simulated disk.
@@ -87,11 +84,8 @@ func (m *member) open() (*process, error) {
 }
 
 func isDamage(err error) bool {
-	_, inLog := errors.AsType[*wal.CorruptError](err)
-	_, inSnapshot := errors.AsType[*snapshot.CorruptError](err)
-	_, mismatch := errors.AsType[*replica.MismatchError](err)
 	_, journalAhead := errors.AsType[*journal.AheadError](err)
-	return journalAhead || inLog || inSnapshot || mismatch || errors.Is(err, kv.ErrCorrupt)
+	return journalAhead || replica.IsDamage(err)
 }
 
 func (p *process) saveFile() error { return memberfile.Save(p.member.disk.fs, dataDir, p.file) }

@@ -45,6 +45,21 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
+// compactAfterElection makes the leader of a later term take a snapshot at once, and delete its log up to it. The previous leader
+// then receives a snapshot at an index at which its own log can have an uncommitted entry.
+func (s *simulation) compactAfterElection(term uint64, deadline int64) {
+	leader := s.leader()
+	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {
+		if s.loop.now < deadline {
+			s.loop.after(s.settings.election/200, func() { s.compactAfterElection(term, deadline) })
+		}
+		return
+	}
+	p, applied := leader.process, leader.state.Applied
+	p.step(replica.Input{Kind: replica.InputTakeSnapshot})
+	p.await(3, func() bool { return p.snapshots.List()[0].Index >= applied }, p.freeDiskSpace)
+}
+
 func containsConfChange(w replica.Write) bool {
 	return slices.ContainsFunc(w.Batch.Entries, func(e replica.Entry) bool { return raftpb.EntryType(e.Type) != raftpb.EntryNormal })
 }
