@@ -56,6 +56,9 @@ type File struct {
 	// LogLost is set if a leader has shown that acknowledged entries are missing in the log. It stays until the
 	// data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
+	// LossIsFinal equals LogLost; Save sets it. Releases up to 0.4.0 would clear LogLost and vote again. They do not know
+	// this field, so they treat the file as damaged instead.
+	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data by itself, in seconds since 1970. It needs feature level 4.
 	HealedAt int64 `json:"healed_at,omitempty"`
 	// StartCount is the number of times that the member has started. If this number decreases, the
@@ -201,6 +204,7 @@ const reserveBytes = 1 << 20
 // There, Save frees space by removing the file "reserve" in dir.
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
+	f.LossIsFinal = f.LogLost
 	path := filepath.Join(dir, Name)
 	b, err := f.encode()
 	if err == nil && (f.ID == 0 || len(b) > maxBytes) {

@@ -206,3 +206,17 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+// Older releases reject a file with an unknown field. They must do so after a loss of entries, and only then.
+func TestOlderReleasesCannotClearALoss(t *testing.T) {
+	mem := new(vfs.Mem)
+	for _, lost := range []bool{true, false} {
+		if err := Save(mem, "/", File{ID: 1, LogLost: lost, LossIsFinal: !lost}); err != nil {
+			t.Fatal(err)
+		}
+		data, err := mem.ReadFile("/" + Name)
+		if err != nil || bytes.Contains(data, []byte(`"lost_final"`)) != lost {
+			t.Errorf("LogLost %v: %s, %v", lost, data, err)
+		}
+	}
+}
