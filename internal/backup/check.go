@@ -122,6 +122,13 @@ type checker struct {
 }
 
 func (c *checker) damage(err error, next string) {
+	if next == nextRejoin { // the member cannot start, so the advice for a damaged snapshot is wrong
+		for _, earlier := range c.report.Damage {
+			if d, ok := errors.AsType[*DamageError](earlier); ok {
+				d.Next = nextRejoin
+			}
+		}
+	}
 	c.report.Damage = append(c.report.Damage, &DamageError{Err: err, Next: next})
 }
 

@@ -22,6 +22,13 @@ func TestCheckReportsWhatAStartRefuses(t *testing.T) {
 			f.LogLost = true
 			return errors.Join(err, memberfile.Save(vfs.OS(), dir, f))
 		},
+		"a single member needs a backup": func(dir string) (err error) {
+			snapshots, _ := filepath.Glob(filepath.Join(dir, "snap", "*"))
+			for _, path := range snapshots {
+				err = errors.Join(err, os.Truncate(path, 10))
+			}
+			return err
+		},
 		"member.json is missing": func(dir string) error { return os.Remove(filepath.Join(dir, memberfile.Name)) },
 		"branches.json is damaged": func(dir string) error {
 			return os.WriteFile(filepath.Join(dir, memberfile.BranchesName), []byte("{"), 0o600)

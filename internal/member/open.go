@@ -268,6 +268,10 @@ func (n *Node) corruptionError(err error) error {
 }
 
 func (n *Node) dataLossError(err error) error {
+	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
+		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
+			&damageError{err})
+	}
 	if n.cfg.hasPeers() {
 		return kv.Errorf(kv.DataLoss, "%w; start this member with --rejoin (option Rejoin): "+
 			"it renames its data directory and copies the data from the other members", &damageError{err})
