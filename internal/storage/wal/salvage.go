@@ -39,6 +39,8 @@ type salvage struct {
 	current bool
 	// logCommit is the highest commit index in an intact write. The first committed elements of entries are known to be committed.
 	logCommit, committed uint64
+	// replacedStart is true while the log is known to have another entry at the index of start.
+	replacedStart bool
 }
 
 // intactWrite is the content of a write whose checksums are valid.
@@ -146,14 +148,29 @@ func (s *salvage) add(r intactRecord) {
 	case isStart:
 		s.keep(0)
 		s.current = true
-	case r.kind == kindEntry && r.Index > s.start.Index:
-		s.addEntry(r.Entry)
-	case r.kind == kindEntry:
+		s.replacedStart = false
+	case r.Index <= s.start.Index:
 		s.keep(0)
 		s.current = false
-	default:
+		s.replacedStart = r.Index == s.start.Index
+	case r.kind == kindEntry:
+		s.addEntry(r.Entry)
+	default: // a reset
+		s.keep(s.keptByReset(r.Entry))
 		s.current = false
 	}
+}
+
+// keptByReset returns the number of entries that do not contradict the snapshot at a position after start.
+func (s *salvage) keptByReset(at Entry) uint64 {
+	count, have := at.Index-s.start.Index, uint64(len(s.entries))
+	switch {
+	case count > have:
+		return have
+	case s.entries[count-1].Term == at.Term:
+		return count
+	}
+	return count - 1
 }
 
 // keep removes the entries that a later write has replaced.
@@ -182,7 +199,7 @@ func (s *salvage) addEntry(e Entry) {
 	}
 	// No missing write can have replaced the previous entry if it is from the log of the same leader, or if it was committed.
 	sameLeader := e.Term == previousTerm
-	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
+	followsCommitted := !s.replacedStart && before == s.committed && e.Index-1 <= s.logCommit
 	if s.current || sameLeader || followsCommitted {
 		s.entries = append(s.entries, e)
 		s.current = true

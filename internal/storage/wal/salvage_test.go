@@ -32,7 +32,8 @@ func TestEntriesAfter(t *testing.T) {
 		"committed replacement":    {[]Batch{write(1, 6, 1), commit(4), commit(4), write(5, 7, 2)}, []int{2}, []uint64{2, 2}},
 		"unproved replacement":     {[]Batch{write(1, 8, 1), stateOnly, write(6, 7, 2)}, []int{1}, []uint64{1}},
 		"committed other entry":    {[]Batch{write(1, 6, 1), write(5, 6, 2), commit(5), write(6, 7, 2)}, []int{1}, []uint64{1}},
-		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1}},
+		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, nil},
+		"log of another history":   {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), write(5, 7, 2)}, nil, nil},
 	} {
 		fs := &vfs.Mem{}
 		l := mustOpen(t, fs, Options{SegmentSize: 64 << 10, Synchronous: true})
