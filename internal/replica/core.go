@@ -414,8 +414,8 @@ func (c *Core) send(m *raftpb.Message) {
 	case raftpb.MsgHeartbeatResp:
 		header = c.heartbeatRespHeader(m)
 		c.addCompletion(m)
-	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		c.addCommitToRefusal(m)
+	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
+		c.addAppliedEntry(m)
 	}
 	payload := encodeRaft(header, m)
 	c.noteSize(payload)

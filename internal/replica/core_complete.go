@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -65,39 +64,6 @@ func (c *Core) updateCompletion() {
 // isConfigurationStored reports whether the configuration is final, and a majority of its voters would start with it.
 func (c *Core) isConfigurationStored() bool {
 	return !c.conf.isJoint() && uint64(c.conf.voters.CommittedIndex(storedCommits{c})) >= c.conf.index
-}
-
-// addCommitToRefusal adds the last applied entry to a refused vote, if this member is no voter.
-//
-// A member that has applied the loss of its vote does not campaign. If its log is longer, it also refuses the voters that
-// have missed the commit of this change and still need its vote. Without the entry, nobody could be elected.
-func (c *Core) addCommitToRefusal(m *raftpb.Message) {
-	if !m.GetReject() || c.conf.isVoter(c.id) {
-		return
-	}
-	term, err := c.storage.Term(c.state.Applied)
-	if err != nil {
-		return // a snapshot is being installed, and the candidate asks again
-	}
-	m.Index, m.LogTerm = new(c.state.Applied), new(term)
-}
-
-// commitFromRefusal commits the log up to the entry in a refused vote. Two logs with the same entry are equal up to it.
-func (c *Core) commitFromRefusal(m *raftpb.Message) {
-	status := c.node.BasicStatus()
-	if status.Lead != raft.None || m.GetIndex() <= status.GetCommit() {
-		return
-	}
-	term, err := c.storage.Term(m.GetIndex())
-	if err != nil || term != m.GetLogTerm() {
-		return
-	}
-	// raft accepts a commit index only from a leader, so the sender has this role for one message without entries.
-	_ = c.node.Step(&raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(status.GetTerm()),
-		Index: m.Index, LogTerm: m.LogTerm, Commit: m.Index,
-	})
-	_ = c.node.ForgetLeader()
 }
 
 // storedCommits implements quorum.AckedIndexer with the stored commit index of each voter.

@@ -388,7 +388,7 @@ func (c *Core) retryLeaveJoint() {
 
 // isLosingVote reports whether the log of this leader ends with a change that takes its vote. It must then append no
 // commands. Voters that miss the commit of the change still need its vote, which it would refuse if its log were longer
-// than theirs. Older programs do not learn the commit from this refusal; see addCommitToRefusal.
+// than theirs. Older programs do not learn the commit from this refusal; see addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
 // checkProposedChange is called after entries were appended to the log. It fails the proposed

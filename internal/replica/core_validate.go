@@ -69,8 +69,11 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		if m.GetTerm() > c.state.Term && !c.mayVote(m) {
 			return nil
 		}
+		if !c.conf.isVoter(c.id) {
+			defer c.commitAppliedEntry(m) // after raft has responded
+		}
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		defer c.commitFromRefusal(m) // after raft has counted the vote
+		defer c.commitAppliedEntry(m) // after raft has counted the vote
 	case raftpb.MsgReadIndex:
 		c.requestForwarded()
 		c.receiveRead(m)

@@ -48,3 +48,22 @@ func TestFollowerLosesItsVoteWithLongerLog(t *testing.T) {
 		})
 	}
 }
+
+// The only voter promotes a learner, and both lose power. The learner has a longer log, but not the commit of its promotion.
+func TestPromotedLearnerWithLongerLog(t *testing.T) {
+	s, leader, followers := newIdleCluster(t, 2)
+	other := followers[0]
+	leader.appendChange(MemberChange{AddLearner, other.id})
+	s.run(3 * time.Second)
+	index := leader.appendChange(MemberChange{AddVoter, other.id})
+	other.diskBusy = s.now + int64(50*time.Millisecond)
+	s.runUntil("the leader has stored the commit", func() bool { return leader.log.State().Commit >= index })
+	leader.diskBusy = s.now + int64(100*time.Millisecond)
+	leader.propose("late")
+	s.runUntil("the learner has stored the command", func() bool { return other.log.LastIndex() > index })
+	leader.crash()
+	other.crash()
+	leader.start()
+	other.start()
+	s.runUntil("the promoted member is the leader", func() bool { return other.core.isLeader() })
+}

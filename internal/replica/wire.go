@@ -22,7 +22,7 @@ import (
 //	transfer        term u64 | new leader u64
 //
 // Heartbeats and their responses use two more fields of raftpb.Message than raft does; see Core.addCompletion.
-// So do refused votes; see Core.addCommitToRefusal.
+// So do votes; see Core.addAppliedEntry.
 type wireKind uint8
 
 const (

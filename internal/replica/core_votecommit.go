@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// This file passes a commit index between a candidate and a member that is no voter in its own configuration.
+//
+// Such a member does not campaign, and with a longer log it refuses its vote. If the candidate's configuration needs that
+// vote, nobody can be elected. One of the two has then missed the commit of a demotion, a removal or a promotion.
+//
+// Each therefore names its last applied entry, in two fields that raft leaves unused in these messages: Commit is its
+// index, and RejectHint its term. Older programs ignore them.
+
+// addAppliedEntry completes a request for a vote, or the response to it.
+func (c *Core) addAppliedEntry(m *raftpb.Message) {
+	isRequest := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
+	refusesAsLearner := m.GetReject() && !c.conf.isVoter(c.id)
+	if !isRequest && !refusesAsLearner {
+		return
+	}
+	term, err := c.storage.Term(c.state.Applied)
+	if err != nil {
+		return // a snapshot is being installed; the next campaign repeats the exchange
+	}
+	m.Commit, m.RejectHint = new(c.state.Applied), new(term)
+}
+
+// commitAppliedEntry commits the log up to the entry that m names. Two logs with the same entry are equal up to it.
+func (c *Core) commitAppliedEntry(m *raftpb.Message) {
+	status := c.node.BasicStatus()
+	if status.Lead != raft.None || m.GetCommit() <= status.GetCommit() {
+		return
+	}
+	term, err := c.storage.Term(m.GetCommit())
+	if err != nil || term != m.GetRejectHint() {
+		return
+	}
+	// This member must adopt the term of the sender. A leader from before the commit may have other entries.
+	senderTerm := m.GetTerm()
+	if m.GetType() == raftpb.MsgPreVote {
+		senderTerm--
+	}
+	// raft accepts a commit index only from a leader, so the sender has this role for one message without entries.
+	_ = c.node.Step(&raftpb.Message{
+		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(max(status.GetTerm(), senderTerm)),
+		Index: m.Commit, LogTerm: m.RejectHint, Commit: m.Commit,
+	})
+	_ = c.node.ForgetLeader()
+}
