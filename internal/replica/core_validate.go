@@ -44,15 +44,9 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		}
 	case raftpb.MsgHeartbeat:
 		if currentTerm {
-			c.election.timerStart = c.runTime()
-			// The commit index in a heartbeat never exceeds the last index that this
-			// member has acknowledged, so its log must contain that entry.
-			if m.GetCommit() > c.writes.lastIndex {
-				return fmt.Errorf("%w: this member has acknowledged entry %d, but its log ends at entry %d",
-					ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
+			if err := c.receiveHeartbeat(m, pm); err != nil {
+				return err
 			}
-			c.heartbeatReceived(m, pm)
-			c.recordCompletion(m)
 		}
 	case raftpb.MsgTimeoutNow:
 		c.state.Campaign = "the previous leader has handed over"
@@ -82,6 +76,20 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 	// Ignore the error that raft returns for responses from members that are not
 	// in the configuration.
 	_ = c.node.Step(m)
+	return nil
+}
+
+// receiveHeartbeat processes a heartbeat of the current leader, before raft does.
+func (c *Core) receiveHeartbeat(m *raftpb.Message, pm peerMessage) error {
+	c.election.timerStart = c.runTime()
+	// The commit index in a heartbeat never exceeds the last index that this
+	// member has acknowledged, so its log must contain that entry.
+	if m.GetCommit() > c.writes.lastIndex {
+		return fmt.Errorf("%w: this member has acknowledged entry %d, but its log ends at entry %d",
+			ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
+	}
+	c.heartbeatReceived(m, pm)
+	c.recordCompletion(m)
 	return nil
 }
 
