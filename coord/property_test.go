@@ -76,6 +76,15 @@ func (h *holders) enterJob(j *Job) {
 	h.workers[j.ID] = j.Lock()
 }
 
+// leaveJob records that a worker has stopped. Its context lasts until the response to Done or Return, which can be late.
+func (h *holders) leaveJob(j *Job) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.workers[j.ID] == j.Lock() {
+		h.workers[j.ID] = nil
+	}
+}
+
 // hold keeps a lock for a random time. Nobody breaks a lock in this test, so its key may end only with its lease.
 func (h *holders) hold(l *Lock, r *rand.Rand) {
 	retry.Sleep(l.Context(), time.Duration(r.IntN(r.IntN(20_000)+1))*time.Millisecond)
@@ -243,6 +252,7 @@ func (h *holders) worker(ctx context.Context, s kv.Store, r *rand.Rand) {
 	}
 	h.enterJob(j)
 	h.hold(j.Lock(), r)
+	h.leaveJob(j)
 	if r.IntN(2) == 0 {
 		_ = j.Done(ctx)
 	} else {
