@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-6f3be
+  name: concord-keys-bf523
 spec:
   template:
     spec:
