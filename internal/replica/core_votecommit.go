@@ -20,6 +20,9 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	if !isRequest && !refusesAsLearner {
 		return
 	}
+	if senderTerm(m) < c.node.BasicStatus().GetTerm() {
+		return // m has waited for the disk, and the entry may have been committed in a later term than that of m
+	}
 	term, err := c.storage.Term(c.state.Applied)
 	if err != nil {
 		return // a snapshot is being installed; the next campaign repeats the exchange
@@ -38,14 +41,19 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 		return
 	}
 	// This member must adopt the term of the sender. A leader from before the commit may have other entries.
-	senderTerm := m.GetTerm()
-	if m.GetType() == raftpb.MsgPreVote {
-		senderTerm--
-	}
+	newTerm := max(status.GetTerm(), senderTerm(m))
 	// raft accepts a commit index only from a leader, so the sender has this role for one message without entries.
 	_ = c.node.Step(&raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(max(status.GetTerm(), senderTerm)),
+		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(newTerm),
 		Index: m.Commit, LogTerm: m.RejectHint, Commit: m.Commit,
 	})
 	_ = c.node.ForgetLeader()
+}
+
+// senderTerm returns the term in which a member has created m. A pre-vote names the next term.
+func senderTerm(m *raftpb.Message) uint64 {
+	if m.GetType() == raftpb.MsgPreVote {
+		return m.GetTerm() - 1
+	}
+	return m.GetTerm()
 }

@@ -3,6 +3,8 @@ package replica
 import (
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 var lossesOfVote = map[string]ChangeKind{"removal": RemoveMember, "demotion": AddLearner}
@@ -66,4 +68,16 @@ func TestPromotedLearnerWithLongerLog(t *testing.T) {
 	leader.start()
 	other.start()
 	s.runUntil("the promoted member is the leader", func() bool { return other.core.isLeader() })
+}
+
+func TestDelayedVoteNamesNoEntry(t *testing.T) {
+	_, _, followers := newIdleCluster(t, 2)
+	c := followers[0].core
+	for term, named := range map[uint64]bool{c.state.Term: true, c.state.Term - 1: false} {
+		m := &raftpb.Message{Type: raftpb.MsgVote.Enum(), Term: new(term)}
+		c.addAppliedEntry(m)
+		if got := m.GetCommit() != 0; got != named {
+			t.Errorf("a request of term %d in term %d names an entry: %v", term, c.state.Term, got)
+		}
+	}
 }
