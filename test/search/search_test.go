@@ -16,13 +16,20 @@ import (
 )
 
 var (
-	seeds     = flag.Int("search.seeds", 0, "number of scenarios of TestSearch")
-	start     = flag.Uint64("search.start", 0, "first seed; 0 means a random one")
+	seeds     = flag.Int("search.seeds", defaultSeeds(), "number of scenarios of TestSearch")
+	start     = flag.Uint64("search.start", 1, "first seed; 0 means a random one")
 	timeLimit = flag.Duration("search.time", 0, "start no scenario after this time; 0 means no limit")
 	repeat    = flag.Bool("search.repeat", false, "run only the first seed, until it fails")
 	without   = flag.String("search.without", "", "names of faults that no scenario uses, with commas")
 	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
 )
+
+func defaultSeeds() int {
+	if need.IsLong {
+		return 8
+	}
+	return 1
+}
 
 // run executes a scenario in a new bubble.
 func run(t *testing.T, s scenario, dir string) *report {
@@ -66,19 +73,6 @@ func faultsWithout(t *testing.T, names string) []*fault {
 	return faults
 }
 
-// TestSeeds uses fixed seeds, so that a change of the product is the likely cause of a new failure.
-func TestSeeds(t *testing.T) {
-	count := uint64(1)
-	if need.IsLong {
-		count = 8
-	}
-	for seed := range count {
-		if r := runSeed(t, seed+1, ""); r.counts["vote"] == 0 {
-			t.Errorf("seed %d: the checker has seen no vote", seed+1)
-		}
-	}
-}
-
 func TestSeedDeterminesScenario(t *testing.T) {
 	var all strings.Builder
 	for seed := range uint64(100) {
@@ -95,9 +89,9 @@ func TestSeedDeterminesScenario(t *testing.T) {
 	}
 }
 
-// TestSearch is the program behind 'make search'.
+// TestSearch is the program behind 'make search'. Without flags it uses fixed seeds, so that a change of the product is
+// the likely cause of a new failure.
 func TestSearch(t *testing.T) {
-	need.That(t, *seeds > 0, "the flag -search.seeds")
 	seed, began := *start, time.Now()
 	if seed == 0 {
 		seed = 1 + rand.Uint64N(1e12)
@@ -119,6 +113,9 @@ func TestSearch(t *testing.T) {
 	}
 	for _, what := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%7d  %s", counts[what], what)
+	}
+	if counts["vote"] == 0 {
+		t.Error("the checker has seen no vote")
 	}
 	t.Logf("%d of %d scenarios have failed in %v", failed, scenarios, time.Since(began).Round(time.Second))
 }
