@@ -124,17 +124,31 @@ func (h *peerHandler) addBootstrapAddrs(addrs ...string) {
 func (n *Node) updatePeers(ctx context.Context) error {
 	for {
 		changed, found, announced := n.machine.ConfigChanged(), n.discovery.nextFound(), n.addresses.Changed()
+		raftChanged := n.replica.Changed()
 		n.addPeers(n.knownMembers())
-		// A member that was removed before this process started is no peer, but must also learn of its removal.
-		for _, id := range n.machine.RemovedIDs() {
-			n.transport.RemovePeer(uint64(id))
-		}
+		n.rejectRemovedPeers()
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-raftChanged:
 		case <-found:
 		case <-announced:
+		}
+	}
+}
+
+// rejectRemovedPeers tells removed members of their removal, also those that were removed before this process started.
+// A removed voter remains a peer until the joint configuration has ended. If another voter fails meanwhile, the previous
+// voters have no majority without it.
+func (n *Node) rejectRemovedPeers() {
+	removed := n.machine.RemovedIDs()
+	status := n.replica.Status()
+	for _, id := range removed {
+		if status.HasVote(uint64(id)) {
+			n.addPeers([]kv.Member{{ID: id}}) // after a restart, only discovery knows its address
+		} else {
+			n.transport.RemovePeer(uint64(id))
 		}
 	}
 }

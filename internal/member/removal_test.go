@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/test/harness/need"
@@ -187,6 +189,55 @@ func TestIncompleteRemoval(t *testing.T) {
 	checkErr(t, "remove again", c.nodes[stays].RemoveMember(t.Context(), removed.id), kv.ErrMemberNotFound)
 	c.kill(stays)
 	c.checkOnlyVoter(stays)
+}
+
+// A voter fails while another one is being replaced. The joint configuration then needs the voter that it removes.
+func TestRemovedVoterEndsJointConfiguration(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	const leader, fails, removed = 0, 1, 2
+	c := newTestCluster(t, 3)
+	c.openAll()
+	disks := map[int]*stallingDisk{}
+	for _, i := range []int{fails, removed} {
+		disks[i] = &stallingDisk{FS: vfs.OS(), resume: make(chan struct{})}
+		c.close(i)
+		c.open(i, withFS(disks[i]))
+	}
+	defer close(disks[fails].resume)
+	resume := sync.OnceFunc(func() { close(disks[removed].resume) })
+	defer resume()
+	c.close(leader)
+	c.open(leader, withMachine(func(m replica.Machine) replica.Machine {
+		return stallAtRemoval{stallAtRemoval{m, disks[fails]}, disks[removed]}
+	}))
+	spare := c.openNew()
+	c.waitLearner(spare)
+	c.waitVoters(leader, fails, removed)
+	c.lead(leader)
+	disks[fails].armed.Store(true)
+	disks[removed].armed.Store(true)
+
+	n, removedID := c.nodes[leader], c.nodes[removed].id
+	c.waitFor(func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := n.ChangeMembers(ctx,
+			machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: c.nodes[spare].id}},
+			machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: removedID}})
+		if !n.machine.Removed(removedID) {
+			return fmt.Errorf("the change was not applied: %w", err)
+		}
+		return nil
+	})
+	resume()
+	c.waitFor(func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := n.Put(ctx, "k", "1")
+		return err
+	})
+	poll.Until(t, "the removed member has ended", func() bool { return errors.Is(c.nodes[removed].Err(), ErrRemoved) })
 }
 
 // stallingDisk blocks the writes of the log from the first change of the members after it was armed, until resume is closed.

@@ -130,7 +130,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	c.writes.lastIndex = c.storage.last
 	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
 	c.writes.durableCommit = c.writes.savedCommit
-	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index}
+	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index, confState: c.conf.state}
 	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
 	if c.clock.logged, err = c.lastLogTime(); err != nil {
 		return nil, err

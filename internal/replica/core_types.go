@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -273,6 +274,11 @@ type State struct {
 // ClusterTime returns the cluster time of a leader in milliseconds. now is the current time
 // on the clock of Input.Now. The next log entry gets the returned time or a later one.
 func (s *State) ClusterTime(now int64) int64 { return max(s.minTime, (now+s.timeOffset)/1e6) }
+
+// HasVote reports whether a member is a voter. In a joint configuration, the previous voters also have a vote.
+func (s *State) HasVote(id uint64) bool {
+	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
+}
 
 // failedLeaderPause is the number of election timeouts for which [State.FailedAsLeader] is true.
 const failedLeaderPause = 600

@@ -208,7 +208,7 @@ func (r *Replica) publishState(s State) {
 		}
 	}
 	leaderChanged := old.Term != s.Term || old.Leader != s.Leader || old.Role != s.Role
-	if leaderChanged || s.LostIndex != old.LostIndex {
+	if leaderChanged || s.LostIndex != old.LostIndex || s.confState != old.confState {
 		close(*r.changed.Swap(new(make(chan struct{}))))
 	}
 	if leaderChanged {

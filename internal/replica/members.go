@@ -107,7 +107,7 @@ func (r *Replica) Term() uint64 { return r.state.Load().Term }
 // entry may still have an earlier time.
 func (r *Replica) AdvanceTime(ms int64) { r.inbox.put(Input{Kind: InputAdvanceTime, Time: ms}) }
 
-// Changed returns a channel that is closed at the next change of the term, leader, role or [State.LostIndex].
+// Changed returns a channel that is closed at the next change of the term, leader, role, configuration or [State.LostIndex].
 func (r *Replica) Changed() <-chan struct{} { return *r.changed.Load() }
 
 // Leadership describes this leader. It is the zero value if this member is not the

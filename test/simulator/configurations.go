@@ -54,9 +54,7 @@ func (s *simulation) canLose(lost *member) bool {
 	}
 	survives := func(m *member) bool { return m != lost && m.isIntact() }
 	for _, conf := range s.activeConfs {
-		// The transport rejects a removed voter while the joint configuration still counts it.
-		remains := func(m *member) bool { return survives(m) && !m.removed }
-		if !s.isMajority(conf.state.GetVoters(), survives) || !s.isMajority(conf.state.GetVotersOutgoing(), remains) {
+		if !s.isMajority(conf.state.GetVoters(), survives) || !s.isMajority(conf.state.GetVotersOutgoing(), survives) {
 			return false
 		}
 	}
@@ -72,15 +70,12 @@ func (s *simulation) canLose(lost *member) bool {
 // canFinish reports whether the available members are a majority during and after a change of the newest configuration.
 func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
 	voters := slices.Clone(s.conf.GetVoters())
-	removed := map[uint64]bool{}
 	for _, c := range changes {
 		voters = slices.DeleteFunc(voters, func(id uint64) bool { return id == c.GetNodeId() })
 		if c.GetType() == raftpb.ConfChangeAddNode {
 			voters = append(voters, c.GetNodeId())
 		}
-		removed[c.GetNodeId()] = c.GetType() == raftpb.ConfChangeRemoveNode
 	}
 	isJoint := len(changes) > 1
-	remains := func(m *member) bool { return available(m) && !removed[m.id] }
-	return s.isMajority(voters, available) && (!isJoint || s.isMajority(s.conf.GetVoters(), remains))
+	return s.isMajority(voters, available) && (!isJoint || s.isMajority(s.conf.GetVoters(), available))
 }

@@ -101,7 +101,7 @@ func (m *member) accepts(r route) bool {
 	if m.oldCopy != nil {
 		return sender == m.oldCopy.leader && m.oldCopy.leads() && r.channel == channelControl
 	}
-	return !m.process.hasRemoved(sender.id)
+	return !m.process.rejects(sender.id)
 }
 
 // endAfterLostEntries saves that a leader has shown the loss of acknowledged entries.

@@ -32,8 +32,7 @@
 //  3. The clients stop. All members must reach the same state.
 //
 // A fault destroys data only if each configuration since the last complete one keeps a
-// majority. A voter that a joint configuration removes does not count for this majority,
-// because the other members already reject its messages.
+// majority.
 //
 // The run checks its invariants after each step of a member, and stops at the first
 // violation. Equal options always give the same events; Result.Hash is a hash of them.

@@ -210,7 +210,7 @@ func (p *process) send(m *replica.Message) {
 	to := s.memberByID(m.To)
 	s.trace.add(m.To, uint64(m.Channel))
 	s.trace.addBytes(m.Payload)
-	sent := to != nil && !p.hasRemoved(m.To) && s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)
+	sent := to != nil && !p.rejects(m.To) && s.network.send(route{p.member.number, to.number, int(m.Channel)}, m.Payload)
 	if !sent && m.Channel == transport.Append {
 		p.after(0, func() { p.step(replica.Input{Kind: replica.InputUnreachable, Peer: m.To}) })
 	}

@@ -5,8 +5,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hasRemoved reports whether the process has applied the removal of a member. Its transport then rejects that member.
+// hasRemoved reports whether the process has applied the removal of a member.
 func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.MemberID(id)) }
+
+// rejects reports whether the transport of the process exchanges no messages with a member.
+func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
 // noticeRemovals lets each member that this process has removed wait for its end.
 func (p *process) noticeRemovals() {

@@ -371,7 +371,7 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 		}
 	}
 	if len(a.Remove) > 0 && c.workingVoters < quorum(len(c.voters)) {
-		return false // a removed member is disconnected at once, but the joint configuration may need it
+		return false // older programs disconnect a removed member at once, but the joint configuration may need it
 	}
 	if len(a.Demote) > 0 && voters >= c.TargetVoters && working == voters {
 		return true
