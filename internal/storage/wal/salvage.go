@@ -85,7 +85,7 @@ func (s *salvage) readSegment(fs vfs.FS, path string) (err error) {
 			return err
 		}
 		if write.chainBefore != s.chain {
-			s.current = false // a missing write can have replaced entries
+			s.skipMissingWrites()
 		}
 		for _, r := range write.records {
 			s.add(r)
@@ -137,6 +137,14 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	}
 }
 
+// skipMissingWrites forgets what a missing write can have changed: it can replace each entry that is not committed.
+func (s *salvage) skipMissingWrites() {
+	s.current = false
+	if s.logCommit < s.start.Index {
+		s.replacedStart = false
+	}
+}
+
 func (s *salvage) add(r intactRecord) {
 	isStart := Position{Index: r.Index, Term: r.Term} == s.start
 	switch {
@@ -155,22 +163,23 @@ func (s *salvage) add(r intactRecord) {
 		s.replacedStart = r.Index == s.start.Index
 	case r.kind == kindEntry:
 		s.addEntry(r.Entry)
-	default: // a reset
-		s.keep(s.keptByReset(r.Entry))
-		s.current = false
+	default:
+		s.addReset(r.Entry)
 	}
 }
 
-// keptByReset returns the number of entries that do not contradict the snapshot at a position after start.
-func (s *salvage) keptByReset(at Entry) uint64 {
-	count, have := at.Index-s.start.Index, uint64(len(s.entries))
+// addReset keeps the entries that do not contradict the snapshot at a position after start.
+func (s *salvage) addReset(at Entry) {
+	count := at.Index - s.start.Index
+	s.current = false
 	switch {
-	case count > have:
-		return have
+	case count > uint64(len(s.entries)):
 	case s.entries[count-1].Term == at.Term:
-		return count
+		s.keep(count)
+		s.current = true
+	default:
+		s.keep(count - 1)
 	}
-	return count - 1
 }
 
 // keep removes the entries that a later write has replaced.
@@ -188,7 +197,7 @@ func (s *salvage) addCommit(index uint64) {
 
 func (s *salvage) addEntry(e Entry) {
 	before := e.Index - s.start.Index - 1 // number of entries between start and e
-	if before > uint64(len(s.entries)) {
+	if s.replacedStart || before > uint64(len(s.entries)) {
 		s.current = false
 		return
 	}
@@ -199,7 +208,7 @@ func (s *salvage) addEntry(e Entry) {
 	}
 	// No missing write can have replaced the previous entry if it is from the log of the same leader, or if it was committed.
 	sameLeader := e.Term == previousTerm
-	followsCommitted := !s.replacedStart && before == s.committed && e.Index-1 <= s.logCommit
+	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.current || sameLeader || followsCommitted {
 		s.entries = append(s.entries, e)
 		s.current = true

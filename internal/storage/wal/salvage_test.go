@@ -33,6 +33,9 @@ func TestEntriesAfter(t *testing.T) {
 		"unproved replacement":     {[]Batch{write(1, 8, 1), stateOnly, write(6, 7, 2)}, []int{1}, []uint64{1}},
 		"committed other entry":    {[]Batch{write(1, 6, 1), write(5, 6, 2), commit(5), write(6, 7, 2)}, []int{1}, []uint64{1}},
 		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, nil},
+		"start entry is missing":   {[]Batch{write(1, 4, 1), write(4, 5, 2), write(4, 5, 1), commit(4), write(5, 7, 3)}, []int{2}, []uint64{3, 3}},
+		"damaged other history":    {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), commit(4), write(5, 7, 2)}, []int{3}, nil},
+		"reset that fits":          {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 1}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1, 2}},
 		"log of another history":   {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), write(5, 7, 2)}, nil, nil},
 	} {
 		fs := &vfs.Mem{}
