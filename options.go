@@ -64,9 +64,11 @@ func Schemas(compile kv.SchemaCompiler) Option { return func(c *config) { c.Comp
 // MemoryLimit sets how much memory the process may use, in bytes, at least 64 MiB.
 // 0, the default, means no limit.
 //
-// At seven eighths of the limit, all members of the cluster reject writes that increase the
-// data, with [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction continue, and
-// fewer old revisions are retained. Writes are accepted again when the memory use is below this
+// At seven eighths of the limit, the member is full. If a majority of the voters has room, they
+// continue without it, and its writes and linearizable reads fail with [kv.ErrNoLeader] until the
+// data fits again. Otherwise all members reject writes that increase the data, with
+// [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction then continue, and fewer old
+// revisions are retained. The member is no longer full when its memory use is below this
 // threshold by a sixteenth of the limit.
 //
 // The last eighth is reserved for memory that the garbage collector has not freed yet. If

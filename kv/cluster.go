@@ -76,8 +76,8 @@ type Status struct {
 	// ClusterLevel is the feature level that the cluster uses. Programs with a lower level cannot be members.
 	// It is 0 if unknown.
 	ClusterLevel uint32
-	// Blocked is true if the member receives no changes although it may know a leader, because it cannot write its log.
-	// Package client does not set it.
+	// Blocked is true if the member receives no changes although it may know a leader, because it cannot write its log
+	// or lacks the memory. Package client does not set it.
 	Blocked bool
 }
 

@@ -122,7 +122,7 @@ var (
 		Code:    ResourceExhausted,
 		Message: "no space left for writes; delete keys, compact or raise the limit; nothing was done",
 	}
-	// ErrNoMemory: the memory limit of a member is reached. The cluster rejects
+	// ErrNoMemory: no majority of the voters is below its memory limit. The cluster rejects
 	// writes that add data until memory is free again. Reads, deletes, compactions
 	// and the expiry of leases continue.
 	ErrNoMemory = &Error{

@@ -117,8 +117,14 @@ func (m *MemberOverview) Findings() []Finding {
 		next = fmt.Sprintf("the keys use only %d of %d MiB, so check the rest of the process, or raise the limit",
 			r.MemoryBytes>>20, r.MemoryUsed>>20)
 	}
+	paused := r.MemoryFull && r.Blocked
+	if paused {
+		next = "give it more memory and raise its limit, or delete keys; it returns by itself when the data fits"
+	}
 	if r.MemoryFull && m.Learner {
 		all.add("memory", name, next, "the memory limit of learner %s is reached, so it is not ready and gets no vote", name)
+	} else if paused {
+		all.add("memory", name, next, "the memory limit of %s is reached, so it does not work, and a spare can replace it", name)
 	} else if r.MemoryFull {
 		all.add("memory", name, next, "the memory limit of %s is reached, so writes that add data are rejected", name)
 	}
@@ -127,7 +133,7 @@ func (m *MemberOverview) Findings() []Finding {
 			all.add(c.Name, name, c.Next, "%s: %s", name, c.Reason)
 		}
 	}
-	if m.Behind > slowAge || m.Lag > slowEntries {
+	if !paused && (m.Behind > slowAge || m.Lag > slowEntries) {
 		all.add("behind", name, "check its CPU, disk and link", "%s is %d entries (%v) behind the leader",
 			name, m.Lag, m.Behind.Round(100*time.Millisecond))
 	}

@@ -126,8 +126,11 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 
 func repairAdvice(failed []*MemberOverview) string {
 	m := failed[0]
+	isCause := func(c Condition) bool {
+		return c.Name == "disk_writes" || c.Name == "disk_space" || c.Name == "memory" && !c.Minor
+	}
 	if m.Report != nil {
-		if i := slices.IndexFunc(m.Report.Wrong, func(c Condition) bool { return c.Name == "disk_writes" || c.Name == "disk_space" }); i >= 0 {
+		if i := slices.IndexFunc(m.Report.Wrong, isCause); i >= 0 {
 			return m.Label() + ": " + m.Report.Wrong[i].Next
 		}
 	}

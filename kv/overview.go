@@ -95,7 +95,8 @@ type MemberReport struct {
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
 	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that
-	// counts towards it. If MemoryFull is true for a voter, all members reject writes that add data.
+	// counts towards it. If MemoryFull is true, the member does not work if it is also Blocked. Otherwise, if it is a
+	// voter, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
 	// Copy is nil unless the member copies the data from the leader.

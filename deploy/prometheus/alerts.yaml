@@ -118,7 +118,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The memory limit is reached. If the member is a voter, all members reject writes that need more memory.'
+          summary: 'The memory limit is reached. If no majority of the voters has room, all members reject writes that need more memory.'
           next: 'Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit).'
       - alert: ConcordMemoryNearLimit
         expr: 'concord_memory_used_bytes > 0.85 * concord_memory_limit_bytes and concord_memory_limit_bytes > 0'

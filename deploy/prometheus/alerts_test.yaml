@@ -204,7 +204,7 @@ tests:
         exp_alerts:
           - exp_labels: {"instance": "n1", "job": "concord", "severity": "critical"}
             exp_annotations:
-              summary: "The memory limit is reached. If the member is a voter, all members reject writes that need more memory."
+              summary: "The memory limit is reached. If no majority of the voters has room, all members reject writes that need more memory."
               next: "Delete keys, retain fewer old revisions, or increase the memory limit of the members (--memory-limit)."
   - interval: 1m
     input_series:

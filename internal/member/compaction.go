@@ -6,6 +6,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/member/leader/compaction"
 	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -21,7 +22,7 @@ type Compaction struct {
 // retained.
 func (n *Node) compactor(l leader) *compaction.Scheduler {
 	cfg := compaction.Config{
-		Leader: l, History: limitedHistory{n.machine, n.memory}, Encode: machine.EncodeCompact, Logger: n.log,
+		Leader: l, History: limitedHistory{n.machine, n.memory, n.replica}, Encode: machine.EncodeCompact, Logger: n.log,
 		OldestWatched: n.watches.OldestUnread, Wake: n.memoryScarce,
 	}
 	if c := n.cfg.Compaction; c != nil {
@@ -60,10 +61,16 @@ func (h configuredHistory) RevisionAt(t kv.Time) kv.Revision {
 // cluster settings, and are reduced when little memory is free.
 type limitedHistory struct {
 	*machine.Machine
-	memory *memlimit.Monitor
+	memory  *memlimit.Monitor
+	replica *replica.Replica
 }
 
 func (h limitedHistory) Retention() (age time.Duration, bytes int64) {
 	age, bytes = h.Machine.Retention()
-	return age, h.memory.MaxHistory(bytes, h.Status().HistoryBytes)
+	s, room := h.Status(), h.replica.Status().PausedRoom
+	liveShare := float64(s.LiveBytes) / float64(max(s.LiveBytes+s.HistoryBytes, 1))
+	if s.MemoryBytes > room && liveShare*float64(s.MemoryBytes) < float64(room) { // only old revisions keep a paused voter from returning
+		return age, 0
+	}
+	return age, h.memory.MaxHistory(bytes, s.HistoryBytes)
 }

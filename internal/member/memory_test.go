@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
-	"github.com/concord-kv/concord/test/harness/need"
 	"github.com/concord-kv/concord/test/harness/poll"
 )
 
@@ -128,64 +126,6 @@ func TestDeleteDuringMeasurement(t *testing.T) {
 	} else {
 		t.Error("the delete waited for the end of the measurement")
 	}
-}
-
-// TestMemoryLimitOfOneMember checks that all members reject writes while one member has reached its memory limit,
-// as leader or as follower. A stopped member no longer counts.
-func TestMemoryLimitOfOneMember(t *testing.T) {
-	need.Long(t)
-	t.Parallel()
-	c := newTestCluster(t, 3)
-	var heap atomic.Int64 // of member 2
-	var group sync.WaitGroup
-	for i := range 3 {
-		var more []Option
-		if i == 2 {
-			more = []Option{MemoryLimit(memlimit.Min), withHeap(heap.Load)}
-		}
-		group.Go(func() { c.start(i, more...) })
-	}
-	group.Wait()
-	for i := range 3 {
-		c.waitReady(i)
-	}
-	ctx := t.Context()
-	waitPuts := func(condition string, want error) {
-		t.Helper()
-		poll.Until(t, condition, func() bool {
-			for _, n := range c.nodes {
-				if n == nil {
-					continue
-				}
-				if _, err := n.Put(ctx, "a", "b"); !errors.Is(err, want) {
-					if err != nil && kv.CodeOf(err) != kv.Unavailable && !errors.Is(err, kv.ErrNoMemory) {
-						t.Fatal(err)
-					}
-					return false
-				}
-			}
-			return true
-		})
-	}
-	waitPuts("all members accept writes", nil)
-	heap.Store(memlimit.Min)
-	waitPuts("all members reject writes", kv.ErrNoMemory)
-	for _, n := range c.nodes {
-		_, err := n.Delete(ctx, "b")
-		checkErr(t, "delete", err, nil)
-		_, err = n.Get(ctx, "a", kv.Strong)
-		checkErr(t, "get", err, nil)
-	}
-	c.waitFor(func() error { return c.nodes[2].MoveLeader(ctx, c.nodes[2].id) }) // a busy machine can delay it
-	waitPuts("all members reject writes while the full member is the leader", kv.ErrNoMemory)
-	heap.Store(0)
-	waitPuts("all members accept writes again", nil)
-	heap.Store(memlimit.Min)
-	waitPuts("all members reject writes again", kv.ErrNoMemory)
-	c.close(2)
-	waitPuts("the other members accept writes without the full member", nil)
-	_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{12345, true, 0}})
-	checkErr(t, "memory report of an unknown member", err, kv.ErrMemberNotFound)
 }
 
 func TestInvalidMemoryLimit(t *testing.T) {

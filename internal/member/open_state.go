@@ -43,6 +43,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return n.corruptionError(fmt.Errorf("open log: %w", err))
 	}
 	n.onClose("log", n.wal.Close)
+	if err := n.checkSnapshotFits(); err != nil {
+		return err
+	}
 	n.machine = machine.New(machine.Options{
 		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
 	})
@@ -98,6 +101,21 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return err
 	}
 	return n.openContacts(id)
+}
+
+// checkSnapshotFits prevents a start that could end in a lack of memory. A paused voter stores such a snapshot of the
+// leader if the majority needs it.
+func (n *Node) checkSnapshotFits() error {
+	all, limit := n.snapshots.List(), n.cfg.MemoryLimit
+	if n.transport == nil || limit == 0 || len(all) == 0 {
+		return nil
+	}
+	replacedLog := all[0].Index+1 == n.wal.FirstIndex() // the log continues the older of a member's own snapshots
+	if replacedLog && all[0].Size > limit {
+		return kv.Errorf(kv.ResourceExhausted, "the data from the leader needs more than %d MiB, but the memory limit is %d MiB; "+
+			"give this member more memory and raise its --memory-limit", all[0].Size>>20, limit>>20)
+	}
+	return nil
 }
 
 // checkJournal returns an error if the journal proves that the log has lost entries. The state must be that of the snapshot.

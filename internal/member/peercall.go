@@ -69,7 +69,7 @@ type (
 		DeadAfter time.Duration   `json:"dead_after"`
 	}
 
-	// memoryRequest reports to another member whether the sender has reached its memory limit.
+	// memoryRequest reports to another member whether a voter that the cluster needs has reached its memory limit.
 	memoryRequest struct {
 		Memory memoryReport `json:"memory"`
 	}

@@ -21,6 +21,9 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if !hasPut(t) {
 		return nil
 	}
+	if n.replica.Paused() {
+		return errLacksMemory
+	}
 	if n.wal.DiskFull() {
 		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
 			"free some disk space: %w", kv.ErrNoSpace)
@@ -33,13 +36,26 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 		if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
 			return nil
 		}
+		if n.replica.Status().OthersHaveRoom && n.memory.FitsOthers(size) {
+			return errLacksMemory
+		}
 	}
 	return err
 }
 
-// checkBlocked fails on a follower that cannot append to its Raft log because its disk is full. Writes and linearizable
-// reads would wait there until they time out. The error wraps [kv.ErrNoLeader], so clients try another member.
+// errLacksMemory wraps [kv.ErrNoLeader], so clients try another member.
+var errLacksMemory = &kv.Error{
+	Code: kv.Unavailable, Err: kv.ErrNoLeader,
+	Message: "this member has reached its memory limit, so it cannot follow the leader; nothing was done, use another member",
+}
+
+// checkBlocked fails on a follower that cannot append to its Raft log because its disk is full, and on a member that is
+// paused for lack of memory. Writes and linearizable reads would wait there until they time out. The error wraps
+// [kv.ErrNoLeader], so clients try another member.
 func (n *Node) checkBlocked() error {
+	if n.replica.Paused() {
+		return errLacksMemory
+	}
 	if n.wal.DiskFull() && n.Status().Blocked {
 		return &kv.Error{
 			Code: kv.Unavailable, Err: kv.ErrNoLeader,
@@ -156,12 +172,14 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 	}
 }
 
-// watchMemory regularly measures the memory use. While this member is at its memory limit,
-// watchMemory repeatedly informs the other members.
+// watchMemory regularly measures the memory use. While the cluster needs a voter that is full, watchMemory
+// repeatedly tells the other members to reject puts.
 func (n *Node) watchMemory(ctx context.Context) error {
 	var reported time.Time
+	var last memoryReport
 	for {
 		full, changed := n.memory.Measure(time.Now())
+		n.replica.SetMemory(n.memory.ForReplica())
 		if changed {
 			n.memoryChanged(full)
 		}
@@ -174,16 +192,34 @@ func (n *Node) watchMemory(ctx context.Context) error {
 			default:
 			}
 		}
-		if changed || full && time.Since(reported) >= memlimit.CollectInterval {
-			reported = time.Now()
-			n.reportMemory(ctx, full)
+		next := n.neededFullVoter(full)
+		if last.Full && next.Member != last.Member {
+			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
+		if next.Full && (next != last || time.Since(reported) >= memlimit.CollectInterval) {
+			reported = time.Now()
+			n.reportMemory(ctx, next)
+		}
+		last = next
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-wakeup.After(n.memory.Interval()):
 		}
 	}
+}
+
+// neededFullVoter returns the report about a full voter without which no majority has room, or the zero value. The leader
+// reports for a paused voter, whose own list of voters may be outdated.
+func (n *Node) neededFullVoter(full bool) memoryReport {
+	s := n.replica.Status()
+	switch {
+	case full && !s.Paused && !s.OthersHaveRoom && n.Status().Role != kv.LearnerRole: // older programs would also obey a learner
+		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit}
+	case s.NeededPaused != 0:
+		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
+	}
+	return memoryReport{}
 }
 
 // memoryChanged logs, and reports to observers, that the memory limit is reached or no longer reached.
@@ -195,34 +231,36 @@ func (n *Node) memoryChanged(full bool) {
 	}
 	n.events.Limit(ev)
 	if full {
-		n.log.Error("memory limit reached; writes that increase the data are rejected until memory is free", "limit", limit, "used", used)
+		n.log.Error("memory limit reached; this member accepts no more data until memory is free", "limit", limit, "used", used)
 	} else {
 		n.log.Info("memory use is below the limit again; writes are accepted", "limit", limit, "used", used)
 	}
 }
 
-// reportMemory tells all other members whether this member has reached its memory limit. It does
+// reportMemory tells all members whether a voter that they need has reached its memory limit. It does
 // not retry a failed call, because the report is repeated while the limit is reached. A report
 // expires on the receiving member after a few seconds.
-func (n *Node) reportMemory(ctx context.Context, full bool) {
-	if n.transport == nil || full && n.Status().Role == kv.LearnerRole { // older programs would reject writes
+func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
+	if n.transport == nil {
 		return
+	}
+	if r.Member != n.id {
+		_, _ = n.setPeerMemory(ctx, memoryRequest{r}) // fails only if the member was removed
 	}
 	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
 	defer cancel()
-	limit, _, _ := n.memory.Usage()
 	var group sync.WaitGroup
 	for _, m := range n.machine.Members() {
-		if addr := n.peerAddr(m); m.ID != n.id && addr != "" {
+		if addr := n.peerAddr(m); m.ID != n.id && m.ID != r.Member && addr != "" {
 			group.Go(func() {
-				_ = n.callPeer(ctx, addr, memoryRequest{memoryReport{n.id, full, limit}}, new(emptyResponse))
+				_ = n.callPeer(ctx, addr, memoryRequest{r}, new(emptyResponse))
 			})
 		}
 	}
 	group.Wait()
 }
 
-// setPeerMemory records whether the memory of another member is full, as that member reports. A learner does not count,
+// setPeerMemory records whether the memory of another member is full, as it or the leader reports. A learner does not count,
 // because it must not stop the writes of the cluster.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	for _, m := range n.machine.Members() {

@@ -44,6 +44,7 @@ type Core struct {
 	receiving       func(from uint64) bool
 	node            *raft.RawNode
 	storage         *raftStorage
+	logger          *slog.Logger
 
 	now      int64 // time of the last input
 	wall     int64 // Input.Wall of the last tick
@@ -59,6 +60,7 @@ type Core struct {
 	conf       configuration
 	contacts   contacts
 	health     health
+	memory     memoryState
 	writes     logWrites
 	comparison diskComparison
 	tasks      taskQueue
@@ -98,12 +100,34 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.logger = cfg.Logger
+	if err := c.startRaft(); err != nil {
+		return nil, err
+	}
+	c.setConfiguration(conf, cfg.Snapshot.Index)
+	c.writes.hardState = HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}
+	c.writes.lastIndex = c.storage.last
+	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
+	c.writes.durableCommit = c.writes.savedCommit
+	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index, confState: c.conf.state}
+	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
+	if c.clock.logged, err = c.lastLogTime(); err != nil {
+		return nil, err
+	}
+	c.startHealth(cfg.Receiving)
+	c.startElections(cfg.Seed)
+	return c, nil
+}
+
+// startRaft starts raft with the state in c.storage.
+func (c *Core) startRaft() (err error) {
+	opt := &c.options
 	c.node, err = raft.NewRawNode(&raft.Config{
-		ID:            cfg.ID,
+		ID:            c.id,
 		ElectionTick:  int(opt.ElectionTimeout / opt.TickInterval),
 		HeartbeatTick: c.heartbeatTicks(),
 		Storage:       c.storage,
-		Applied:       cfg.Snapshot.Index,
+		Applied:       c.storage.snapshot.Index,
 
 		AsyncStorageWrites: true,
 		PreVote:            true,
@@ -120,24 +144,9 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 		MaxUncommittedEntriesSize: uint64(max(8*opt.MaxEntryBytes, 2*opt.MaxCommandBytes)),
 		MaxCommittedSizePerReady:  uint64(16 * opt.MaxMessageBytes),
 
-		Logger: raftLogger{cfg.Logger},
+		Logger: raftLogger{c.logger},
 	})
-	if err != nil {
-		return nil, err
-	}
-	c.setConfiguration(conf, cfg.Snapshot.Index)
-	c.writes.hardState = HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}
-	c.writes.lastIndex = c.storage.last
-	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
-	c.writes.durableCommit = c.writes.savedCommit
-	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index, confState: c.conf.state}
-	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
-	if c.clock.logged, err = c.lastLogTime(); err != nil {
-		return nil, err
-	}
-	c.startHealth(cfg.Receiving)
-	c.startElections(cfg.Seed)
-	return c, nil
+	return err
 }
 
 // Step processes one input.
@@ -186,6 +195,8 @@ func (c *Core) Step(in Input) {
 		c.options.ReadLease = in.OK
 	case InputFault:
 		c.health.fault, c.health.checkAt = Fault(in.ID), never
+	case InputMemory:
+		c.setMemory(*in.Memory)
 	case InputDeparture:
 		c.health.departure, c.health.checkAt = Departure(in.ID), never
 	case InputAdvanceTime:
@@ -398,6 +409,9 @@ func (c *Core) receive(from uint64, payload []byte) error {
 
 // send sends a message of raft to another member.
 func (c *Core) send(m *raftpb.Message) {
+	if c.withhold(m) {
+		return
+	}
 	ch, header := transport.Control, peerMessage{kind: wireRaft}
 	switch m.GetType() {
 	case raftpb.MsgSnap:

@@ -47,11 +47,12 @@ type peerHealth struct {
 	stores       pace
 	workedAt     int64
 	storedCommit uint64 // the commit index on its disk
+	memory       peerMemory
 }
 
 var unknownPeer = peerHealth{
 	noticeAt: never, probeAt: never, appendAt: never, downAt: never,
-	report: report{at: never}, stores: pace{setAt: never, reached: never}, workedAt: never,
+	report: report{at: never}, stores: pace{setAt: never, reached: never}, workedAt: never, memory: peerMemory{requestedAt: never},
 }
 
 // pace measures the time by which an index follows the commit index. Progress alone does not show that a member keeps up.
@@ -102,6 +103,8 @@ func (c *Core) checkHealth() {
 	}
 	h.checkAt = now + int64(c.options.HeartbeatInterval)
 	old := h.own
+	c.checkPause()
+	c.checkPausedPeers()
 	h.own.at, h.own.fault, h.own.departure, h.own.hears = now, c.ownFault(), h.departure, nil
 	for _, id := range c.conf.members {
 		if p := c.peer(id); c.within(workLimit, p.probeAt) && (c.within(workLimit, p.appendAt) || c.receiving(id)) {
@@ -112,6 +115,7 @@ func (c *Core) checkHealth() {
 		}
 	}
 	h.own.fit = h.own.fault == NoFault && c.reachesMajority()
+	h.own.room, h.own.paused = c.hasRoom(), c.state.Paused
 	h.own.busy = c.within(1, h.slowAt) || c.state.Leader != c.id && c.receiving(c.state.Leader)
 	c.state.Failing = h.own.fault != NoFault || !c.linked(c.id, c.state.Leader)
 	if now >= h.sendAt || h.own.condition != old.condition || !slices.Equal(h.own.hears, old.hears) {
@@ -138,6 +142,8 @@ func (c *Core) ownFault() Fault {
 	switch {
 	case h.fault != NoFault:
 		return h.fault
+	case c.state.Paused:
+		return FaultMemory
 	case c.within(workLimit, h.stalledAt):
 		return FaultStalled
 	case c.isLeader() && c.within(applyLimit, h.appliedAt): // its clients would overload the next leader too
@@ -154,11 +160,14 @@ func (c *Core) noteSize(payload []byte) {
 }
 
 func (c *Core) sendReports() {
+	notice := peerMessage{kind: wireForward, fields: [5]uint64{0, kindNotice, c.health.own.encode(), c.state.Applied, c.announcedMemory()}}
+	if leader := c.state.Leader; c.state.Paused && leader != raft.None && !c.conf.isVoter(leader) { // the configuration is outdated
+		c.sendPeerMessage(leader, transport.Control, notice)
+	}
 	if !slices.Contains(c.conf.members, c.id) {
 		return
 	}
 	c.health.own.number++
-	notice := peerMessage{kind: wireForward, fields: [5]uint64{0, kindNotice, c.health.own.encode(), c.state.Applied}}
 	var probes [2][]byte
 	for _, id := range c.conf.members {
 		if votes := c.conf.isVoter(id); id != c.id && (votes || c.conf.isVoter(c.id)) {
@@ -202,6 +211,7 @@ func (c *Core) receiveHealth(from uint64, m peerMessage) error {
 	switch m.fields[1] {
 	case kindNotice:
 		p.notice, p.applied, p.noticeAt = decodeCondition(m.fields[2]), m.fields[3], now
+		c.recordMemory(from, int64(min(m.fields[4], maxNumber)))
 	case kindPing:
 		if !c.within(workLimit, p.appendAt) {
 			c.health.checkAt = never

@@ -43,7 +43,7 @@ func (c *Core) checkLeadership() {
 		return
 	}
 	next, cutOff := raft.None, !c.reachesMajority() && c.hearsFitVoter()
-	if own := c.grade(c.id); own < reachesAll && (c.health.fault != NoFault || !c.othersAreSlow()) {
+	if own := c.grade(c.id); own < reachesAll && (c.health.fault != NoFault || c.state.Paused || !c.othersAreSlow()) {
 		if best := c.successor(); best != raft.None && c.grade(best) > own {
 			next = best
 		}
@@ -56,7 +56,7 @@ func (c *Core) checkLeadership() {
 		c.stepDown()
 	case next == raft.None && !cutOff:
 		t.bestAt = now
-	case c.within(1, t.bestAt) && c.health.fault == NoFault: // the reports about one event arrive at different times
+	case c.within(1, t.bestAt) && c.health.fault == NoFault && !c.state.Paused: // the reports about one event arrive at different times
 	case next != raft.None && !c.conf.transferring && !c.within(transferPause, t.transferAt):
 		t.transferAt, c.state.Yielded = now, max(c.now, 1)
 		c.transferLeader(next)

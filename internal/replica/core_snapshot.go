@@ -184,7 +184,10 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 // snapshot immediately, so no older configuration change may be applied afterwards. offerSnapshot
 // therefore does nothing until all committed configuration changes are applied.
 func (c *Core) offerSnapshot() {
-	if m := c.snapshots.offered; m != nil && !c.tasks.hasChange() {
+	m := c.snapshots.offered
+	if m != nil && c.state.Paused {
+		c.offerWhilePaused(m)
+	} else if m != nil && !c.tasks.hasChange() {
 		c.snapshots.offered = nil
 		if m.GetTerm() >= c.state.Term {
 			c.election.timerStart = c.runTime()
@@ -207,6 +210,11 @@ func (s *snapshots) find(md *raftpb.SnapshotMetadata) SnapshotInfo {
 // that restores the state machine, after the tasks for earlier entries.
 func (c *Core) installSnapshot(s SnapshotInfo) {
 	c.storage.reset(LogPosition{Index: s.Index, Term: s.Term})
+	c.useSnapshot(s)
+}
+
+// useSnapshot continues with a received snapshot that fits the log.
+func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
 	c.writes.committed, c.writes.removal = s.Index, 0
 	c.setConfiguration(s.ConfState, s.Index)

@@ -53,7 +53,7 @@ func diskSize(e *raftpb.Entry) int64 {
 
 func (c *Core) issueTasks() {
 	q := &c.tasks
-	for len(q.waiting) > 0 && !q.changing {
+	for len(q.waiting) > 0 && !q.changing && !c.holds(q.waiting[0]) {
 		task := q.waiting[0]
 		q.waiting[0] = Task{}
 		q.waiting = q.waiting[1:]
@@ -63,7 +63,9 @@ func (c *Core) issueTasks() {
 		}
 		c.issueTask(task)
 	}
-	if !q.changing && c.snapshotDue() {
+	// Before a waiting snapshot is installed, the configuration is newer than the state machine.
+	awaitsInstall := slices.ContainsFunc(q.waiting, func(t Task) bool { return t.Install.Index != 0 })
+	if !q.changing && !awaitsInstall && c.snapshotDue() {
 		c.issueTask(Task{TakeSnapshot: c.conf.state})
 	}
 }
@@ -120,13 +122,15 @@ func (c *Core) taskDone(done *Applied) {
 		c.localChangesApplied(done.Changes, last.GetTerm())
 		c.requeueLostGroups(last.GetTerm())
 		c.state.Applied = done.Index
-		_ = c.node.Step(&raftpb.Message{
-			Type: raftpb.MsgStorageApplyResp.Enum(), To: new(c.id), From: new(raft.LocalApplyThread), Entries: task.Entries,
-		})
+		c.reportApplied(task.Entries)
 	}
 	if replaying && !c.replaying() {
 		c.replayDone()
 	}
+}
+
+func (c *Core) reportApplied(ents []*raftpb.Entry) {
+	_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgStorageApplyResp.Enum(), To: new(c.id), From: new(raft.LocalApplyThread), Entries: ents})
 }
 
 // abandonRequests is called after a snapshot was installed. It ends the requests in progress with

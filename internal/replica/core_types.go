@@ -65,6 +65,8 @@ const (
 	InputFault
 	// InputDeparture: ID is the [Departure] of this member.
 	InputDeparture
+	// InputMemory: Memory is a new measurement.
+	InputMemory
 )
 
 // Input is an event for a [Core]. Kind determines which other fields are used.
@@ -85,6 +87,7 @@ type Input struct {
 	Group    *Group
 	Change   *ConfChange
 	Applied  *Applied
+	Memory   *Memory
 	Snapshot SnapshotInfo
 	// Time is a cluster time in milliseconds.
 	Time int64
@@ -263,6 +266,13 @@ type State struct {
 	Stuck bool
 	// Failing means that this member has a fault, or no link to its leader.
 	Failing bool
+	// Paused means that this member applies no entries, because it lacks the memory. OthersHaveRoom means that a majority of
+	// the voters has room for more data without this member. Both are false without a memory limit.
+	Paused, OthersHaveRoom bool
+	// NeededPaused is a paused voter without which this leader cannot commit, or 0. PausedRoom is the largest [Memory.Room]
+	// of its paused voters, or 0.
+	NeededPaused uint64
+	PausedRoom   int64
 	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
 	LostIndex uint64
 

@@ -9,7 +9,8 @@ import (
 // leader in time, and has its data directory.
 type Fault uint8
 
-// A member reports the faults up to FaultApply itself, so do not change their numbers. The leader finds the others.
+// A member reports FaultMemory and the faults up to FaultApply itself, so do not change their numbers.
+// The leader finds the others.
 const (
 	NoFault Fault = iota
 	FaultStalled
@@ -21,6 +22,7 @@ const (
 	FaultSilent
 	FaultLink
 	FaultLog
+	FaultMemory // see core_memory.go
 )
 
 var faultTexts = [...]string{
@@ -33,6 +35,7 @@ var faultTexts = [...]string{
 	FaultSilent:      "does not respond to the leader",
 	FaultLink:        "has a link to the leader that loses large packets or works in one direction",
 	FaultLog:         "does not acknowledge the log of the leader",
+	FaultMemory:      "has reached its memory limit",
 }
 
 // String returns the words that follow the name of the member in a sentence. They are empty for NoFault.
@@ -70,10 +73,12 @@ func (r *Replica) SetDeparture(d Departure) { r.inbox.put(Input{Kind: InputDepar
 // ping on Append, and a probe on Bulk. Only the probe is larger than a packet, because its loss blocks nothing
 // else. All are forward messages with the term 0, which older programs ignore. v is a uvarint.
 //
-//	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | 0 u64
+//	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | size u64
 //	probe   0 u64 | 2 u64 | 0 u64 | 0 u64 | number of reports u64 | report… | padding
 //	ping    0 u64 | 3 u64 | 0 u64 | 0 u64 | 0 u64
 //	report  member v | incarnation v | number v | age v ns | condition v | count v | count times: member v
+//
+// size is that of the state, or Memory.Room if the member is paused. Older programs send 0.
 const (
 	kindNotice = 1
 	kindProbe  = 2
@@ -91,14 +96,19 @@ type condition struct {
 	fit bool
 	// busy means that the member needs long for a log write or for the receipt of entries.
 	busy bool
+	// room means that the member could apply more data. Older programs never say so. For paused, see State.Paused.
+	room, paused bool
 }
 
 func (c condition) encode() uint64 {
-	return uint64(c.fault) | uint64(c.departure)<<8 | uint64(oneIf(c.fit))<<16 | uint64(oneIf(c.busy))<<17
+	return uint64(c.fault) | uint64(c.departure)<<8 | uint64(oneIf(c.fit))<<16 | uint64(oneIf(c.busy))<<17 |
+		uint64(oneIf(c.room))<<18 | uint64(oneIf(c.paused))<<19
 }
 
 func decodeCondition(v uint64) condition {
-	return condition{Fault(v), Departure(v >> 8), v&(1<<16) != 0, v&(1<<17) != 0}
+	return condition{
+		fault: Fault(v), departure: Departure(v >> 8), fit: v&(1<<16) != 0, busy: v&(1<<17) != 0, room: v&(1<<18) != 0, paused: v&(1<<19) != 0,
+	}
 }
 
 func oneIf(b bool) int64 {

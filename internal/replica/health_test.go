@@ -11,7 +11,7 @@ import (
 )
 
 func FuzzReports(f *testing.F) {
-	f.Add((&report{condition: condition{FaultFull, Leaving, true, true}, member: 1, hears: []uint64{2, 3}}).append(nil, 5), uint64(1))
+	f.Add((&report{condition: condition{FaultFull, Leaving, true, true, true, true}, member: 1, hears: []uint64{2, 3}}).append(nil, 5), uint64(1))
 	f.Add([]byte{0xff}, uint64(1<<60))
 	f.Fuzz(func(t *testing.T, data []byte, count uint64) {
 		reports, err := parseReports(data, count, 0)

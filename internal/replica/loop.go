@@ -197,16 +197,7 @@ func (r *Replica) publishState(s State) {
 		return
 	}
 	r.state.Store(&s)
-	if old.Leaderless != s.Leaderless {
-		var rejection error
-		if s.Leaderless {
-			rejection = ErrNoLeader
-		}
-		r.proposals.setRejection(rejection)
-		if s.Leaderless { // their result can be unknown for as long as this member is partitioned
-			r.proposals.failSubmitted(ErrLeaderChanged)
-		}
-	}
+	r.rejectCalls(old, &s)
 	leaderChanged := old.Term != s.Term || old.Leader != s.Leader || old.Role != s.Role
 	if leaderChanged || s.LostIndex != old.LostIndex || s.confState != old.confState {
 		close(*r.changed.Swap(new(make(chan struct{}))))
@@ -239,6 +230,25 @@ func (r *Replica) publishState(s State) {
 		if f := r.cfg.Observer.StateChanged; f != nil {
 			f(s)
 		}
+	}
+}
+
+// rejectCalls ends the calls that could wait for as long as this member is partitioned or paused.
+func (r *Replica) rejectCalls(old, s *State) {
+	rejected, rejects := old.Leaderless || old.Paused, s.Leaderless || s.Paused
+	switch {
+	case rejects && !rejected:
+		r.proposals.setRejection(ErrNoLeader)
+		r.proposals.failSubmitted(ErrLeaderChanged)
+	case rejected && !rejects:
+		r.proposals.setRejection(nil)
+	}
+	if s.Paused && !old.Paused {
+		r.cfg.Logger.Error("this member lacks the memory for the data; it applies no writes until the data fits, and clients use other members")
+		r.progress.reject(ErrNoLeader)
+	} else if old.Paused && !s.Paused {
+		r.cfg.Logger.Info("this member applies writes again")
+		r.progress.reject(nil)
 	}
 }
 

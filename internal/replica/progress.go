@@ -10,7 +10,7 @@ type progress struct {
 
 	mu      sync.Mutex
 	waiting []appliedWait
-	err     error // after close
+	err     error // see reject
 }
 
 type appliedWait struct {
@@ -52,7 +52,8 @@ func (p *progress) set(index uint64) {
 	}
 }
 
-func (p *progress) close(err error) {
+// reject ends the waiting calls and all later ones with err, until it is called with nil.
+func (p *progress) reject(err error) {
 	p.mu.Lock()
 	waiting := p.waiting
 	p.waiting, p.err = nil, err

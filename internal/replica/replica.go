@@ -70,6 +70,7 @@ type Replica struct {
 	// truncateBefore is the index of the first log entry that is still needed, or 0.
 	truncateBefore atomic.Uint64
 	fault          atomic.Uint32 // see SetFault
+	memoryLimit    atomic.Int64  // see SetMemory
 
 	// Calls in progress.
 	proposals *proposals
@@ -156,7 +157,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	r.running.group.Wait()
 	r.proposals.close()
 	r.reads.close(ErrClosed)
-	r.progress.close(ErrClosed)
+	r.progress.reject(ErrClosed)
 	r.snapshots.close(ErrClosed)
 	if err := context.Cause(r.running.ctx); err != context.Canceled {
 		return err

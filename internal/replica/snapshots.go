@@ -252,6 +252,9 @@ func (r *Replica) Receiving() (received, size int64, active bool) {
 // snapshot is durable. Only one snapshot is received at a time.
 func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) error {
 	in := &incomingSnapshot{body: body, size: announcedSize(header)}
+	if err := r.checkSnapshotSize(in.size); err != nil {
+		return err
+	}
 	if !r.receiving.CompareAndSwap(nil, in) {
 		return errors.New("replica: another snapshot is being received")
 	}

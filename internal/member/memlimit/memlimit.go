@@ -1,7 +1,7 @@
 // Package memlimit keeps a member below its memory limit. A [Monitor] measures the memory use and
 // decides whether writes are accepted. A member that has reached its limit is called full. Writes
-// are also rejected while another member of the cluster is full, because every member stores all
-// data.
+// are also rejected while the cluster needs another member that is full, because every member
+// stores all data.
 package memlimit
 
 import (
@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 )
@@ -79,8 +80,9 @@ type Monitor struct {
 	uploading atomic.Int64
 	paces     paces
 
-	mu   sync.Mutex
-	used int64
+	mu    sync.Mutex
+	used  int64
+	other int64 // the part of used that is not the state
 	// maxState is the size that the state may reach until the next measurement, however late that is.
 	maxState int64
 	// collecting is a channel that is closed when the running garbage collection ends. It is nil if
@@ -90,7 +92,8 @@ type Monitor struct {
 	allowance  int64
 	borrowed   int64 // the bytes that Borrow has admitted since the last measurement
 	full       bool
-	rejected   bool // a write of a common size did not fit since the last measurement
+	fullState  int64 // the size of the state when the member became full
+	rejected   bool  // a write of a common size did not fit since the last measurement
 	collected  time.Time
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
 }
@@ -123,24 +126,33 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	defer m.mu.Unlock()
 	if m.limit > 0 {
 		was := m.full
-		m.used = m.state() + m.heap()
+		m.readUse()
 		// m.heap() returns the value from the last garbage collection, which can be outdated. If
 		// the limit seems to be reached, run a garbage collection and measure again.
 		if (m.used >= m.Usable() || m.full) && now.Sub(m.collected) >= CollectInterval {
 			m.collected = now
 			m.collectGarbage()
-			m.used = m.state() + m.heap()
+			m.readUse()
 		}
 		if resume := m.used <= m.Usable()-m.limit/resumeShare; m.used >= m.Usable() || m.rejected && !resume {
 			m.full = true
 		} else if resume {
 			m.full = false
 		}
+		if !was {
+			m.fullState = m.state()
+		}
 		m.maxState = m.state() + max(0, m.Usable()-m.used) + m.limit/collectShare
 		m.rejected, m.borrowed, changed = false, 0, m.full != was
 	}
 	m.updateFree(now)
 	return m.full, changed
+}
+
+// readUse updates used and other. mu must be held.
+func (m *Monitor) readUse() {
+	m.other = m.heap()
+	m.used = m.state() + m.other
 }
 
 // collectGarbage runs the garbage collector. The caller must hold mu. collectGarbage unlocks mu
@@ -200,6 +212,28 @@ func (m *Monitor) Usage() (limit, used int64, full bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.limit, m.used, m.full
+}
+
+// ForReplica returns the last measurement.
+func (m *Monitor) ForReplica() replica.Memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.limit == 0 {
+		return replica.Memory{Size: m.state()}
+	}
+	size, margin := m.state(), m.limit/resumeShare
+	capacity := m.Usable() - m.other
+	return replica.Memory{
+		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
+		Room: capacity - margin, MaxSize: max(capacity, m.fullState) + margin,
+	}
+}
+
+// FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
+func (m *Monitor) FitsOthers(size int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return size <= m.limit/resumeShare && len(m.fullPeers) == 0
 }
 
 // Condition returns the health condition "memory".
@@ -339,7 +373,7 @@ func outOfMemory(format string, args ...any) error {
 func (m *Monitor) BeginUpload(ctx context.Context, size int64) error {
 	if m.limit > 0 {
 		m.mu.Lock()
-		m.used = m.state() + m.heap() // includes the last large value
+		m.readUse() // includes the last large value
 		m.maxState = max(m.maxState, m.state()+m.Usable()-m.used)
 		m.updateFree(time.Now())
 		m.mu.Unlock()

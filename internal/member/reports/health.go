@@ -43,6 +43,10 @@ func (rep *Reporter) Conditions() []kv.Condition {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor, diskSpace.Minor = !full, diskSpace.Reason == ""
 	}
+	if s.Paused {
+		memory.Reason, memory.Minor = "the memory limit is reached, and this member applies no writes until the data fits", false
+		memory.Next = "give it more memory and raise its --memory-limit, or delete keys through another member"
+	}
 	if c := rep.CopyProgress(); c != nil {
 		caughtUp.Reason, caughtUp.Next = c.String(), "the member serves requests when the copy is complete"
 	}
@@ -55,6 +59,12 @@ func (rep *Reporter) Conditions() []kv.Condition {
 		rep.host.Conflict(),
 		diskLatencyCondition(rep.history.RecentWrites(&rep.host.Counters.LogWrites, stats.LastTwentySeconds)),
 	}
+}
+
+// memoryUsage counts a paused member as full. It can pause before it has received the data that would not fit.
+func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
+	limit, used, full = rep.host.Memory.Usage()
+	return limit, used, full || rep.host.Replica.Paused()
 }
 
 // CopyProgress returns nil unless this member receives a snapshot, or waits for its first one.

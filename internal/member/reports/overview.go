@@ -92,7 +92,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 		}
 	}
 	rep.host.AddReport(&r)
-	r.MemoryLimit, r.MemoryUsed, r.MemoryFull = rep.host.Memory.Usage()
+	r.MemoryLimit, r.MemoryUsed, r.MemoryFull = rep.memoryUsage()
 	if rep.host.Transport != nil {
 		for _, p := range rep.host.Transport.Peers() {
 			r.Peers = append(r.Peers, kv.PeerReport{Member: kv.MemberID(p.ID), Connected: p.Connected, RoundTrip: p.RoundTrip, Silent: p.Silent})

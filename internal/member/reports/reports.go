@@ -84,7 +84,7 @@ func (rep *Reporter) Status() kv.Status {
 	} else if !rep.host.OperatorManaged && len(r.Voters) == 0 { // the member has joined, and waits for its data
 		s.Role = kv.LearnerRole
 	}
-	s.Version, s.Blocked = rep.host.Version, r.DiskStalled && r.Role != replica.Leader
+	s.Version, s.Blocked = rep.host.Version, r.Paused || r.DiskStalled && r.Role != replica.Leader
 	return s
 }
 

@@ -84,7 +84,7 @@ func (rep *Reporter) Figures() kv.Stats {
 }
 
 func (rep *Reporter) MemoryUsage() (m kv.MemoryStats) {
-	m.Limit, m.Used, m.Full = rep.host.Memory.Usage()
+	m.Limit, m.Used, m.Full = rep.memoryUsage()
 	return m
 }
 

@@ -38,7 +38,8 @@ func (c *cluster) heirs(voter *Member) []*Member {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool {
-		hopeless := m.Fault != replica.NoFault && m.Fault < replica.FaultApply || m.Fault == replica.FaultSilent
+		hopeless := m.Fault != replica.NoFault && m.Fault < replica.FaultApply || m.Fault == replica.FaultSilent ||
+			m.Fault == replica.FaultMemory
 		return !c.inContact(m) || !mayVote(m) || departs(m) || hopeless ||
 			slices.ContainsFunc(c.voters, func(o *Member) bool { return o != voter && o.Name == m.Name })
 	})

@@ -1,0 +1,300 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cluster/memnet"
+	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
+)
+
+// memoryCluster runs in virtual time. Each member has the smallest memory limit.
+type memoryCluster struct {
+	*testCluster
+	net   *memnet.Network
+	start time.Time
+	disks []vfs.Mem
+	heaps []atomic.Int64 // the memory that each member uses in addition to its state
+}
+
+const (
+	// smallHeap leaves a member 24 MiB for its state. smallState is an upper bound of that state, with the writes in flight.
+	smallHeap, smallState = 32 << 20, 28 << 20
+	fillValue             = 256 << 10
+)
+
+func inMemoryCluster(t *testing.T, size int, test func(*testing.T, *memoryCluster)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &memoryCluster{
+			testCluster: &testCluster{t: t, peers: map[string]string{}, nodes: make([]*Node, size), dirs: slices.Repeat([]string{"data"}, size)},
+			net:         memnet.New(), start: time.Now(), disks: make([]vfs.Mem, size), heaps: make([]atomic.Int64, size),
+		}
+		for i := range size {
+			c.peers[c.name(i)] = c.name(i) + ":2380"
+		}
+		var group sync.WaitGroup
+		for i := range size {
+			t.Cleanup(func() { c.close(i) })
+			group.Go(func() { c.run(i) })
+		}
+		group.Wait()
+		for i := range size {
+			c.waitReady(i)
+		}
+		c.lead(0)
+		time.Sleep(3 * time.Second) // the members exchange their reports
+		test(t, c)
+	})
+}
+
+func (c *memoryCluster) run(i int, more ...Option) {
+	c.testCluster.start(i, append(c.environment(i), more...)...)
+}
+
+func (c *memoryCluster) environment(i int) []Option {
+	addr := c.peers[c.name(i)]
+	return []Option{
+		Timing(20*time.Millisecond, 200*time.Millisecond), SnapshotEvery(4 << 20), PeerListener(c.net.Listen(addr)),
+		withFS(&c.disks[i]), MemoryLimit(memlimit.Min), withHeap(c.heaps[i].Load),
+		func(cfg *Config) {
+			cfg.Hooks.Dial = func(ctx context.Context, to string) (net.Conn, error) { return c.net.Dial(ctx, addr, to) }
+			cfg.Hooks.Now = func() int64 { return int64(time.Since(c.start)) }
+		},
+	}
+}
+
+// fill writes through a member, more slowly than the members measure their memory. It repeats only what a client would.
+func (c *memoryCluster) fill(through, mebibytes int) {
+	c.t.Helper()
+	value := make([]byte, fillValue)
+	for i := range mebibytes << 20 / fillValue {
+		c.waitFor(func() error {
+			_, err := kv.Put(c.t.Context(), c.nodes[through], fmt.Sprintf("fill/%03d", i), value)
+			if err != nil && kv.CodeOf(err) != kv.Unavailable {
+				c.t.Fatalf("put %d: %v", i, err)
+			}
+			return err
+		})
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func (c *memoryCluster) deleteAll(through int) {
+	c.t.Helper()
+	c.waitFor(func() error {
+		_, err := kv.DeleteRange(c.t.Context(), c.nodes[through], kv.Op{Key: []byte("fill/"), End: []byte("fill0")})
+		return err
+	})
+}
+
+func (c *memoryCluster) waitPut(through int, want error) {
+	c.t.Helper()
+	c.waitFor(func() error {
+		if _, err := c.nodes[through].Put(c.t.Context(), "a", "b"); !errors.Is(err, want) {
+			return fmt.Errorf("put through %s: %v, want %v", c.name(through), err, want)
+		}
+		return nil
+	})
+}
+
+func (c *memoryCluster) waitSummary(want string) {
+	c.t.Helper()
+	c.waitFor(func() error {
+		o := overviewOf(c.t, c.nodes[0])
+		if got := o.Health().Summary; got != want {
+			return fmt.Errorf("summary %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+// watchSize fails the test if the state of a member ever exceeds smallState.
+func (c *memoryCluster) watchSize(i int) {
+	n, done := c.nodes[i], make(chan struct{})
+	c.t.Cleanup(func() { <-done })
+	go func() {
+		defer close(done)
+		for ; c.t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
+			if size := n.machine.MemoryBytes(); size > smallState {
+				c.t.Errorf("the state of %s has %d bytes, want at most %d", c.name(i), size, smallState)
+				return
+			}
+		}
+	}()
+}
+
+// checkReturned waits until member i serves the same data as member 0.
+func (c *memoryCluster) checkReturned(i int) {
+	c.t.Helper()
+	c.waitPut(i, nil)
+	_, err := c.nodes[i].Get(c.t.Context(), "fill/000", kv.Strong)
+	checkErr(c.t, "get a deleted key", err, kv.ErrKeyNotFound)
+	c.waitFor(func() error {
+		index, hash := c.nodes[i].machine.Hash()
+		if wantIndex, want := c.nodes[0].machine.Hash(); index != wantIndex || hash != want {
+			return fmt.Errorf("hash %x at %d, want %x at %d", hash, index, want, wantIndex)
+		}
+		return nil
+	})
+}
+
+func TestFullVoterHasNoVeto(t *testing.T) {
+	t.Parallel()
+	for name, leader := range map[string]int{"follower": 0, "leader": 2} {
+		t.Run(name, func(t *testing.T) {
+			inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+				c.lead(leader)
+				c.heaps[2].Store(smallHeap)
+				c.watchSize(2)
+				c.fill(0, 32)
+				c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
+				o := overviewOf(t, c.nodes[0])
+				if f := o.Findings(); len(f) != 1 || f[0].Kind != "memory" || !strings.Contains(f[0].Problem, "does not work") {
+					t.Errorf("findings %v, want one that n3 does not work", f)
+				}
+				if s := c.nodes[2].Status(); s.Logged > s.Applied+20 {
+					t.Errorf("the log of n3 ends at %d, long after its applied index %d", s.Logged, s.Applied)
+				}
+				_, err := c.nodes[2].Get(t.Context(), "fill/127", kv.Strong)
+				checkErr(t, "get from the full member", err, kv.ErrNoLeader)
+				_, err = c.nodes[2].Put(t.Context(), "a", "b")
+				checkErr(t, "put through the full member", err, kv.ErrNoLeader)
+
+				c.deleteAll(0)
+				c.checkReturned(2)
+				c.waitSummary("3 of 3 voters, survives 1 failure")
+			})
+		})
+	}
+}
+
+func TestSpareReplacesFullVoter(t *testing.T) {
+	inMemoryCluster(t, 4, func(t *testing.T, c *memoryCluster) {
+		c.waitFor(func() error {
+			return c.nodes[0].ChangeAutopilot(t.Context(), func(a *kv.Autopilot) { a.Voters, a.DeadAfter = 3, 2*time.Second })
+		})
+		c.waitSummary("3 of 3 voters, survives 1 failure")
+		full := 1 + slices.IndexFunc(c.nodes[1:], func(n *Node) bool { return n.Status().Role != kv.LearnerRole })
+		c.heaps[full].Store(smallHeap)
+		c.watchSize(full)
+		c.fill(0, 24)
+		c.waitFor(func() error {
+			if !slices.Contains(c.nodes[0].replica.Status().Learners, uint64(c.nodes[full].id)) {
+				return errors.New("the full member is a voter")
+			}
+			return nil
+		})
+		c.waitSummary("3 of 3 voters, survives 1 failure")
+		c.deleteAll(0)
+		succeeds[kv.Header](t)(c.nodes[0].Compact(t.Context(), c.nodes[0].Status().Revision))
+		c.checkReturned(full)
+	})
+}
+
+// A paused voter stores the log when the majority needs it, but applies nothing until the data fits.
+func TestDeletesCommitWithPausedVoter(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(*memoryCluster){
+		"second voter stops":   func(c *memoryCluster) { c.kill(1) },
+		"second voter is full": func(c *memoryCluster) { c.heaps[1].Store(40 << 20) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+				c.heaps[2].Store(smallHeap)
+				c.watchSize(2)
+				c.fill(0, 32)
+				fail(c)
+				c.waitPut(0, kv.ErrNoMemory)
+				succeeds[kv.KeyValue](t)(c.nodes[0].Get(t.Context(), "fill/127", kv.Strong))
+				c.deleteAll(0)
+				c.checkReturned(2)
+				c.waitPut(0, nil)
+
+				c.kill(2)
+				c.run(2)
+				c.checkReturned(2)
+			})
+		})
+	}
+}
+
+// A member that was absent while the data outgrew it loads no snapshot, also not at its next start.
+func TestPausedVoterLoadsNoLargeSnapshot(t *testing.T) {
+	need.Long(t)
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		for i := range 2 {
+			c.close(i)
+			c.run(i, MemoryLimit(0))
+			c.waitReady(i)
+		}
+		c.lead(0)
+		c.close(2)
+		c.fill(0, 66)
+		for range 2 { // the leader retains the log after its older snapshot
+			c.waitPut(0, nil)
+			succeeds[replica.SnapshotMeta](t)(c.nodes[0].replica.Snapshot(t.Context()))
+		}
+		checkErr(t, "shorten the log", c.nodes[0].replica.FreeDiskSpace(t.Context()), nil)
+		c.run(2)
+		c.watchSize(2)
+		c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
+		c.kill(1)
+		c.waitFor(func() error {
+			_, err := c.nodes[0].Delete(t.Context(), "a")
+			return err
+		})
+		c.close(2)
+		_, err := openWith(t.Context(), c.dirs[2], c.options(2, c.environment(2)...)...)
+		if kv.CodeOf(err) != kv.ResourceExhausted {
+			t.Fatalf("start with the large snapshot: %v, want code %v", err, kv.ResourceExhausted)
+		}
+		c.run(2, MemoryLimit(0))
+		c.waitPut(2, nil)
+	})
+}
+
+func TestFullVoterContinuesWithTheLog(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(smallHeap)
+		c.fill(0, 24)
+		c.heaps[2].Store(0)
+		c.waitPut(2, nil)
+		succeeds[kv.KeyValue](t)(c.nodes[2].Get(t.Context(), "fill/095", kv.Strong))
+	})
+}
+
+// Without a majority that has room, no member pauses.
+func TestFullMajorityRejectsPuts(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(memlimit.Min)
+		c.waitPut(2, kv.ErrNoLeader)
+		c.waitPut(0, nil)
+		c.heaps[1].Store(memlimit.Min)
+		for i, n := range c.nodes {
+			c.waitPut(i, kv.ErrNoMemory)
+			c.deleteAll(i)
+			succeeds[kv.KeyValue](t)(n.Get(t.Context(), "a", kv.Strong))
+		}
+		c.waitSummary("3 of 3 voters, survives 1 failure")
+		c.heaps[1].Store(0)
+		c.waitPut(0, nil)
+		c.heaps[2].Store(0)
+		c.waitPut(2, nil)
+		_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{12345, true, 0}})
+		checkErr(t, "memory report of an unknown member", err, kv.ErrMemberNotFound)
+	})
+}

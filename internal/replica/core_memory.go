@@ -1,0 +1,257 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/quorum"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// This file lets a cluster continue without a member that has no memory for its state.
+//
+// Such a member pauses: it applies no entries, and reports FaultMemory. Raft keeps only a few committed entries in memory.
+// The leader sends a paused member nothing, so that its disk does not fill. Only if no majority commits without it, the
+// member stores the log again, still without applying it.
+//
+// A paused member continues with the log if the state has never outgrown its memory. Otherwise that would pass through the
+// largest state, so the member skips those entries with a snapshot that the leader takes when the state fits again.
+
+// Memory is a measurement of the memory of this member. Sizes are in bytes, and refer to the state machine.
+type Memory struct {
+	// Size is the current size. Limit is the memory limit of the process; 0 means none.
+	Size, Limit int64
+	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
+	Full, Scarce bool
+	// Room is the largest size at which the memory is not scarce. MaxSize is the largest size that is safe for a short time.
+	Room, MaxSize int64
+}
+
+// SetMemory reports a new measurement.
+func (r *Replica) SetMemory(m Memory) {
+	r.memoryLimit.Store(m.Limit)
+	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
+}
+
+// checkSnapshotSize refuses a snapshot with which this member could not start, unless the majority may need the member.
+func (r *Replica) checkSnapshotSize(size int64) error {
+	s, limit := r.state.Load(), r.memoryLimit.Load()
+	if needed := s.Paused && !s.OthersHaveRoom; limit > 0 && size > limit && !needed {
+		return fmt.Errorf("replica: the snapshot of %d MiB exceeds the memory limit of %d MiB", size>>20, limit>>20)
+	}
+	return nil
+}
+
+// Paused returns [State.Paused].
+func (r *Replica) Paused() bool { return r.state.Load().Paused }
+
+// fittingPause is the number of election timeouts between two snapshots for the same paused member.
+const fittingPause = 10
+
+type memoryState struct {
+	Memory
+	// leaderSize is the last known size of the leader's state. peakSize is its maximum over the entries that this member lacks.
+	leaderSize, peakSize int64
+	// fitting is the index of the snapshot that this member may install although it is paused.
+	fitting uint64
+}
+
+// peerMemory describes the memory of another member. Only the leader uses it.
+type peerMemory struct {
+	room int64 // see Memory.Room; known only while the member is paused
+	// snapshotFrom is the lowest index of a snapshot that fits into room, or 0 if none is being taken.
+	snapshotFrom uint64
+	requestedAt  int64
+}
+
+func (c *Core) setMemory(m Memory) {
+	if m.Full != c.memory.Full || m.Scarce != c.memory.Scarce {
+		c.health.checkAt = never
+	}
+	c.memory.Memory = m
+}
+
+// announcedMemory returns the size for the notice of this member.
+func (c *Core) announcedMemory() uint64 {
+	if c.state.Paused {
+		return uint64(max(c.memory.Room, 0))
+	}
+	return uint64(max(c.memory.Size, 1))
+}
+
+// recordMemory processes the size in a notice. Older programs send 0.
+func (c *Core) recordMemory(from uint64, size int64) {
+	p, m := c.peer(from), &c.memory
+	if p.notice.paused {
+		p.memory.room = size
+		return
+	}
+	// The first notices arrive before the leader is known, and its snapshot can arrive before the next ones.
+	mayLead := from == c.state.Leader || c.state.Leader == raft.None
+	if !mayLead || size == 0 {
+		return
+	}
+	hasBacklog := p.applied > c.state.Applied || from != c.state.Leader
+	if !c.state.Paused || !hasBacklog {
+		m.peakSize = 0
+	}
+	if from != c.state.Leader {
+		size = max(size, m.leaderSize)
+	}
+	m.leaderSize, m.peakSize = size, max(m.peakSize, size)
+	if m.Limit > 0 && size > m.Limit {
+		c.health.checkAt = never
+	}
+}
+
+// hasRoom reports whether this member could store and apply more data. A slow member counts, because it only delays writes.
+func (c *Core) hasRoom() bool {
+	fault := c.health.own.fault
+	return !c.memory.Scarce && c.health.departure != Stopping && (fault == NoFault || fault == FaultApply)
+}
+
+// isMajority reports whether the selected voters are a majority, in both halves of a joint configuration.
+func (c *Core) isMajority(selected func(id uint64) bool) bool {
+	votes := map[uint64]bool{}
+	for _, id := range c.conf.members {
+		votes[id] = selected(id)
+	}
+	return len(votes) > 0 && c.conf.voters.VoteResult(votes) == quorum.VoteWon
+}
+
+// checkPause decides whether this member applies entries.
+func (c *Core) checkPause() {
+	m := &c.memory
+	if m.Limit == 0 {
+		return
+	}
+	if c.isLeader() && !c.state.Paused {
+		m.leaderSize, m.peakSize = m.Size, m.Size
+	}
+	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool {
+		r := c.reportOf(id)
+		return id != c.id && r != nil && r.room
+	})
+	dispensable := m.Full && c.state.OthersHaveRoom
+	outgrown := m.leaderSize > max(m.Limit, m.Size)
+	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)
+	c.state.Paused = dispensable || outgrown || logTooLarge
+}
+
+// isPaused reports whether another member has announced a pause.
+func (c *Core) isPaused(id uint64) bool {
+	p := c.peer(id)
+	return id != c.id && p.notice.paused && c.within(workLimit, p.noticeAt)
+}
+
+// commitsWithoutPaused reports whether this leader needs no paused follower. A new leader assumes so until it knows better.
+func (c *Core) commitsWithoutPaused() bool {
+	return c.within(1, c.contacts.leaderSince) || c.isMajority(func(id uint64) bool { return !c.isPaused(id) && c.stores(id) })
+}
+
+// withhold drops entries and snapshots for a paused member, and reports whether it has dropped m. Raft repeats them later.
+func (c *Core) withhold(m *raftpb.Message) bool {
+	to, isSnapshot := m.GetTo(), m.GetType() == raftpb.MsgSnap
+	if m.GetType() != raftpb.MsgApp && !isSnapshot || !c.isPaused(to) {
+		return false
+	}
+	if c.conf.isVoter(to) && !c.commitsWithoutPaused() {
+		return false
+	}
+	if isSnapshot {
+		c.node.ReportSnapshot(to, raft.SnapshotFailure)
+	}
+	return true
+}
+
+// checkPausedPeers publishes the needs of the paused members, and helps them to return.
+func (c *Core) checkPausedPeers() {
+	c.state.NeededPaused, c.state.PausedRoom = raft.None, 0
+	if !c.isLeader() || c.state.Paused {
+		return
+	}
+	for _, id := range filter(c.conf.members, c.isPaused) {
+		c.sendFittingSnapshot(id)
+		if !c.conf.isVoter(id) {
+			continue
+		}
+		c.state.PausedRoom = max(c.state.PausedRoom, c.peer(id).memory.room)
+		if !c.commitsWithoutPaused() {
+			c.state.NeededPaused = id
+		}
+	}
+}
+
+// sendFittingSnapshot takes a snapshot when the state fits into a paused member, and sends it. An older one could be larger.
+// The field Index, which raft leaves unused in a snapshot message, marks it.
+func (c *Core) sendFittingSnapshot(id uint64) {
+	p, s := c.peer(id), c.storage.snapshot
+	sending := slices.ContainsFunc(c.snapshots.sending, func(o outgoingSnapshot) bool { return o.to == id })
+	isTaken := p.memory.snapshotFrom != 0 && s.Index >= p.memory.snapshotFrom
+	switch {
+	case sending || c.memory.Size > p.memory.room || p.applied >= c.state.Applied:
+		p.memory.snapshotFrom = 0
+	case isTaken && s.Size <= p.memory.room:
+		p.memory.snapshotFrom = 0
+		c.sendSnapshot(&raftpb.Message{
+			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
+		})
+	case !c.within(fittingPause, p.memory.requestedAt):
+		p.memory.snapshotFrom, p.memory.requestedAt = c.state.Applied, c.runTime()
+		c.snapshots.requested = true
+	}
+}
+
+// offerWhilePaused is offerSnapshot for a paused member. The snapshot replaces the tasks that wait.
+func (c *Core) offerWhilePaused(m *raftpb.Message) {
+	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() { // the storage must contain the whole state of raft
+		return
+	}
+	c.snapshots.offered = nil
+	c.observeRaft()
+	s, commit := c.snapshots.find(m.GetSnapshot().GetMetadata()), c.state.Commit
+	term, err := c.storage.Term(s.Index)
+	inLog := err == nil && term == s.Term
+	_ = c.node.Step(m)
+	c.observeRaft()
+	fits := m.GetIndex() == s.Index && s.Size <= c.memory.Room
+	replacesLog := !inLog && commit < s.Index && c.state.Commit == s.Index
+	follows := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
+	switch {
+	case replacesLog:
+		c.dropWaitingTasks()
+	case fits && inLog && s.Index > max(c.state.Applied, c.storage.snapshot.Index) && follows:
+		c.skipTo(s)
+	}
+	if fits && (replacesLog || c.storage.snapshot.Index == s.Index) {
+		c.memory.fitting, c.memory.leaderSize, c.memory.peakSize = s.Index, 0, 0
+	}
+}
+
+// dropWaitingTasks tells raft that the waiting entries are done. Otherwise they would count towards its limit forever.
+func (c *Core) dropWaitingTasks() {
+	for _, task := range c.tasks.waiting {
+		c.reportApplied(task.Entries)
+	}
+	c.tasks.waiting = nil
+}
+
+// skipTo continues with a snapshot whose last entry is in the log. Raft would ignore such a snapshot, and the later entries
+// must remain, because this member has acknowledged them. Raft therefore starts again, as after a restart of the process.
+func (c *Core) skipTo(s SnapshotInfo) {
+	c.tasks.waiting = nil
+	c.useSnapshot(s)
+	c.writes.hardState.Commit = max(c.state.Commit, s.Index)
+	c.storage.conf, c.storage.startCommit = s.ConfState, c.writes.hardState.Commit
+	if err := c.startRaft(); err != nil {
+		panic(fmt.Sprintf("replica: start raft at snapshot %d: %v", s.Index, err))
+	}
+	c.startWrite(pendingWrite{started: c.now, truncates: true},
+		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
+}
+
+// holds reports whether a task must wait for the end of the pause.
+func (c *Core) holds(t Task) bool {
+	return c.state.Paused && (t.Install.Index == 0 || t.Install.Index != c.memory.fitting)
+}
