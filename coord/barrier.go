@@ -27,7 +27,8 @@ func (b *Barrier) Hold(ctx context.Context) error {
 
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
-	_, err := kv.Delete(ctx, b.store, b.key)
+	key := []byte(b.key)
+	_, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 	return err
 }
 

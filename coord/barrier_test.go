@@ -158,3 +158,28 @@ func TestBarrierIsHeldAgainAtOnce(t *testing.T) {
 		wantError(t, "Wait", <-passed, nil)
 	})
 }
+
+// delayedTxn returns a timeout for each transaction, and keeps the last one for the test.
+type delayedTxn struct {
+	kv.Store
+	txn kv.Txn
+}
+
+func (s *delayedTxn) Txn(_ context.Context, t kv.Txn) (kv.TxnResult, error) {
+	s.txn = t
+	return kv.TxnResult{}, kv.ErrTimeout
+}
+
+func TestLateReleaseLeavesTheNextHold(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, s := t.Context(), &delayedTxn{Store: c.Node(0)}
+		b := NewBarrier(c.Node(0), "gate")
+		wantError(t, "Hold", b.Hold(ctx), nil)
+		wantError(t, "delayed Release", NewBarrier(s, "gate").Release(ctx), kv.ErrTimeout)
+		wantError(t, "Release and Hold", errors.Join(b.Release(ctx), b.Hold(ctx)), nil)
+		_, err := s.Store.Txn(ctx, s.txn)
+		wantError(t, "late transaction", err, nil)
+		_, err = kv.Get(ctx, s, "gate", kv.Strong)
+		wantError(t, "the key of the second Hold", err, nil)
+	})
+}

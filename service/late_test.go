@@ -46,3 +46,26 @@ func TestLateRemovalLeavesTheNextRegistration(t *testing.T) {
 		t.Errorf("the instance after the late removal: %v", err)
 	}
 }
+
+func TestLateDeregistrationLeavesTheNextRegistration(t *testing.T) {
+	ctx, s := t.Context(), &delayingStore{Store: kvtest.NewModel(kv.Limits{})}
+	in := service.Instance{Service: "web", ID: "a", Address: "127.0.0.1", Port: 80}
+	if _, err := service.Put(ctx, s, in, service.DefaultTTL); err != nil {
+		t.Fatal(err)
+	}
+	if err := service.Deregister(ctx, s, "web", "a"); !errors.Is(err, kv.ErrTimeout) {
+		t.Fatalf("got error %v, want %v", err, kv.ErrTimeout)
+	}
+	if err := service.Deregister(ctx, s, "web", "a"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := service.Put(ctx, s, in, service.DefaultTTL); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Store.Txn(ctx, *s.delayed); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := kv.Get(ctx, s, servicekey.Ref{Service: "web", ID: "a"}.InstanceKey(), kv.Strong); err != nil {
+		t.Errorf("the instance after the late deregistration: %v", err)
+	}
+}

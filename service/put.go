@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/target"
@@ -276,7 +277,7 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	if err != nil {
 		return err
 	}
-	res, err := s.Txn(keyclass.Intervention(ctx, "service deregister"), kv.Txn{Success: deleteOps(ref)})
+	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
 	if err == nil && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
