@@ -58,5 +58,8 @@ packages: ## create programs, deb and rpm packages, images, libraries and checks
 ci: ## run all checks for a change
 	.ci/run
 
+nightly: ## run all other checks with new seeds, or only PARTS; SHORT=true shortens the campaigns
+	.ci/nightly $(PARTS)
+
 help-all: ## also list the failure tests, the comparisons with etcd and the benchmarks
 	$(LIST) $(MAKEFILE_LIST)

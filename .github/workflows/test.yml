@@ -11,19 +11,23 @@ permissions:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - fmt workflows vet api staticcheck sim
+          - tests
+          - race
+          - compat chaos upgrade services
+          - manual packages
+          - kubernetes alerts console sdk
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the released commits are built from the history
           persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: go.mod
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/setup
       # Root creates namespaces and installs packages. The script runs the tests of the README as the user nobody.
-      - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome .ci/run
+      - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome .ci/run install ${{ matrix.steps }}

@@ -3,7 +3,7 @@
 consul: ## copy keys from a real Consul (installs it from conda-forge, which needs micromamba)
 	go -C test/programs run ./consul
 
-compat: compat-differential compat-common compat-rights compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway compat-npm compat-coredns ## run etcd's clients with Concord, and compare the responses of etcd and Concord (downloads etcd); see docs/reference/compatibility.md
+compat: compat-differential compat-common compat-rights compat-authrules compat-etcdctl compat-clientv3 compat-coord compat-migrate compat-shim compat-gateway compat-npm compat-coredns ## run etcd's clients with Concord, and compare the responses of etcd and Concord (downloads etcd); see docs/reference/compatibility.md
 
 compat-differential: ## compare the responses to OPERATIONS (60000) random operations with seed SEED, and all errors
 	go -C test/compat test ./differential -count=1 -v -timeout 60m -args -operations $(OPERATIONS) -seed $(SEED)
@@ -16,6 +16,9 @@ compat-common: ## run the cases of etcd's API tests on etcd and on clusters of o
 
 compat-rights: ## call every method and route with every kind of credentials, on etcd and on three members
 	go -C test/compat test ./rights -count=1 -v -timeout 60m
+
+compat-authrules: ## apply the same random changes of users and roles to the code of etcd and Concord, and compare the permissions
+	go -C test/compat test ./authrules -count=1
 
 compat-gateway: ## compare the JSON gateway, the HTTP pages, Lock and Election of etcd and Concord
 	go -C test/compat test ./gateway -count=1 -v -timeout 15m

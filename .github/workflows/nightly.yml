@@ -1,0 +1,45 @@
+name: nightly
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - simulator
+          - search
+          - race
+          - fuzz
+          - faults
+          - networks
+          - resources
+          - etcd
+          - programs
+          - installation
+          - console
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the released commits are built from the history
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome .ci/run install
+      - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome make nightly PARTS=${{ matrix.part }}
+      - if: failure()
+        run: sudo find /tmp -maxdepth 1 -name 'concord-search-*' -exec chmod -R a+rX {} +
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: scenarios-${{ matrix.part }}
+          path: /tmp/concord-search-*
+          if-no-files-found: ignore
