@@ -15,6 +15,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
+	"github.com/concord-kv/concord/internal/api/grpcwrap"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
@@ -116,7 +117,7 @@ func New(g *gate.Gate, o Options) *API {
 
 // Register registers etcd's services with s. The services check the rights of each caller.
 func (a *API) Register(s grpc.ServiceRegistrar) {
-	s = a.CheckRights(s)
+	s = a.CheckRights(grpcwrap.Wrap(s, a.redirectWrites, func(string, *grpc.StreamDesc) {}))
 	pb.RegisterKVServer(s, &kvServer{API: a})
 	pb.RegisterWatchServer(s, &watchServer{API: a})
 	pb.RegisterLeaseServer(s, &leaseServer{API: a, renewals: make(chan struct{}, maxRenewals)})

@@ -1,12 +1,17 @@
 package etcdapi
 
 import (
+	"context"
 	"errors"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/kv"
 )
 
 // Errors that only this package returns.
@@ -19,3 +24,20 @@ var (
 )
 
 func toStatus(err error) error { return wire.ToStatus(err) }
+
+// redirectWrites makes etcd's Go client repeat a write that this member has rejected because it cannot follow the leader.
+// Otherwise the member would fail its share of the writes, which a stopped member does not.
+func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
+	name, enter := "/"+service+"/"+m.MethodName, m.Handler
+	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
+		response, err := enter(srv, ctx, decode, by)
+		if status.Code(err) != codes.Unavailable || !errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader) {
+			return response, err
+		}
+		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0
+		if s := a.cluster.Status(); s.Blocked && !expectsError && wire.NeedsRepeatStatus(ctx, name) {
+			return nil, wire.RepeatStatus()
+		}
+		return response, err
+	}
+}

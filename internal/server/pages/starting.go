@@ -32,6 +32,10 @@ const startingConns = 256
 // startingDrain limits each of the two waits of [Starting.Stop] for clients.
 const startingDrain = time.Second
 
+// startingDelay makes the 100 attempts of etcd's Go client last longer than the 5 s for which etcdctl waits. It is short,
+// because it also delays the clients that have other endpoints.
+const startingDelay = 50 * time.Millisecond
+
 // StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
 type StartingConfig struct {
 	Listeners []net.Listener
@@ -56,9 +60,7 @@ type Starting struct {
 func NewStarting(cfg StartingConfig) *Starting {
 	s := new(Starting)
 	s.SetReason("the member is starting")
-	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
-		return s.unavailable()
-	}))
+	s.grpc = grpc.NewServer(grpc.UnknownServiceHandler(s.refuseCall))
 	alive := health.NewServer()
 	alive.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	alive.SetServingStatus(healthpb.Health_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)
@@ -88,8 +90,19 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// unavailable returns the error for all gRPC calls while the member is starting.
-func (s *Starting) unavailable() error { return wire.StartingStatus(s.text()) }
+// refuseCall handles all gRPC calls except health checks. A starting etcd accepts no connections, so its clients use other
+// members or wait. This server accepts them for the health checks, and must therefore make these clients repeat their writes.
+func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(stream)
+	if !wire.NeedsRepeatStatus(stream.Context(), method) {
+		return wire.StartingStatus(s.text())
+	}
+	select {
+	case <-stream.Context().Done():
+	case <-time.After(startingDelay):
+	}
+	return wire.RepeatStatus()
+}
 
 func (s *Starting) pages(origins []string, withConsole bool) http.Handler {
 	mux := http.NewServeMux()

@@ -1,0 +1,123 @@
+package clientv3
+
+import (
+	"context"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/server"
+)
+
+func listening(t *testing.T) server.Config {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() }) // a server may have closed it
+	return server.Config{Listeners: []net.Listener{l}}
+}
+
+func openNode(t *testing.T) *concord.Node {
+	node, err := concord.Open(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Close() })
+	return node
+}
+
+func runServer(t *testing.T, store kv.Store, cluster kv.Cluster, cfg server.Config) {
+	s, err := server.New(store, cluster, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
+func clientOf(t *testing.T, members ...server.Config) *clientv3.Client {
+	cfg := clientv3.Config{Logger: zap.NewNop()}
+	for _, m := range members {
+		cfg.Endpoints = append(cfg.Endpoints, m.Listeners[0].Addr().String())
+	}
+	c, err := clientv3.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// blockedMember answers writes as a follower does whose disk or memory is full.
+type blockedMember struct {
+	kv.Store
+	kv.Cluster
+}
+
+func (blockedMember) Txn(context.Context, kv.Txn) (kv.TxnResult, error) {
+	return kv.TxnResult{}, kv.ErrNoLeader
+}
+
+func (m blockedMember) Status() kv.Status {
+	s := m.Cluster.Status()
+	s.Blocked = true
+	return s
+}
+
+func TestUnavailableMemberFailsNoCall(t *testing.T) {
+	for name, serve := range map[string]func(*testing.T, *concord.Node, server.Config){
+		"starting": func(t *testing.T, _ *concord.Node, cfg server.Config) { t.Cleanup(server.NewStarting(cfg).Stop) },
+		"blocked": func(t *testing.T, node *concord.Node, cfg server.Config) {
+			runServer(t, blockedMember{node, node}, blockedMember{node, node}, cfg)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			node, good, bad := openNode(t), listening(t), listening(t)
+			runServer(t, node, node, good)
+			serve(t, node, bad)
+			c := clientOf(t, good, bad)
+			for version := range int64(10) {
+				if _, err := c.Put(t.Context(), "a", "b"); err != nil {
+					t.Fatal(err)
+				}
+				if r, err := c.Get(t.Context(), "a"); err != nil || r.Kvs[0].Version != version+1 {
+					t.Fatalf("get after put %d: %v, %v", version+1, r, err)
+				}
+				if _, err := c.Txn(t.Context()).Then(clientv3.OpPut("b", "")).Commit(); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := c.Delete(t.Context(), "b"); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+func TestPutWaitsForStartingMember(t *testing.T) {
+	node, cfg := openNode(t), listening(t)
+	starting, c := server.NewStarting(cfg), clientOf(t, cfg)
+	short, cancel := context.WithTimeout(t.Context(), 5*time.Second) // as etcdctl
+	defer cancel()
+	if _, err := c.Put(short, "a", "b"); short.Err() == nil {
+		t.Errorf("the put has ended before its deadline: %v", err)
+	}
+	put := make(chan error, 1)
+	go func() {
+		_, err := c.Put(t.Context(), "a", "b")
+		put <- err
+	}()
+	starting.Stop()
+	runServer(t, node, node, cfg)
+	if err := <-put; err != nil {
+		t.Error(err)
+	}
+}
