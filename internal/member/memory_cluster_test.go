@@ -37,6 +37,7 @@ const (
 )
 
 func inMemoryCluster(t *testing.T, size int, test func(*testing.T, *memoryCluster)) {
+	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &memoryCluster{
@@ -232,9 +233,26 @@ func TestDeletesCommitWithPausedVoter(t *testing.T) {
 	}
 }
 
+// The entries that a paused voter has stored in the meantime do not block its return.
+func TestPausedVoterReturnsAfterItWasNeeded(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(smallHeap)
+		c.watchSize(2)
+		c.fill(0, 32)
+		c.kill(1)
+		c.waitPut(0, kv.ErrNoMemory)
+		c.waitFor(func() error {
+			return c.nodes[0].ChangeAutopilot(t.Context(), func(a *kv.Autopilot) { a.DeadAfter = time.Hour })
+		})
+		c.run(1)
+		c.waitPut(1, nil)
+		c.deleteAll(0)
+		c.checkReturned(2)
+	})
+}
+
 // A member that was absent while the data outgrew it loads no snapshot, also not at its next start.
 func TestPausedVoterLoadsNoLargeSnapshot(t *testing.T) {
-	need.Long(t)
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
 		for i := range 2 {
 			c.close(i)
