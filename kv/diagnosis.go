@@ -32,7 +32,7 @@ var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
 	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
 	clock certificate client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
-	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report elections slow_requests settings warning
+	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
 	copy versions token_expiring service_gone info`)
 
 // rankOf treats the unknown kinds of a newer member as warnings.

@@ -32,6 +32,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/wal"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -64,6 +65,7 @@ type Node struct {
 	watches   *watch.Set
 	rules     *rules.Host
 	record    *doctor.Record
+	attempts  *attempts.Tracker
 	doctor    *doctor.Doctor
 	Backups   *backups.Host
 	Keys      *keyhost.Host
@@ -109,8 +111,9 @@ var (
 
 func newNode(cfg Config) *Node {
 	record := new(doctor.Record)
+	log := record.Logger(cfg.Logger)
 	return &Node{
-		cfg: cfg, log: record.Logger(cfg.Logger), record: record, done: make(chan struct{}),
+		cfg: cfg, log: log, record: record, attempts: attempts.New(log), done: make(chan struct{}),
 		events:       events.New(cfg.Logger, cfg.Observers, cfg.SlowRequests),
 		memoryScarce: make(chan struct{}, 1),
 		counters:     new(stats.Counters), passwords: password.NewHasher(),
@@ -144,7 +147,7 @@ func (n *Node) background(name string, f func(context.Context)) {
 // start runs each background loop of the member on its own goroutine. If one loop returns an error,
 // all loops end and the member fails.
 func (n *Node) start(loops ...func(context.Context) error) {
-	ctx, cancel := context.WithCancel(asCluster(context.Background()))
+	ctx, cancel := context.WithCancel(attempts.NewContext(asCluster(context.Background()), n.attempts))
 	n.stopLoops = cancel
 	var group sync.WaitGroup
 	var once sync.Once

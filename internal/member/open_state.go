@@ -68,7 +68,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 			ReadLease: id.ReadLease, UncheckedRemovals: n.cfg.OperatorManaged,
 		},
 		Now: n.cfg.Hooks.Now, Wall: n.wallClock, Logger: n.log,
-		Observer: n.events.WrapObserver(n.counters.Observer()), EntryTimes: n.events.Times,
+		Observer: n.events.WrapObserver(n.replicaObserver()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {
 		cfg.Transport, cfg.Options.JumboFrames = n.transport, contacts.HasJumboFrames()
@@ -101,6 +101,16 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return err
 	}
 	return n.openContacts(id)
+}
+
+func (n *Node) replicaObserver() replica.Observer {
+	o := n.counters.Observer()
+	count := o.SnapshotTaken
+	o.SnapshotTaken = func(m snapshot.Meta, took time.Duration, err error) {
+		count(m, took, err)
+		n.attempts.Record("the creation of snapshots", err)
+	}
+	return o
 }
 
 // checkSnapshotFits prevents a start that could end in a lack of memory. A paused voter stores such a snapshot of the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -30,7 +31,9 @@ func (n *Node) publishMember(ctx context.Context) error {
 			n.log.Info("member is ready", "name", n.cfg.Name, "leader", s.Leader, "term", s.Term, "revision", s.Revision, "keys", s.Keys)
 		})
 		retry := n.machine.ConfigChanged()
-		switch err := n.publishEntry(ctx); {
+		err := n.publishEntry(ctx)
+		attempts.Record(ctx, "the update of the member list", err)
+		switch {
 		case err == nil:
 			retry = nil
 		case kv.CodeOf(err) == kv.Unavailable:

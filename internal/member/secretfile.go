@@ -99,6 +99,7 @@ func (n *Node) watchSecretFile(ctx context.Context) {
 			}
 		case <-tick.C:
 			changed, err := n.reloadSecret()
+			n.attempts.Record("the reload of the cluster secret", err)
 			if err != nil && err.Error() != logged {
 				n.log.Error("cannot reload the cluster secret; the previous secret stays in use", "error", err)
 			}

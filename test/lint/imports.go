@@ -38,7 +38,7 @@ var mayImport = map[string]string{
 		"internal/layout/... internal/storage/...",
 	"internal/member": helpers + "kv observe internal/layout/... internal/member/... internal/cluster/... " +
 		"internal/keys/wiring internal/journal internal/replica internal/state/... internal/storage/...",
-	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/backoff",
+	"internal/member/leader": "kv internal/replica internal/state/machine internal/sys/attempts internal/sys/backoff",
 
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,

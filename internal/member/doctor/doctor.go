@@ -22,6 +22,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/watch"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -39,6 +40,7 @@ type Host struct {
 	Events                       *events.Events
 	Peers                        peercall.Client
 	Log                          *slog.Logger
+	Attempts                     *attempts.Tracker
 	// Store reads without a caller and without observers.
 	Store kv.KV
 	// GossipAddr returns "" for an unknown address.

@@ -53,6 +53,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		}
 	}
 	e.checkWatches()
+	e.checkTasks()
 	if r.Role == kv.LeaderRole {
 		e.checkState(r.Time)
 	}
@@ -60,6 +61,13 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+func (e *ownExamination) checkTasks() {
+	for _, f := range e.host.Attempts.Failing() {
+		e.add("task", f.Task+" on "+e.host.Name, "remove the cause in the error; if it names none, report it as a bug",
+			"%s on %s has failed %d times in %s: %v", f.Task, e.host.Name, f.Count, kv.FormatDuration(f.Last.Sub(f.First)), f.Err)
+	}
 }
 
 func (e *ownExamination) checkWatches() {

@@ -3,6 +3,7 @@ package journaling
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"math"
@@ -15,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
@@ -153,10 +155,13 @@ func (s *Service) replayed() bool {
 	return s.host.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
 }
 
+var errFiles = errors.New("files of the journal cannot be written or read; the log names them")
+
 // Maintain removes old and purged records, and verifies the files.
 func (s *Service) Maintain(ctx context.Context) error {
 	var entryTime kv.Time
 	var entrySeen, verified time.Time
+	var failures uint64
 	for {
 		changed := s.machine.ConfigChanged()
 		again := true
@@ -172,6 +177,11 @@ func (s *Service) Maintain(ctx context.Context) error {
 				verified = time.Now()
 			}
 		}
+		var failure error
+		if now := uint64(s.journal.Stats().Errors); now != failures && !s.host.WAL.DiskFull() {
+			failures, failure = now, errFiles
+		}
+		attempts.Record(ctx, "the storage of the history", failure)
 		var tick <-chan time.Time
 		if again || s.machine.History().Enabled {
 			tick = wakeup.After(time.Second)

@@ -9,6 +9,7 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -22,16 +23,18 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	for {
 		changed := ms.host.Machine.ConfigChanged()
 		var retry <-chan time.Time
+		var failure error
 		switch err := ms.publishOnce(ctx); {
 		case err == nil:
 		case kv.CodeOf(err) != kv.FailedPrecondition || ms.host.Machine.ClusterLevel() >= machine.Level3 || ms.host.Conflict() != nil:
-			retry = time.After(ms.host.ElectionTimeout)
+			failure, retry = err, time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
 			return err
 		case !warned:
 			warned = true
 			ms.host.Log.Warn("the autopilot ignores zones until the feature level of the cluster is raised to 3", "zone", ms.host.Zone)
 		}
+		attempts.Record(ctx, "the update of the zone in the member list", failure)
 		select {
 		case <-ctx.Done():
 			return nil

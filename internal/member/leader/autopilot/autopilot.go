@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -55,6 +56,7 @@ type Autopilot struct {
 
 	// Owned by Run.
 	failures int     // consecutive failed changes
+	failure  error   // of the current step
 	lastTerm kv.Term // term of the last decision
 	contacts Contacts
 	started  time.Time
@@ -98,7 +100,9 @@ func (a *Autopilot) Run(ctx context.Context) error {
 		case <-timer.C:
 		case <-a.wake:
 		}
+		a.failure = nil
 		timer.Reset(a.step(ctx))
+		attempts.Record(ctx, "the autopilot", a.failure)
 	}
 }
 
@@ -125,6 +129,7 @@ func (a *Autopilot) step(ctx context.Context) time.Duration {
 	changeCtx, cancel := context.WithTimeout(ctx, max(changeTimeout, 10*a.cfg.Interval))
 	defer cancel()
 	if err := a.cfg.Cluster.Change(changeCtx, v.Term, *action); err != nil {
+		a.failure = err
 		if ctx.Err() == nil {
 			a.cfg.Logger.Warn("membership change failed; retrying", "reason", action.Reason, "error", err)
 		}

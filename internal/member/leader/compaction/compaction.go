@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -104,14 +105,20 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		case <-ticker.C:
 		case <-s.cfg.Wake:
 		}
-		term, rev := s.Step()
-		if rev == 0 {
-			continue
-		}
-		_, err := s.cfg.Leader.ProposeAsLeader(ctx, term, s.cfg.Encode(nil, rev))
-		// ErrCompacted is not a failure: a client has already compacted to a later revision.
-		if err != nil && ctx.Err() == nil && !errors.Is(err, kv.ErrCompacted) {
-			s.cfg.Logger.Debug("compaction proposal failed", "term", term, "revision", rev, "error", err)
-		}
+		attempts.Record(ctx, "the compaction", s.compact(ctx))
 	}
+}
+
+func (s *Scheduler) compact(ctx context.Context) error {
+	term, rev := s.Step()
+	if rev == 0 {
+		return nil
+	}
+	_, err := s.cfg.Leader.ProposeAsLeader(ctx, term, s.cfg.Encode(nil, rev))
+	// ErrCompacted is not a failure: a client has already compacted to a later revision.
+	if err == nil || ctx.Err() != nil || errors.Is(err, kv.ErrCompacted) {
+		return nil
+	}
+	s.cfg.Logger.Debug("compaction proposal failed", "term", term, "revision", rev, "error", err)
+	return err
 }

@@ -9,12 +9,15 @@ package consistency
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/backoff"
 	"github.com/concord-kv/concord/kv"
 )
@@ -80,6 +83,8 @@ const requestTimeout = time.Second
 // unreachable member time to return, because its hash could complete a majority.
 const maxNoMajority = 3
 
+var errNoHashes = errors.New("no majority of the voters has reported its hash for the same log index")
+
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
@@ -87,6 +92,7 @@ type Checker struct {
 	// Owned by Run.
 	indexes    []kv.Index  // of the next request
 	noMajority int         // number of consecutive comparisons without a majority
+	failure    error       // of the current round
 	lastLogged string      // last logged difference
 	lastSlow   kv.MemberID // the slow member that was compared last
 	// clearFrom contains the lowest index at which a match ends an alarm. An earlier match proves nothing, because a
@@ -113,12 +119,14 @@ func (c *Checker) Run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
+		c.failure = nil
 		if c.cfg.Cluster.IsLeader() {
 			c.check(ctx)
 		} else {
 			c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
 			clear(c.clearFrom)
 		}
+		attempts.Record(ctx, "the comparison of the members' data", c.failure)
 	}
 }
 
@@ -132,12 +140,15 @@ func (c *Checker) check(ctx context.Context) {
 	if len(members) < 2 {
 		return
 	}
-	noMajority := false
+	noMajority, compared := false, false
 	for _, index := range indexes {
 		result := c.compareAt(ctx, members, responses, index)
 		if result.NoMajority || len(result.Matching) > 0 { // the newest result decides
-			noMajority = result.NoMajority
+			noMajority, compared = result.NoMajority, true
 		}
+	}
+	if !compared {
+		c.failure = errNoHashes
 	}
 	c.countNoMajority(ctx, noMajority)
 	if len(indexes) > 0 {
@@ -345,6 +356,7 @@ func (c *Checker) setAlarm(ctx context.Context, a kv.Alarm, raised bool) {
 	changed, err := c.cfg.Cluster.SetAlarm(ctx, a, raised)
 	switch {
 	case err != nil:
+		c.failure = fmt.Errorf("raise or clear the alarm %v: %w", a.Type, err)
 		c.cfg.Logger.Warn("cannot raise or clear an alarm; retrying", "alarm", a.Type, "member", a.Member, "error", err)
 	case changed:
 		c.cfg.Logger.Warn("alarm changed", "alarm", a.Type, "member", a.Member, "raised", raised)

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -73,10 +74,6 @@ const MaxBatch = 1000
 // minPause is the minimum time between two commands that expire leases and keys. There is no pause
 // if the first command could not delete everything that has expired.
 const minPause = 5 * time.Millisecond
-
-// Single proposals fail when the leader changes. After warnAfter failures in a row, the Scheduler logs a warning, and
-// repeats it every warnEvery failures. With the default interval, this is after a second and once per minute.
-const warnAfter, warnEvery = 10, 600
 
 // Scheduler proposes commands that expire leases and keys. Its methods must not be
 // called concurrently.
@@ -139,7 +136,6 @@ func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 // Run calls Step and proposes its commands until ctx ends. It returns the error of ctx.
 // After a failed proposal, it continues with a new step.
 func (s *Scheduler) Run(ctx context.Context) error {
-	failures := 0 // in a row
 	for {
 		var activity <-chan struct{}
 		if s.cfg.Activity != nil {
@@ -150,24 +146,14 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		if p.Command != nil {
 			_, err = s.cfg.Leader.ProposeAsLeader(ctx, p.Term, p.Command)
 		}
+		attempts.Record(ctx, "the expiry of leases and keys", err)
 		if err != nil && ctx.Err() == nil {
-			failures++
-			s.logFailure(p.Term, failures, err)
+			s.cfg.Logger.Debug("expiry proposal failed", "term", p.Term, "error", err)
 			wait = s.cfg.Interval
-		} else {
-			failures = 0
 		}
 		if err := s.sleep(ctx, wait, activity); err != nil {
 			return err
 		}
-	}
-}
-
-func (s *Scheduler) logFailure(term kv.Term, failures int, err error) {
-	if failures%warnEvery == warnAfter {
-		s.cfg.Logger.Warn("expiry fails repeatedly: leases and keys remain after their TTL", "term", term, "failures", failures, "error", err)
-	} else {
-		s.cfg.Logger.Debug("expiry proposal failed", "term", term, "error", err)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -171,9 +172,10 @@ func TestRepeatedFailureIsAWarning(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			m := &fakeMember{began: time.Now(), term: 1, isLeader: true, deadlines: []kv.Time{1}, err: kv.ErrRequestTooLarge}
-			ctx, cancel := context.WithTimeout(t.Context(), duration)
+			tracker := attempts.New(slog.New(slog.NewTextHandler(&log, nil)))
+			ctx, cancel := context.WithTimeout(attempts.NewContext(t.Context(), tracker), duration)
 			defer cancel()
-			_ = New(Config{Leader: m, Deadlines: m, Logger: slog.New(slog.NewTextHandler(&log, nil))}).Run(ctx) // the error of ctx
+			_ = New(Config{Leader: m, Deadlines: m}).Run(ctx) // the error of ctx
 			if got := strings.Count(log.String(), "level=WARN"); got != want {
 				t.Errorf("%d warnings in %v, want %d", got, duration, want)
 			}
