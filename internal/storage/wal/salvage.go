@@ -47,6 +47,7 @@ type salvage struct {
 type intactWrite struct {
 	chainBefore uint64
 	records     []intactRecord
+	commit      uint64 // the highest commit index, which follows the entries that it can prove
 }
 
 // intactRecord is an entry, the position in a record of a reset or a snapshot, or the commit index in a state record.
@@ -87,6 +88,7 @@ func (s *salvage) readSegment(fs vfs.FS, path string) (err error) {
 		if write.chainBefore != s.chain {
 			s.skipMissingWrites()
 		}
+		s.logCommit = max(s.logCommit, write.commit)
 		for _, r := range write.records {
 			s.add(r)
 		}
@@ -126,6 +128,7 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 			w.records = append(w.records, intactRecord{kind: r.kind, Entry: Entry{Index: r.numbers[0], Term: r.numbers[1]}})
 		case kindState:
 			w.records = append(w.records, intactRecord{kind: kindState, Entry: Entry{Index: r.numbers[2]}})
+			w.commit = max(w.commit, r.numbers[2])
 		case kindEntry:
 			e := Entry{Index: next.Index, Term: next.Term, Type: r.entryType, Data: make([]byte, s.dataLeft)}
 			if err := s.read(e.Data); err != nil {
@@ -189,7 +192,6 @@ func (s *salvage) keep(count uint64) {
 }
 
 func (s *salvage) addCommit(index uint64) {
-	s.logCommit = max(s.logCommit, index)
 	if s.current && index > s.start.Index {
 		s.committed = max(s.committed, min(index-s.start.Index, uint64(len(s.entries))))
 	}

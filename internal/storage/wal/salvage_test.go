@@ -14,6 +14,7 @@ func TestEntriesAfter(t *testing.T) {
 	start := Position{Index: 4, Term: 1}
 	stateOnly := Batch{State: State{Term: 2}}
 	commit := func(index uint64) Batch { return Batch{State: State{Term: 2, Commit: index}} }
+	withCommit := func(b Batch, index uint64) Batch { return Batch{Entries: b.Entries, State: commit(index).State} }
 	for name, c := range map[string]struct {
 		writes  []Batch
 		damaged []int
@@ -34,6 +35,7 @@ func TestEntriesAfter(t *testing.T) {
 		"committed other entry":    {[]Batch{write(1, 6, 1), write(5, 6, 2), commit(5), write(6, 7, 2)}, []int{1}, []uint64{1}},
 		"later reset":              {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 2}, Reset: true}, write(6, 7, 2)}, nil, nil},
 		"start entry is missing":   {[]Batch{write(1, 4, 1), write(4, 5, 2), write(4, 5, 1), commit(4), write(5, 7, 3)}, []int{2}, []uint64{3, 3}},
+		"commit in the same write": {[]Batch{write(1, 3, 1), {Snapshot: start, Reset: true}, withCommit(write(5, 7, 2), 4)}, []int{1}, []uint64{2, 2}},
 		"damaged other history":    {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), commit(4), write(5, 7, 2)}, []int{3}, nil},
 		"reset that fits":          {[]Batch{write(1, 6, 1), {Snapshot: Position{Index: 5, Term: 1}, Reset: true}, write(6, 7, 2)}, nil, []uint64{1, 2}},
 		"log of another history":   {[]Batch{write(1, 4, 1), write(4, 5, 2), commit(4), write(5, 7, 2)}, nil, nil},
