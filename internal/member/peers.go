@@ -146,10 +146,23 @@ func (n *Node) rejectRemovedPeers() {
 	status := n.replica.Status()
 	for _, id := range removed {
 		if status.HasVote(uint64(id)) {
-			n.addPeers([]kv.Member{{ID: id}}) // after a restart, only discovery knows its address
+			n.addOutgoingVoter(id)
 		} else {
 			n.transport.RemovePeer(uint64(id))
 		}
+	}
+}
+
+// addOutgoingVoter makes a removed voter a peer. The member list lacks its address, so after a restart the transport may
+// have to try all addresses. The handshake compares the ID.
+func (n *Node) addOutgoingVoter(id kv.MemberID) {
+	addrs := n.peerAddrs(kv.Member{ID: id})
+	isPeer := slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == uint64(id) })
+	if len(addrs) == 0 && !isPeer {
+		addrs = n.configuredAddrs()
+	}
+	if len(addrs) > 0 {
+		n.transport.SetPeer(uint64(id), addrs...)
 	}
 }
 

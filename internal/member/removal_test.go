@@ -195,6 +195,12 @@ func TestIncompleteRemoval(t *testing.T) {
 func TestRemovedVoterEndsJointConfiguration(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
+	t.Run("running", func(t *testing.T) { testJointRemoval(t, false) })
+	t.Run("after a restart", func(t *testing.T) { testJointRemoval(t, true) })
+}
+
+func testJointRemoval(t *testing.T, restart bool) {
+	t.Parallel()
 	const leader, fails, removed = 0, 1, 2
 	c := newTestCluster(t, 3)
 	c.openAll()
@@ -230,11 +236,20 @@ func TestRemovedVoterEndsJointConfiguration(t *testing.T) {
 		}
 		return nil
 	})
+	if restart {
+		for _, i := range []int{leader, spare} {
+			poll.Until(t, "the change is applied", func() bool { return c.nodes[i].machine.Removed(removedID) })
+			_, err := c.nodes[i].replica.Snapshot(t.Context()) // it lacks the address of the removed voter
+			checkErr(t, "snapshot", err, nil)
+			c.kill(i)
+			c.start(i)
+		}
+	}
 	resume()
 	c.waitFor(func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := n.Put(ctx, "k", "1")
+		_, err := c.nodes[leader].Put(ctx, "k", "1")
 		return err
 	})
 	poll.Until(t, "the removed member has ended", func() bool { return errors.Is(c.nodes[removed].Err(), ErrRemoved) })
