@@ -20,9 +20,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-type snapshotStore struct{ *snapshot.Store }
+type snapshotStore struct {
+	*snapshot.Store
+	node *Node
+}
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
+
+func (s snapshotStore) SendTo(index uint64, w io.Writer) error {
+	return s.Store.SendTo(index, undisputedWriter{w, s.node})
+}
 
 type observedLog struct {
 	*wal.Log
@@ -60,7 +67,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.journal = journaling.New(n.journalHost(), n.machine)
 	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
-		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots},
+		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots, n},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,

@@ -2,6 +2,8 @@ package member
 
 import (
 	"context"
+	"errors"
+	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -204,6 +206,23 @@ func (n *Node) hasMismatchAlarm() bool {
 }
 
 func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
+
+var errDisputedData = errors.New("the data of this member may be wrong, so it copies it to no other member; " +
+	"start the voters that are down")
+
+// undisputedWriter ends the transfer of a snapshot as soon as the data of the sender may be wrong. The copy could give
+// this data a majority, which would then quarantine the members with the correct data.
+type undisputedWriter struct {
+	to   io.Writer
+	node *Node
+}
+
+func (w undisputedWriter) Write(p []byte) (int, error) {
+	if w.node.differs() || slices.Contains(w.node.machine.Alarms(), consistency.NoMajorityAlarm()) {
+		return 0, errDisputedData
+	}
+	return w.to.Write(p)
+}
 
 // updateQuarantine stops or resumes the service of a running member.
 func (n *Node) updateQuarantine() {

@@ -1,0 +1,74 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/concord-kv/concord/internal/member/leader/consistency"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
+)
+
+// The member with the wrong data leads, and another one needs a snapshot. With a copy, the two would be a majority.
+func TestWrongDataIsNotCopied(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	const healthy, behind, faulty = 0, 1, 2
+	for name, isQuarantined := range map[string]bool{"quarantined": true, "no majority": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := openFaulty(t, 3, map[int]string{faulty: "lost"})
+			c.makeLeader(healthy)
+			n := c.nodes[faulty]
+			if !isQuarantined {
+				c.kill(behind)
+			}
+			mustPut(t, c.nodes[healthy], "lost")
+			if isQuarantined {
+				poll.Until(t, "the alarm is applied", n.hasMismatchAlarm)
+				c.kill(behind)
+			}
+			poll.Until(t, "the cluster rejects writes", func() bool { return slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) })
+			c.truncateLog(faulty, healthy)
+			c.kill(healthy)
+			c.start(behind)
+			poll.Until(t, "the faulty member leads", func() bool { return c.nodes[behind].Status().Leader == n.id })
+			applied := appliedIndex(n)
+			checkAlways(t, n, func() error {
+				if appliedIndex(c.nodes[behind]) >= applied {
+					return errors.New("the returning member has received the wrong data")
+				}
+				return nil
+			})
+
+			c.start(healthy)
+			c.makeLeader(healthy)
+			c.waitFor(func() error {
+				if isQuarantined && slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) {
+					return errors.New("the healthy members have not formed a majority")
+				}
+				return nil
+			})
+		})
+	}
+}
+
+// truncateLog writes through the member writer until the log of member i has lost all its current entries.
+func (c *testCluster) truncateLog(i, writer int) {
+	c.t.Helper()
+	n := c.nodes[i]
+	last := n.replica.Status().LastIndex
+	c.waitFor(func() error {
+		ctx, cancel := context.WithTimeout(c.t.Context(), 10*n.cfg.ElectionTimeout)
+		defer cancel()
+		_, _ = kv.Put(ctx, c.nodes[writer], "filler", make([]byte, 1<<20)) // a rejected write also fills the log
+		_, err := n.replica.Snapshot(ctx)
+		if err == nil && n.replica.Status().FirstIndex <= last {
+			return errors.New("the log is not truncated")
+		}
+		return err
+	})
+}
