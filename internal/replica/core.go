@@ -320,6 +320,7 @@ func (c *Core) leaderChanged(old State) {
 	} else if old.Leader != raft.None {
 		c.election.leaderlessSince = c.now
 	}
+	c.observeLeader()
 	c.sendCommits()
 	c.reads.sent = false // repeat the request, to the new leader
 	if c.state.Term == old.Term && c.state.Role == old.Role {
@@ -332,7 +333,7 @@ func (c *Core) leaderChanged(old State) {
 	c.lease = readLease{}
 	c.state.TermCommitted, c.state.SlowWrite = false, 0
 	c.contacts.leaderSince = c.runTime()
-	c.comparison = diskComparison{leaderSince: c.now}
+	c.comparison = diskComparison{}
 	c.termStart = noIndex
 	c.ticksSinceHeartbeat = 0
 	c.resetElectionTimeout()

@@ -48,7 +48,8 @@ type Peer struct {
 	// Unlinked contains the working voters to which this working member has no link.
 	Unlinked []uint64
 	// CanLead means that the member would be as good a leader as this one.
-	CanLead bool
+	CanLead  bool
+	Standing Standing
 }
 
 // Peers returns the state of the other members after the last Step.
@@ -65,6 +66,9 @@ func (c *Core) Peers() (p Peers) {
 			return
 		}
 		peer.SilentFor, peer.Lag, peer.CaughtUp = c.silentFor(id), c.state.Commit-min(pr.Match, c.state.Commit), c.isCaughtUp(id, &pr)
+		if !pr.IsLearner {
+			peer.Standing = c.standing(id, &pr)
+		}
 		if h.report.member != 0 {
 			peer.AbsentFor = time.Duration(c.runTime() - h.report.at)
 		}
@@ -157,27 +161,4 @@ func (c *Core) learnerReady(id uint64) (ready bool) {
 	p := c.peer(id)
 	declines := c.within(workLimit, p.noticeAt) && (p.notice.fault != NoFault || p.notice.departure != Staying)
 	return ready && (!declines || c.options.UncheckedRemovals)
-}
-
-// successor returns the voter that is the best next leader, other than this member. These criteria
-// apply in order: a message within the last election timeout, the grade, no departure,
-// replication without delay, the lowest rank, and the longest log.
-func (c *Core) successor() uint64 {
-	const maxLag = 1024 // the transfer must end within an election timeout
-	best, bestScore := raft.None, [6]int64{}
-	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
-			return
-		}
-		score := [6]int64{
-			oneIf(c.silentFor(id) < c.options.ElectionTimeout), c.grade(id), oneIf(c.departureOf(id) == Staying), 5: int64(pr.Match),
-		}
-		if c.rank != nil && pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit {
-			score[3], score[4] = 1, -int64(c.rank(id))
-		}
-		if best == raft.None || slices.Compare(score[:], bestScore[:]) > 0 {
-			best, bestScore = id, score
-		}
-	})
-	return best
 }

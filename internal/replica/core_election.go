@@ -36,6 +36,7 @@ type election struct {
 	replayTo uint64
 
 	leaderlessSince int64
+	lastLeader      uint64 // also while there is none
 
 	// noVoteUntil is the time until which a restarted member does not vote. Before the restart, the
 	// member may have promised the leader not to vote for another member during a read lease. That
@@ -222,13 +223,14 @@ func (c *Core) transferLeader(peer uint64) {
 		return
 	}
 	if peer == raft.None {
-		peer = c.successor()
+		peer, _ = c.successor()
 	}
 	if peer == c.id || !c.conf.isVoter(peer) {
 		return
 	}
 	c.lease.ended = true
 	c.state.LeaseUntil = 0
+	c.tenure.target = peer
 	c.node.TransferLeader(peer)
 	c.observeRaft()
 }

@@ -42,6 +42,7 @@ type peerHealth struct {
 	noticeAt, probeAt, downAt int64
 	appendAt                  int64 // of the last message on Append; a ping can wait behind entries
 	report                    report
+	setbacks                  setbacks
 
 	// Only the leader uses these fields.
 	stores       pace

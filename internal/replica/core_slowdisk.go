@@ -3,14 +3,12 @@ package replica
 import (
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
 // diskComparison compares the leader's disk with the disks of the other voters. For one
 // log write at a time, it measures how long the leader's own write takes, and how long
-// each voter takes to acknowledge the same entries, including the network. A leader
-// whose writes are repeatedly much slower transfers leadership.
+// each voter takes to acknowledge the same entries, including the network.
 type diskComparison struct {
 	// writeSeq is the number of the log write being timed, or 0. lastIndex is its last log index.
 	writeSeq, lastIndex uint64
@@ -19,23 +17,19 @@ type diskComparison struct {
 	// scores maps each voter to a score. The score rises by 1 if the voter acknowledges a log write
 	// much sooner than the leader's disk completes that write. Otherwise, the score falls by 1, but
 	// not below 0.
-	scores      map[uint64]int
-	leaderSince int64
+	scores map[uint64]int
+	took   time.Duration // of the last timed write
 }
 
-// A leader transfers leadership if all these conditions are true:
-//   - A voter reaches a score of slowDiskScore. A write counts for a voter that
-//     acknowledged it at least slowDiskFactor times as fast, and only if the leader's
-//     write takes a tenth of the election timeout or longer (100 ms by default). Faster
-//     writes do not affect clients noticeably.
-//   - The leader has held leadership for slowDiskHold election timeouts. If several
-//     disks are slow at different times, leadership therefore moves at most once per 10
-//     s by default.
+// A write counts for a voter that acknowledged it at least slowDiskFactor times as fast, and only if the leader's write
+// takes a tenth of the election timeout or longer (100 ms by default). Faster writes do not affect clients noticeably.
 const (
 	slowDiskFactor = 8
 	slowDiskScore  = 8
-	slowDiskHold   = 10
 )
+
+// isFaster reports whether the disk of a voter has repeatedly been much faster than the leader's.
+func (d *diskComparison) isFaster(id uint64) bool { return d.scores[id] == slowDiskScore }
 
 // start begins to time the log write w, unless another write is being timed.
 func (d *diskComparison) start(w *pendingWrite) {
@@ -58,34 +52,25 @@ func (d *diskComparison) ackReceived(now int64, m *raftpb.Message) {
 	}
 }
 
-// finishComparison is called when the log write seq is durable. It transfers leadership if the
-// leader's disk is much slower than another voter's disk.
+// finishComparison updates the scores when the log write seq is durable.
 func (c *Core) finishComparison(seq uint64) {
 	d := &c.comparison
 	if d.writeSeq == 0 || seq != d.writeSeq {
 		return
 	}
 	d.writeSeq = 0
-	took := c.now - d.started
-	slow := took >= int64(c.options.ElectionTimeout)/10
+	d.took = time.Duration(c.now - d.started)
+	slow := d.took >= c.options.ElectionTimeout/10
 	if d.scores == nil {
 		d.scores = map[uint64]int{}
 	}
-	best := raft.None
 	for _, id := range c.conf.state.GetVoters() {
 		ack, ok := d.acks[id]
-		if !slow || !ok || ack > took/slowDiskFactor {
+		if !slow || !ok || ack > int64(d.took)/slowDiskFactor {
 			d.scores[id] = max(d.scores[id]-1, 0)
 			continue
 		}
 		d.scores[id] = min(d.scores[id]+1, slowDiskScore)
-		if d.scores[id] == slowDiskScore && c.mayFollowAsLeader(id) && (best == raft.None || ack < d.acks[best]) {
-			best = id
-		}
-	}
-	if best != raft.None && !c.conf.transferring && c.now-d.leaderSince >= slowDiskHold*int64(c.options.ElectionTimeout) {
-		c.state.SlowWrite, c.state.FailedAt = time.Duration(took), c.now
-		clear(d.scores)
-		c.transferLeader(best)
+		c.health.checkAt = never // the next write may lower the score again
 	}
 }

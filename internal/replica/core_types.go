@@ -256,11 +256,10 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
-	// FailedAt is when this member last gave up leadership for a cause that may not show while it is a follower:
-	// a slow disk, or missing commits despite working links. It is on the clock of Input.Now, or 0.
-	FailedAt int64
+	// LeadAfter is the end of the pause that began when this member last lost the leadership, on the clock of Input.Now, or 0.
+	LeadAfter int64
 	// Resigned is when this member last stepped down because it could not commit. Yielded is when it last began a
-	// transfer because of a fault or of missing links. Both are like FailedAt.
+	// transfer because of a fault or of missing links. Both are on the clock of Input.Now, or 0.
 	Resigned, Yielded int64
 	// Stuck means that this member has waited for five election timeouts to apply the next entry of its log.
 	Stuck bool
@@ -290,14 +289,9 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// failedLeaderPause is the number of election timeouts for which [State.FailedAsLeader] is true.
-const failedLeaderPause = 600
-
-// FailedAsLeader reports whether the disk is stalled, or whether this member has recently been unable to lead.
-// now is the current time on the clock of Input.Now.
-func (s *State) FailedAsLeader(now int64, electionTimeout time.Duration) bool {
-	return s.DiskStalled || s.FailedAt != 0 && now-s.FailedAt < failedLeaderPause*int64(electionTimeout)
-}
+// FailedAsLeader reports whether the disk is stalled, or whether this member has recently lost the leadership. A leader
+// that has just started, or runs an older program, does not know that. now is the current time on the clock of Input.Now.
+func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.
 type Role uint8

@@ -162,7 +162,7 @@ func TestSlowDisk(t *testing.T) {
 				defer c.stop()
 				leader := c.leader()
 				c.propose(leader, "before")
-				time.Sleep(15 * time.Second) // longer than slowDiskHold
+				time.Sleep(15 * time.Second) // longer than firstPause
 				for i, n := 0, leader; i < 3; i, n = i+1, c.after(n) {
 					test.setDisk(i, n)
 				}

@@ -96,7 +96,7 @@ func (r *Replica) Status() Status {
 
 // FailedAsLeader returns [State.FailedAsLeader].
 func (r *Replica) FailedAsLeader() bool {
-	return r.state.Load().FailedAsLeader(r.cfg.Now(), r.cfg.Options.ElectionTimeout)
+	return r.state.Load().FailedAsLeader(r.cfg.Now())
 }
 
 // Term returns the current term. It is faster than Status.

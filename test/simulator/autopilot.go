@@ -51,9 +51,15 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	for i := range v.Members { // as Membership.askSuccessors does
-		m := s.memberByID(uint64(v.Members[i].ID))
-		v.Members[i].CannotLead = v.Members[i].CannotLead || s.options.Lasting && m.state.FailedAsLeader(m.clock(), s.settings.election)
+	if !s.options.Lasting { // after the many elections of such a run, a pause would outlast the check of the shape
+		for i := range v.Members {
+			v.Members[i].Standing.Pause = 0
+		}
+		return v, true
+	}
+	for _, m := range v.Successors() { // as Membership.askSuccessors does
+		asked := s.memberByID(uint64(m.ID))
+		m.CannotLead = m.CannotLead || asked.state.FailedAsLeader(asked.clock())
 	}
 	return v, true
 }

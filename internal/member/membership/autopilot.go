@@ -58,8 +58,7 @@ func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	group.Wait()
 }
 
-// canLead adds to what the leader knows. It is false for some time after a handover because of the disk or the network.
-// Otherwise the leadership would move between this member and a better one again and again.
+// canLead adds to what the leader knows. It is false during the pause after this member has lost the leadership.
 func (ms *Membership) canLead() bool {
 	hinders := func(c kv.Condition) bool { return c.Reason != "" && (!c.Minor || c.Name == "disk_latency") }
 	return !ms.host.Replica.FailedAsLeader() && ms.host.Replica.Fault() == replica.NoFault &&

@@ -46,8 +46,7 @@ type testCluster struct {
 	root    client.Config // credentials of the first member
 	writes  cluster.Writes
 
-	diskHasHung          bool // in the leader zone
-	claims, claimsAtRisk int  // checked status responses: all, and those while the true tolerance was 0
+	claims, claimsAtRisk int // checked status responses: all, and those while the true tolerance was 0
 }
 
 // start creates the network and the cluster. The caller must call close, also after an error.

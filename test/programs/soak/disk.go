@@ -41,7 +41,7 @@ func slowDown(_ *testCluster, m *member) error {
 
 func thaw(c *testCluster, m *member) (err error) {
 	if m.thaw != nil {
-		err, m.thaw, c.diskHasHung = m.thaw(), nil, c.diskHasHung || m.zone == leaderZone
+		err, m.thaw = m.thaw(), nil
 	}
 	return err
 }

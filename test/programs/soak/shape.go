@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -31,8 +32,7 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	if err != nil {
 		return all[0], fmt.Errorf("request the status of the autopilot: %w", err)
 	}
-	// A leader whose disk has hung stays a follower for 600 election timeouts.
-	barred := len(autopilot.Judgement) == 1 && c.diskHasHung && strings.Contains(autopilot.Judgement[0], "recently given up")
+	barred := len(autopilot.Judgement) == 1 && isLongPause(autopilot.Judgement[0])
 	if len(autopilot.Judgement) > 0 && !barred {
 		return all[0], fmt.Errorf("the autopilot is not at rest: %q", autopilot.Judgement)
 	}
@@ -53,6 +53,14 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	}
 	err = requests.Wait()
 	return all[0], err
+}
+
+// isLongPause reports whether the voter of the leader zone has failed so often that the run cannot wait for its next leadership.
+func isLongPause(judgement string) bool {
+	_, left, _ := strings.Cut(judgement, "must wait for another ")
+	pause, _ := time.ParseDuration(left)
+	onlyVoterKnows := strings.Contains(judgement, "recently given up")
+	return pause > timeout/2 || onlyVoterKnows
 }
 
 // checkShape returns the first difference between a status and the planned shape.

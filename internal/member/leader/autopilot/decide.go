@@ -66,7 +66,7 @@ func Decide(v View) Decision {
 	}
 	rules := [...]func(*Decision) *Action{
 		c.restoreVote, c.handOver, c.reduceVoters, c.replaceDeadVoter, c.promoteLearners, c.moveVote,
-		c.removeFormerMembers, c.removeDeadLearner, c.moveLeader,
+		c.removeDeadLearner, c.moveLeader,
 	}
 	for _, rule := range rules {
 		if action := rule(&d); action != nil && c.keepsFaultTolerance(action) {

@@ -23,8 +23,6 @@ func (v *View) Needs(id kv.MemberID) bool {
 		return true
 	case m.Learner:
 		return false
-	case c.yieldForHeir() != nil:
-		return true
 	}
 	// If the stop would cost the majority, also wait for a learner with a high round-trip time: the first samples can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
@@ -72,7 +70,7 @@ func (c *cluster) handOver(*Decision) *Action {
 	})
 	heir := heirOf(voter)
 	if heir == nil {
-		return c.yieldForHeir()
+		return nil
 	}
 	action := &Action{Promote: ids(heir), Reason: fmt.Sprintf("%s stops: %s takes its vote", label(voter), label(heir))}
 	if !c.CanDemote {
@@ -85,43 +83,11 @@ func (c *cluster) handOver(*Decision) *Action {
 	return action
 }
 
-// yield transfers the leadership to a voter that stays, if there is one.
+// yield transfers the leadership to a voter that stays, if there is one. A leader that stops cannot wait for a pause.
 func (c *cluster) yield(self *Member) *Action {
-	next := lowest(without(c.voters, self), func(m *Member) []int { return []int{oneIf(m.CannotLead), c.Rank(m.ID)} })
-	if next == nil || next.CannotLead {
+	next := c.bestLeader(slices.DeleteFunc(without(c.voters, self), func(m *Member) bool { return m.CannotLead }))
+	if next == nil {
 		return nil
 	}
 	return &Action{Leader: next.ID, Reason: fmt.Sprintf("%s stops: %s takes over", label(self), label(next))}
-}
-
-// yieldForHeir lets another voter lead before the majority ends, because it may reach a learner that this leader cannot.
-func (c *cluster) yieldForHeir() *Action {
-	self := c.find(c.Self)
-	cutOff := func(m *Member) bool {
-		return mayVote(m) && !departs(m) && (!c.inContact(m) || m.Fault == replica.FaultLink)
-	}
-	if self == nil || !departs(self) || !c.CanDemote || !c.losesMajority() || !slices.ContainsFunc(c.learners, cutOff) {
-		return nil
-	}
-	return c.yield(self)
-}
-
-// minFormerMembers is the number of stopped learners from which a deployment is more likely than maintenance.
-const minFormerMembers = 3
-
-// removeFormerMembers removes the learners that have stopped cleanly, if they are at least as many as the running members.
-// If they are twice as many, it does not wait for DeadAfter.
-func (c *cluster) removeFormerMembers(*Decision) *Action {
-	running, pending := c.responding, 0
-	var former []*Member
-	for _, m := range c.learners {
-		running += oneIf(c.inContact(m))
-		if departs(m) && !m.Demoted && !c.inContact(m) && m.AbsentFor >= 2*c.ContactTimeout {
-			former, pending = append(former, m), pending+oneIf(m.AbsentFor < c.DeadAfter)
-		}
-	}
-	if limit := max(minFormerMembers, running); !c.CanDemote || len(former) < limit || pending > 0 && len(former) < 2*limit {
-		return nil
-	}
-	return &Action{Remove: ids(former...), Reason: labels(former, "has", "have") + " stopped, and other members run instead: removed"}
 }

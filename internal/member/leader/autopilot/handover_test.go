@@ -44,37 +44,27 @@ func TestStopKeepsTheShape(t *testing.T) {
 	}
 }
 
-func TestFormerMembersAreRemoved(t *testing.T) {
-	for _, c := range []struct {
-		count   int
-		how     replica.Departure
-		absent  time.Duration
-		removed int
-	}{
-		{2, replica.Stopping, time.Minute, 0}, {3, replica.Stopping, time.Minute, 3}, {3, replica.Staying, time.Minute, 0},
-		{3, replica.Stopping, 3 * time.Second, 0}, {6, replica.Stopping, 3 * time.Second, 6}, {1, replica.Staying, time.Hour, 1},
-	} {
-		v := viewWithLearners(c.count)
-		for i := range c.count {
-			m := &v.Members[3+i]
-			m.Departure, m.SilentFor, m.AbsentFor = c.how, min(c.absent, time.Minute), c.absent
-		}
-		if a := cmp.Or(Decide(v).Action, &Action{}); len(a.Remove) != c.removed {
-			t.Errorf("%+v: action %+v", c, a)
+func TestStoppedLearnersWaitForRemoveAfter(t *testing.T) {
+	for absent, removed := range map[time.Duration]int{time.Minute: 0, time.Hour: 1} {
+		v := viewWithLearners(1)
+		m := &v.Members[3]
+		m.Departure, m.SilentFor, m.AbsentFor = replica.Stopping, time.Minute, absent
+		if a := cmp.Or(Decide(v).Action, &Action{}); len(a.Remove) != removed {
+			t.Errorf("absent for %v: action %+v", absent, a)
 		}
 	}
 }
 
-// The leader may be the only voter that cannot reach the learner.
-func TestStoppingLeaderLetsAnotherFindAnHeir(t *testing.T) {
+func TestStoppingLeaderIgnoresThePause(t *testing.T) {
 	v := viewWithLearners(1)
-	v.Members[0].Departure, v.Members[3].SilentFor = replica.Stopping, 3*time.Second
-	if a := Decide(v).Action; a != nil || v.Needs(1) {
-		t.Errorf("with a remaining majority: action %+v, needed: %v", a, v.Needs(1))
+	v.Members[0].Departure, v.Members[3].Zone = replica.Stopping, "a"
+	v.Members[1].Standing.Pause, v.Members[2].Standing.Pause = time.Minute, time.Minute
+	if a := Decide(v).Action; a == nil || a.Leader != 2 {
+		t.Errorf("action %+v, want a transfer to n2", a)
 	}
-	v.Members[2].SilentFor, v.Members[2].CannotLead = 3*time.Second, true
-	if a := Decide(v).Action; a == nil || a.Leader != 2 || !v.Needs(1) {
-		t.Errorf("action %+v, needed: %v; want a transfer to n2", a, v.Needs(1))
+	v.Members[2].Standing.Pause = 0
+	if a := Decide(v).Action; a == nil || a.Leader != 3 {
+		t.Errorf("action %+v, want a transfer to n3, which has no pause", a)
 	}
 }
 

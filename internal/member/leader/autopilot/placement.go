@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -133,13 +134,16 @@ func (c *cluster) moveLeader(d *Decision) *Action {
 	if self.NeverVote {
 		why = "the leader should never vote"
 	}
-	next := lowest(c.Successors(), func(m *Member) []int {
-		return []int{oneIf(m.CannotLead), -oneIf(m.Steady && m.CaughtUp), c.misplacement(m), distance(m)}
-	})
+	candidates := c.Successors()
+	ready := slices.DeleteFunc(slices.Clone(candidates), func(m *Member) bool { return !m.Steady || !m.CaughtUp || m.CannotLead })
+	next := cmp.Or(c.bestLeader(ready), c.bestLeader(candidates))
 	switch {
 	case next == nil && !self.NeverVote:
 		d.explain("%s, and no voter of that zone responds", why)
 	case next == nil:
+	case next.Standing.Pause > 0:
+		left := kv.FormatDuration(next.Standing.Pause.Truncate(time.Second) + time.Second)
+		d.explain("%s, but the leader has changed recently: %s must wait for another %s", why, label(next), left)
 	case next.CannotLead:
 		d.explain("%s, but %s is not healthy, or has recently given up the leadership because of its disk or network", why, label(next))
 	case !next.Steady || !next.CaughtUp:
@@ -150,7 +154,20 @@ func (c *cluster) moveLeader(d *Decision) *Action {
 	return nil
 }
 
-// Rank orders the voters for a handover without a target, such as that of a leader that stops. The lowest rank
+// bestLeader returns the first of these voters in the ranking of the replica, or nil.
+func (v *View) bestLeader(voters []*Member) *Member {
+	if len(voters) == 0 {
+		return nil
+	}
+	standing := func(m *Member) replica.Standing {
+		s := m.Standing
+		s.Rank = v.Rank(m.ID)
+		return s
+	}
+	return slices.MaxFunc(voters, func(a, b *Member) int { return standing(a).Compare(standing(b)) })
+}
+
+// Rank returns [replica.Standing.Rank], the part of the ranking that depends on the placement. The lowest rank
 // is the best. It prefers the leader zone, and then voters near the leader. It needs only the fields Member and
 // RoundTrip of the members.
 func (v *View) Rank(id kv.MemberID) int {

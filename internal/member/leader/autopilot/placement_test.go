@@ -71,3 +71,16 @@ func TestRank(t *testing.T) {
 		t.Errorf("rank %d in the leader zone, want less than %d", v.Rank(4), v.Rank(2))
 	}
 }
+
+func TestPauseDelaysTheLeaderZone(t *testing.T) {
+	v := parseView(t, 3, "v1@a v2@b v3@b")
+	v.LeaderZone = "b"
+	v.Members[1].Standing.Pause = 39500 * time.Millisecond
+	if a := Decide(v).Action; a == nil || a.Leader != 3 {
+		t.Errorf("action %+v, want a transfer to n3", a)
+	}
+	v.Members[2].Zone = "c"
+	if d := Decide(v); d.Action != nil || !strings.Contains(strings.Join(d.Explanation, "; "), "must wait for another 40s") {
+		t.Errorf("decision %+v, want an explanation of the pause", d)
+	}
+}

@@ -50,6 +50,7 @@ type Member struct {
 	Fault                replica.Fault
 	FailedFor, AbsentFor time.Duration
 	Departure            replica.Departure
+	Standing             replica.Standing
 	// CaughtUp means that the learner has received enough of the log to become a voter.
 	CaughtUp bool
 	// Lag is the number of committed entries that the member has not acknowledged.
@@ -81,7 +82,7 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 		v.ChangePending = v.ChangePending || !ok || len(inRaft) != len(members) // Raft has not applied the change of the list yet
 		member := Member{
 			Member: entry, SilentFor: p.SilentFor, AbsentFor: p.AbsentFor, Fault: p.Fault, FailedFor: p.FailedFor, Departure: p.Departure,
-			Lag: p.Lag, CannotLead: !p.CanLead,
+			Lag: p.Lag, CannotLead: !p.CanLead, Standing: p.Standing,
 		}
 		switch {
 		case !entry.Learner:
