@@ -110,6 +110,18 @@ func (c *conflicts) change(f func()) {
 	}
 }
 
+// forgetExpired deletes the conflicts that have ended. They would otherwise stop this member if it later became the only
+// voter. mu must be held.
+func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
+	maps.DeleteFunc(c.others, func(id uint64, d foreignCluster) bool {
+		if id == d.Cluster {
+			return time.Since(d.seen) > copyExpiry*electionTimeout
+		}
+		return time.Since(d.seen) > conflictExpiry
+	})
+	c.exist.Store(c.recorded || len(c.others) > 0)
+}
+
 // copyAddrs returns the addresses of a process on a copy of this member's data, if it has responded within maxAge.
 func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	c.mu.Lock()
@@ -169,16 +181,16 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	reject = n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if !reject || n.cfg.KeepData {
+		c.forgetExpired(n.cfg.ElectionTimeout)
+	}
 	var others []string
 	selected := n.cfg.KeepData
 	for _, id := range slices.Sorted(maps.Keys(c.others)) {
 		d := c.others[id]
-		what, expiry := fmt.Sprintf("cluster %v", kv.ClusterID(id)), conflictExpiry
+		what := fmt.Sprintf("cluster %v", kv.ClusterID(id))
 		if id == d.Cluster {
-			what, expiry = "a copy of this data directory", copyExpiry*n.cfg.ElectionTimeout
-		}
-		if time.Since(d.seen) > expiry && (!reject || n.cfg.KeepData) {
-			continue
+			what = "a copy of this data directory"
 		}
 		onlyCopy = id == d.Cluster && len(others) == 0
 		others = append(others, fmt.Sprintf("%s (member %q at %s)", what, d.Name, strings.Join(d.OtherAddrs, ", ")))

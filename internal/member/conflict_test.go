@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/discovery"
 	"github.com/concord-kv/concord/internal/cluster/secret"
 	"github.com/concord-kv/concord/kv"
@@ -149,10 +150,8 @@ func TestConflictEndsWithKeepData(t *testing.T) {
 	f.waitPut(1, false)
 }
 
-// A cluster with several voters continues to accept writes, and reports the other cluster.
-func TestConflictWithSeveralVoters(t *testing.T) {
-	need.Long(t)
-	t.Parallel()
+// newConflictWithThreeVoters returns a cluster of the members 0 to 2, whose first member has found the single member 3.
+func newConflictWithThreeVoters(t *testing.T) *discoveryCluster {
 	f := newSeparateStores(t, 4)
 	for i := range 3 {
 		f.removeData(i)
@@ -167,9 +166,75 @@ func TestConflictWithSeveralVoters(t *testing.T) {
 	f.waitPut(3, false)
 	f.waitPut(0, true)
 	deadline := time.Now().Add(time.Minute)
-	for f.conflictCondition(0).Reason == "" && time.Now().Before(deadline) {
+	for f.conflictCondition(0).Reason == "" {
+		if time.Now().After(deadline) {
+			t.Fatal("the conflict was not found")
+		}
 		time.Sleep(10 * time.Millisecond)
 	}
+	return f
+}
+
+// A process on a copy of the data has responded once, and has expired.
+func TestEndedCopyIsForgotten(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 2)
+	f.open(0, 1)
+	n := f.nodes[0]
+	cluster := uint64(n.machine.Cluster())
+	n.conflicts.change(func() {
+		n.conflicts.others[cluster] = foreignCluster{&bootstrap.DuplicateCluster{Cluster: cluster, Other: cluster}, time.Now().Add(-time.Hour)}
+	})
+	if c := f.conflictCondition(0); c.Reason != "" {
+		t.Fatalf("the conflict has not ended: %+v", c)
+	}
+	if err := f.nodes[1].Leave(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.waitMembers(0, hasVoters(1))
+	if err := n.conflictError(); err != nil {
+		t.Errorf("the last voter rejects writes: %v", err)
+	}
+}
+
+// The other cluster is stopped. A month later, two of the three voters leave.
+func TestEndedConflictDoesNotStopLastVoter(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newConflictWithThreeVoters(t)
+	f.close(3)
+	c := &f.nodes[0].conflicts
+	for f.conflictCondition(0).Reason != "" { // a last response of the other cluster can still arrive
+		c.change(func() {
+			for id, d := range c.others {
+				d.seen = d.seen.Add(-30 * 24 * time.Hour)
+				c.others[id] = d
+			}
+		})
+	}
+	for _, i := range []int{2, 1} {
+		if err := f.nodes[i].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		f.close(i)
+	}
+	f.waitMembers(0, hasVoters(1))
+	if err := f.nodes[0].conflictError(); err != nil {
+		t.Fatalf("the last voter rejects writes: %v", err)
+	}
+	f.close(0)
+	f.size = 3
+	f.openMember(0, serveConflict)
+	f.waitPut(0, true)
+}
+
+// A cluster with several voters continues to accept writes, and reports the other cluster.
+func TestConflictWithSeveralVoters(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newConflictWithThreeVoters(t)
+	deadline := time.Now().Add(time.Minute)
 	if c := f.conflictCondition(0); c.Reason == "" || !c.Minor {
 		t.Errorf("condition of a member with two other voters: %+v, want a minor condition with a reason", c)
 	}
