@@ -234,3 +234,31 @@ func TestSlowClusterIsFoundBeforeAnotherForms(t *testing.T) {
 		}
 	})
 }
+
+// The addresses of replaced members would otherwise fill the table, and hide a later duplicate.
+func TestSilentAddressesAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeNetwork{processes: map[string]*Bootstrapper{}}
+		for id, name := range []string{"a", "b"} {
+			settings := Settings{Name: name, Expect: 2, Addrs: []string{name}}
+			b, err := New(Config{Settings: settings, Record: MemberRecord(7, uint64(id+1), name), Client: s, Store: &fakeStore{}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.processes[name] = b
+		}
+		a := s.processes["a"]
+		go a.WatchDuplicates(t.Context())
+		for range 2 {
+			a.AddAddrs("b", "gone")
+			for _, want := range []int{2, 1} {
+				time.Sleep(13 * time.Hour)
+				a.mu.Lock()
+				if len(a.targets) != want || a.targets["b"] == nil {
+					t.Errorf("the targets are %v, want %d, including b", a.targets, want)
+				}
+				a.mu.Unlock()
+			}
+		}
+	})
+}

@@ -61,10 +61,27 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	}
 }
 
-// slowQueryLoop queries the process t about once per minute until ctx ends.
+// forgetAfter is the time after which a member no longer queries a discovered address that does not respond. The addresses
+// of replaced members would otherwise fill the table. Discovery adds the address of a process that returns.
+const forgetAfter = 24 * time.Hour
+
+// slowQueryLoop queries the process t about once per minute, until ctx ends or t is forgotten.
 func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
+	responded := time.Now()
 	for {
 		b.query(ctx, t)
+		b.mu.Lock()
+		if t.err == nil {
+			responded = time.Now()
+		}
+		isGone := t.name == "" && time.Since(responded) > forgetAfter
+		if isGone {
+			delete(b.targets, t.addrs[0])
+		}
+		b.mu.Unlock()
+		if isGone {
+			return
+		}
 		select {
 		case <-ctx.Done():
 			return
