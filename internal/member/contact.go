@@ -9,12 +9,23 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
 // contactMessage is both the request and the response.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
+	// Introduction replaces the content of the card if an operator manages the sender.
+	Introduction *introduction `json:"introduction,omitempty"`
+}
+
+// introduction tells a member the address of the sender, which its outdated member list can lack.
+type introduction struct {
+	Cluster   kv.ClusterID  `json:"cluster,string"`
+	Member    kv.MemberID   `json:"member,string"`
+	PeerAddrs []string      `json:"addrs"`
+	Removed   []kv.MemberID `json:"removed"`
 }
 
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
@@ -59,8 +70,8 @@ func (n *Node) contactHost(cluster kv.ClusterID) contacts.Host {
 			n.addConflict(&bootstrap.DuplicateCluster{Cluster: uint64(cluster), Other: uint64(cluster), Name: name, OtherAddrs: addrs})
 		},
 		Call: func(ctx context.Context, addr string, own *contacts.Card) (*contacts.Card, error) {
-			response := contactMessage{new(contacts.Card)}
-			if err := n.callPeer(ctx, addr, contactMessage{own}, &response); err != nil || response.Card == nil {
+			response := contactMessage{Card: new(contacts.Card)}
+			if err := n.callPeer(ctx, addr, contactMessage{Card: own}, &response); err != nil || response.Card == nil {
 				return nil, errors.Join(errors.New("no card was received"), err)
 			}
 			return response.Card, nil
@@ -69,10 +80,14 @@ func (n *Node) contactHost(cluster kv.ClusterID) contacts.Host {
 }
 
 func (n *Node) serveContact(_ context.Context, r contactMessage) (contactMessage, error) {
+	if r.Introduction != nil {
+		n.acceptIntroduction(r.Introduction)
+		return contactMessage{}, nil
+	}
 	if n.contacts == nil {
 		return contactMessage{}, kv.ErrUnsupported
 	}
-	return contactMessage{n.contacts.Serve(r.Card)}, nil
+	return contactMessage{Card: n.contacts.Serve(r.Card)}, nil
 }
 
 // originalRuns reports whether a process with the ID of this member responds at its previous address. A copy would take
@@ -88,7 +103,7 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	own, _ := n.addresses.Own()
 	return slices.ContainsFunc(members[i].PeerAddrs, func(addr string) bool {
 		var r contactMessage
-		return !slices.Contains(own, addr) && n.callPeer(ctx, addr, contactMessage{new(contacts.Card)}, &r) == nil && r.Card != nil &&
+		return !slices.Contains(own, addr) && n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r) == nil && r.Card != nil &&
 			r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster() &&
 			lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
 	})
@@ -99,9 +114,49 @@ func (n *Node) contactLoop() func(context.Context) error {
 	return func(ctx context.Context) error {
 		if n.contacts != nil {
 			n.contacts.Run(ctx)
+		} else if n.transport != nil {
+			n.introduceRegularly(ctx)
 		}
 		return nil
 	}
+}
+
+// introduceRegularly sends an introduction to each member that accepts connections, but opens none. Such a member
+// cannot respond to this one, so it would never receive the log entry that contains this member's address.
+func (n *Node) introduceRegularly(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-wakeup.After(n.cfg.ElectionTimeout):
+		}
+		for _, p := range n.transport.Peers() {
+			if p.Connected && !p.Inbound {
+				own := &introduction{Cluster: n.machine.Cluster(), Member: n.id, PeerAddrs: n.listedAddrs(n.id), Removed: n.machine.RemovedIDs()}
+				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // repeated
+			}
+		}
+	}
+}
+
+// acceptIntroduction adds the sender as a peer. A sender that lacks one of this member's removals is outdated, or belongs
+// to the cluster from which this member was recovered. Its snapshot would replace the recovered data.
+func (n *Node) acceptIntroduction(from *introduction) {
+	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
+	if from.Cluster != n.machine.Cluster() || slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown) || n.machine.Removed(from.Member) {
+		return
+	}
+	n.transport.SetPeer(uint64(from.Member), slices.Concat(from.PeerAddrs, n.listedAddrs(from.Member))...)
+}
+
+// listedAddrs returns the peer addresses of a member in the local member list, or nil.
+func (n *Node) listedAddrs(id kv.MemberID) []string {
+	for _, m := range n.machine.Members() {
+		if m.ID == id {
+			return m.PeerAddrs
+		}
+	}
+	return nil
 }
 
 // firstContactTimeout limits how long the start of a recovered member waits for the members of older histories.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
@@ -429,4 +430,31 @@ func TestSalvagedMemberIsRecoveredHistory(t *testing.T) {
 func isDiscardable(dir string) bool {
 	saved, _ := memberfile.LoadBranches(vfs.OS(), dir)
 	return saved.Discardable
+}
+
+func TestIntroductionFromOtherHistoryIsIgnored(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	f := newDiscoveryCluster(t, 2, 2)
+	f.open(0, 1)
+	n, removed := f.nodes[0], f.nodes[1].id
+	if err := f.nodes[1].Leave(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.waitMembers(0, hasVoters(1))
+	for _, test := range []struct {
+		name string
+		from introduction
+		want bool
+	}{
+		{"other cluster", introduction{Cluster: n.machine.Cluster() + 1, Member: 1, Removed: []kv.MemberID{removed}}, false},
+		{"lacks a removal", introduction{Cluster: n.machine.Cluster(), Member: 2}, false},
+		{"later member", introduction{Cluster: n.machine.Cluster(), Member: 3, Removed: []kv.MemberID{removed}}, true},
+	} {
+		n.acceptIntroduction(&test.from)
+		isSender := func(p transport.PeerStatus) bool { return p.ID == uint64(test.from.Member) }
+		if got := slices.ContainsFunc(n.transport.Peers(), isSender); got != test.want {
+			t.Errorf("%s: the sender is a peer: %v, want %v", test.name, got, test.want)
+		}
+	}
 }
