@@ -78,6 +78,7 @@ type Core struct {
 
 	forwarded forwardedGroups
 	tenure    tenure
+	appends   map[uint64]sentAppend // by follower
 	// termStart is the index of the first entry of this leader's term, or noIndex.
 	termStart uint64
 }
@@ -208,6 +209,7 @@ func (c *Core) Step(in Input) {
 
 // Take returns the work that has resulted from inputs since the last call of Take.
 func (c *Core) Take() Output {
+	c.readdressSnapshot()
 	c.offerSnapshot()
 	c.observeRaft()
 	c.checkHealth()
@@ -259,7 +261,6 @@ func (c *Core) advance(now int64) {
 	c.checkLeaderless()
 	c.checkForwardedGroups()
 	c.checkRead()
-	c.checkSnapshots()
 	c.checkCampaign()
 	c.checkCommits()
 	c.checkCache()
@@ -328,6 +329,7 @@ func (c *Core) leaderChanged(old State) {
 	}
 	c.failPendingChange(ErrNotLeader)
 	c.forwarded = forwardedGroups{}
+	c.appends = map[uint64]sentAppend{}
 	c.flow.reset()
 	transferred := c.lease.ended
 	c.lease = readLease{}
@@ -418,10 +420,13 @@ func (c *Core) send(m *raftpb.Message) {
 	case raftpb.MsgSnap:
 		c.sendSnapshot(m)
 		return
-	case raftpb.MsgApp, raftpb.MsgAppResp:
-		if m.GetType() == raftpb.MsgApp && c.delayAppend(m) {
+	case raftpb.MsgApp:
+		c.omitRepeatedEntries(m)
+		if c.delayAppend(m) {
 			return
 		}
+		ch = transport.Append
+	case raftpb.MsgAppResp:
 		ch = transport.Append
 	case raftpb.MsgHeartbeat:
 		header = c.heartbeatHeader(m)

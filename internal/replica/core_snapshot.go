@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -25,10 +26,7 @@ type snapshots struct {
 	sending  []outgoingSnapshot
 }
 
-type outgoingSnapshot struct {
-	to, index uint64
-	deadline  int64
-}
+type outgoingSnapshot struct{ to, index uint64 }
 
 // maxReceived is the maximum number of received snapshots that the core remembers.
 const maxReceived = 8
@@ -70,29 +68,45 @@ func (c *Core) snapshotsRemoved(index uint64) {
 	}
 }
 
-// truncateLog removes the log entries that the oldest snapshot on disk includes. It
-// retains entries that a voter or the receiver of a snapshot still needs, up to a total size of CatchUpBytes.
+// catchUpBytes returns [Options.CatchUpBytes]. When a transfer starts, the log after the snapshot can be as large as the
+// snapshot. If the link is faster than the writes, the log grows by less than that again, and while the receiver stores
+// the snapshot. After that, the lag shrinks.
+func (c *Core) catchUpBytes() int64 {
+	o := &c.options
+	return cmp.Or(o.CatchUpBytes, 2*max(o.SnapshotBytes, c.snapshots.lastSize)+o.SnapshotBytes)
+}
+
+// neededEntries returns the first log entry that each responding follower and each receiver of a snapshot needs.
+func (c *Core) neededEntries() (indexes []uint64) {
+	for _, s := range c.snapshots.sending {
+		indexes = append(indexes, s.index+1)
+	}
+	if !c.isLeader() {
+		return indexes
+	}
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		switch {
+		case id == c.id || !c.responds(id) || c.isPaused(id):
+		case pr.State == tracker.StateReplicate:
+			indexes = append(indexes, pr.Match+1)
+		default: // Match is outdated until the follower has acknowledged a snapshot
+			indexes = append(indexes, pr.Next)
+		}
+	})
+	return indexes
+}
+
+// truncateLog removes the log entries that the oldest snapshot on disk includes. It retains the entries that other
+// members need, up to a total size of catchUpBytes, unless the disk is damaged or full.
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
-	limit := c.options.CatchUpBytes
-	if limit == 0 {
-		limit = max(c.options.SnapshotBytes, c.snapshots.lastSize)
-	}
 	damaged := c.health.fault == FaultDamaged
-	retainFrom := func(i uint64) {
-		if i < first && !damaged && c.storage.bytesFrom(i) <= limit {
-			first = i
-		}
-	}
-	for _, s := range c.snapshots.sending {
-		retainFrom(s.index + 1)
-	}
-	if c.isLeader() {
-		c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-			if pr.RecentActive && id != c.id && !pr.IsLearner {
-				retainFrom(max(pr.Match, pr.PendingSnapshot) + 1)
+	if !damaged && c.health.fault != FaultFull {
+		for _, i := range c.neededEntries() {
+			if i >= c.storage.first && c.storage.bytesFrom(i) <= c.catchUpBytes() {
+				first = min(first, i)
 			}
-		})
+		}
 	}
 	if first <= c.storage.first && !damaged || c.writes.installsSnapshot(first) { // a pending write replaces the log
 		return
@@ -116,7 +130,7 @@ func (c *Core) sendSnapshot(m *raftpb.Message) {
 	if s := c.storage.snapshot; s.Index == index {
 		m.Context = binary.AppendUvarint(nil, uint64(s.Size)) // for the progress; raft ignores the context of a snapshot
 	}
-	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index, c.now + int64(c.options.SnapshotTimeout)})
+	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index})
 	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(peerMessage{kind: wireRaft}, m)})
 }
 
@@ -131,15 +145,6 @@ func (c *Core) snapshotSent(to uint64, ok bool) {
 				status = raft.SnapshotFinish
 			}
 			c.node.ReportSnapshot(to, status)
-			return
-		}
-	}
-}
-
-func (c *Core) checkSnapshots() {
-	for _, s := range c.snapshots.sending {
-		if c.now > s.deadline {
-			c.snapshotSent(s.to, false)
 			return
 		}
 	}
@@ -194,6 +199,28 @@ func (c *Core) offerSnapshot() {
 		}
 		_ = c.node.Step(m)
 	}
+}
+
+// readdressSnapshot makes the offered snapshot of an earlier leader a message of the current one. raft would ignore it,
+// and a transfer that takes longer than a term would never succeed. A snapshot contains only committed entries, which
+// every later leader has too.
+func (c *Core) readdressSnapshot() {
+	m := c.snapshots.offered
+	if m == nil {
+		return
+	}
+	s := c.node.BasicStatus()
+	hasNewerLeader := m.GetTerm() < s.GetTerm() && s.Lead != raft.None && s.Lead != c.id
+	if hasNewerLeader {
+		m.From, m.Term = new(s.Lead), new(s.GetTerm())
+	}
+}
+
+// isInstalling reports whether a received snapshot has not reached the state machine yet. That does not count on a
+// paused member, which may need a smaller snapshot to continue.
+func (c *Core) isInstalling() bool {
+	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
+	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
 }
 
 // find returns the received snapshot with the index and term in md.

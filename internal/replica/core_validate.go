@@ -56,6 +56,7 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		c.recordAck(m)
 	case raftpb.MsgAppResp:
 		c.recordAck(m)
+		c.appendAnswered(m)
 		if m.GetTerm() == c.state.Term {
 			c.comparison.ackReceived(c.now, m)
 		}

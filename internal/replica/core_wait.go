@@ -60,7 +60,7 @@ func (c *Core) nextPeriodicTick() int64 {
 // hasShortTimer reports whether a pending timeout requires a tick every TickInterval.
 func (c *Core) hasShortTimer() bool {
 	return c.state.Leader == raft.None && !c.isRemoved() || c.election.campaignAt != 0 || c.conf.transferring || c.replaying() ||
-		len(c.writes.pending) > 0 || len(c.queue.groups) > 0 || c.reads.id != 0 || len(c.snapshots.sending) > 0
+		len(c.writes.pending) > 0 || len(c.queue.groups) > 0 || c.reads.id != 0
 }
 
 // isRemoved reports whether this member has applied the entry that removes it from the cluster. A

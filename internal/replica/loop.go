@@ -104,6 +104,7 @@ func (r *Replica) stepRequests() (stepped bool) {
 // that the read lease has ended.
 func (r *Replica) dispatch(o Output) {
 	r.publishState(o.State)
+	r.snapshots.installing.Store(r.core.isInstalling())
 	for _, m := range o.Messages {
 		if r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload) {
 			continue

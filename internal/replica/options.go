@@ -55,10 +55,8 @@ type Options struct {
 	// snapshot. If the last snapshot is larger, its size applies instead. The default is 64 MiB.
 	SnapshotBytes int64
 	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
-	// followers. The default is the larger of SnapshotBytes and the size of the last snapshot.
+	// followers. The default is twice the larger of SnapshotBytes and the size of the last snapshot, plus SnapshotBytes.
 	CatchUpBytes int64
-	// SnapshotTimeout is the maximum time to send a snapshot. The default is 10 minutes.
-	SnapshotTimeout time.Duration
 }
 
 // withDefaults returns o with default values for zero fields. It returns an error if
@@ -68,7 +66,6 @@ func (o Options) withDefaults() (Options, error) {
 	o.ElectionTimeout = cmp.Or(o.ElectionTimeout, 10*o.HeartbeatInterval)
 	o.TickInterval = cmp.Or(o.TickInterval, o.HeartbeatInterval/5)
 	o.NoLeaderTimeout = cmp.Or(o.NoLeaderTimeout, 5*o.ElectionTimeout)
-	o.SnapshotTimeout = cmp.Or(o.SnapshotTimeout, 10*time.Minute)
 	o.MaxPending = cmp.Or(o.MaxPending, 65_536)
 	o.MaxPendingBytes = cmp.Or(o.MaxPendingBytes, 512<<20)
 	o.MaxCommandBytes = cmp.Or(o.MaxCommandBytes, 64<<20)

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -44,6 +43,8 @@ func snapshotInfo(m SnapshotMeta) (SnapshotInfo, error) {
 }
 
 type snapshotRequests struct {
+	installing atomic.Bool // see Core.isInstalling
+
 	mu      sync.Mutex
 	waiters []*waiter // for the next snapshot
 	err     error     // after close
@@ -197,14 +198,16 @@ func (s stoppableWriter) Write(p []byte) (int, error) {
 	return s.w.Write(p)
 }
 
+// sendSnapshot has no time limit, which some snapshot would exceed. The transport ends a transfer that makes no progress.
 func (r *Replica) sendSnapshot(s SnapshotTransfer) {
-	ctx, cancel := context.WithTimeout(r.running.ctx, r.cfg.Options.SnapshotTimeout)
-	defer cancel()
 	began, err := time.Now(), errors.New("replica: no transport")
 	if r.cfg.Transport != nil {
-		err = r.cfg.Transport.SendStream(ctx, s.To, s.Header, func(w io.Writer) error {
-			buffered := bufio.NewWriterSize(w, 256<<10)
-			return errors.Join(r.cfg.Snapshots.SendTo(s.Index, buffered), buffered.Flush())
+		err = r.cfg.Transport.SendStream(r.running.ctx, s.To, s.Header, func(w io.Writer) error {
+			err := r.cfg.Snapshots.SendTo(s.Index, w)
+			if err != nil {
+				r.replaceLostSnapshot(s.Index)
+			}
+			return err
 		})
 	}
 	if err != nil {
@@ -214,6 +217,16 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 		f(s.To, s.Index, time.Since(began), err)
 	}
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
+}
+
+// replaceLostSnapshot takes a new snapshot if the one at index was the newest, and is damaged. The follower would
+// otherwise wait for the next regular one. The memory of a quarantined member must not replace a file.
+func (r *Replica) replaceLostSnapshot(index uint64) {
+	list := r.cfg.Snapshots.List()
+	isLost := len(list) == 0 || list[0].Index < index
+	if isLost && r.Fault() != FaultQuarantined {
+		r.inbox.put(Input{Kind: InputTakeSnapshot})
+	}
 }
 
 // incomingSnapshot counts the received bytes of a snapshot.
@@ -259,6 +272,9 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 		return errors.New("replica: another snapshot is being received")
 	}
 	defer r.receiving.Store(nil)
+	if r.snapshots.installing.Load() { // a member that cannot install snapshots would fill its disk with them
+		return errors.New("replica: the previous snapshot is still being installed")
+	}
 	r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)
 	r.removeOldSnapshots(r.progress.applied.Load())
 	m, err := r.cfg.Snapshots.Receive(in)

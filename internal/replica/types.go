@@ -72,7 +72,7 @@ type SnapshotStore interface {
 	Create(m SnapshotMeta, write func(io.Writer) error) (SnapshotMeta, error)
 	// Open returns a reader of the state in the snapshot at index. The reader verifies checksums.
 	Open(index uint64) (io.ReadCloser, error)
-	// SendTo writes the snapshot at index in the format that Receive reads.
+	// SendTo writes the snapshot at index in the format that Receive reads. If it finds damage, List omits the snapshot.
 	SendTo(index uint64, w io.Writer) error
 	// Receive stores a snapshot that SendTo wrote on another member. When it returns,
 	// the snapshot is durable and verified.
@@ -92,7 +92,7 @@ type Transport interface {
 	// the queue. The caller must not modify the payload afterwards.
 	Send(to uint64, ch Channel, payload []byte) bool
 	// SendStream sends the data that write produces. It returns after ReceiveStream has
-	// returned on the other member.
+	// returned on the other member, or when the transfer makes no progress.
 	SendStream(ctx context.Context, to uint64, header []byte, write func(io.Writer) error) error
 }
 

@@ -102,7 +102,6 @@ func (s *simulation) replicaOptions() replica.Options {
 		CacheBytes:        l.cacheBytes,
 		MaxEntryBytes:     l.entryBytes,
 		UncheckedRemovals: s.bug().replica.uncheckedRemovals,
-		SnapshotTimeout:   10 * s.settings.election,
 	}
 }
 

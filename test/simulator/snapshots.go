@@ -92,9 +92,14 @@ func (p *process) oldestSnapshot() uint64 {
 func (p *process) sendSnapshot(s replica.SnapshotTransfer) {
 	m, sim := p.member, p.member.sim
 	to := sim.memberByID(s.To)
+	ended := false
 	done := func(ok bool) {
-		p.step(replica.Input{Kind: replica.InputSnapshotSent, Peer: s.To, OK: ok})
+		if !ended {
+			ended = true
+			p.step(replica.Input{Kind: replica.InputSnapshotSent, Peer: s.To, OK: ok})
+		}
 	}
+	p.after(10*sim.settings.election, func() { done(false) }) // the transport's timeout, if the receiver is paused
 	var body bytes.Buffer
 	if err := p.snapshots.SendTo(s.Index, &body); err != nil || to == nil {
 		sim.logf("%s cannot send snapshot %d: %v", m, s.Index, err)

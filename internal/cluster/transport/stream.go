@@ -15,12 +15,14 @@ import (
 
 const (
 	maxStreamFrame = 256 << 10
+	// streamFrame is the size of the frames that are sent. A stream makes progress if one frame passes per StreamTimeout.
+	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
 	// closeTimeout is the timeout in two cases. After a write error, the sender waits this long for
 	// a response. The side that has sent a response waits this long for the other side to read it.
 	closeTimeout = time.Second
-	// maxStreamDelay limits the wait before a stream to a peer that has rejected the previous ones.
+	// maxStreamDelay limits the pause after a failed stream.
 	maxStreamDelay = 30 * time.Second
 )
 
@@ -41,8 +43,9 @@ var errUnread = errors.New("transport: the handler did not read the whole stream
 // StreamTimeout. Writes then also return an error. After all data was sent, only ctx
 // limits how long ReceiveStream may take.
 //
-// Each RemoteError doubles a delay before the next stream to the peer. A peer with a full disk would
-// otherwise receive the same snapshot without a pause. Any other result ends the delay.
+// After a RemoteError or an error of write, SendStream returns only after a pause, which doubles with each such
+// failure in a row. A peer with a full disk would otherwise receive the same snapshot again and again. The pause
+// follows the failure, so that the caller then decides whether the peer still needs a stream.
 func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, write func(io.Writer) error) error {
 	p := (*t.peers.Load())[to]
 	switch {
@@ -55,11 +58,6 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 	defer cancel(nil)
 	defer context.AfterFunc(p.ctx, func() { cancel(ErrClosed) })()
 	delay := time.Duration(p.streamDelay.Swap(0))
-	select {
-	case <-ctx.Done():
-		return contextError(ctx, ctx.Err())
-	case <-time.After(delay):
-	}
 	conn, err := t.dialStream(ctx, p)
 	if err != nil {
 		return contextError(ctx, err)
@@ -74,23 +72,27 @@ func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, wr
 	})
 	out := &streamWriter{conn: newTimeoutConn(conn, t.cfg.StreamTimeout)}
 	err = out.stream(header, write)
-	if out.err == nil && err != nil {
-		conn.Close() // this side has failed
+	failedLocally := out.err == nil && err != nil
+	if failedLocally {
+		conn.Close()
 	} else if err != nil {
 		defer time.AfterFunc(closeTimeout, func() { conn.Close() }).Stop()
 	}
 	reader.Wait()
 	_, rejected := errors.AsType[*RemoteError](responseErr)
-	if rejected {
-		p.streamDelay.Store(int64(backoff.Next(delay, firstRetry, maxStreamDelay)))
-	}
 	if err == nil || rejected {
 		err = responseErr
 	}
 	if err == nil {
 		return nil
 	}
-	return contextError(ctx, err)
+	err = contextError(ctx, err)
+	if rejected || failedLocally {
+		delay = backoff.Next(delay, firstRetry, maxStreamDelay)
+		p.streamDelay.Store(int64(delay))
+		sleep(ctx, delay)
+	}
+	return err
 }
 
 // dialStream opens a connection for a stream to a peer, at the first of its addresses that works.
@@ -118,7 +120,7 @@ func (w *streamWriter) stream(header []byte, write func(io.Writer) error) error 
 	if err := w.frame(kindHeader, header); err != nil {
 		return err
 	}
-	buf := bufio.NewWriterSize(w, maxStreamFrame)
+	buf := bufio.NewWriterSize(w, streamFrame)
 	if err := write(buf); err != nil {
 		return err
 	}
@@ -128,10 +130,10 @@ func (w *streamWriter) stream(header []byte, write func(io.Writer) error) error 
 	return w.frame(kindEnd, nil)
 }
 
-// Write sends b in frames of at most maxStreamFrame bytes.
+// Write sends b in frames of at most streamFrame bytes.
 func (w *streamWriter) Write(b []byte) (n int, err error) {
 	for len(b) > n {
-		piece := b[n:min(len(b), n+maxStreamFrame)]
+		piece := b[n:min(len(b), n+streamFrame)]
 		if err := w.frame(kindData, piece); err != nil {
 			return n, err
 		}

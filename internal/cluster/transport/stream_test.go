@@ -316,7 +316,13 @@ func TestRejectedStreamsAreDelayed(t *testing.T) {
 		})
 		send := func(header string) time.Duration {
 			began := time.Now()
-			if err := a.SendStream(t.Context(), 2, []byte(header), func(io.Writer) error { return nil }); (err == nil) != (header == "small") {
+			err := a.SendStream(t.Context(), 2, []byte(header), func(io.Writer) error {
+				if header == "unreadable" {
+					return errors.New("damaged file")
+				}
+				return nil
+			})
+			if (err == nil) != (header == "small") {
 				t.Fatalf("%s stream: %v", header, err)
 			}
 			return time.Since(began)
@@ -324,10 +330,14 @@ func TestRejectedStreamsAreDelayed(t *testing.T) {
 		for range 12 {
 			send("large")
 		}
-		for _, want := range []time.Duration{30 * time.Second, 0} {
-			if got := send("small"); got != want {
-				t.Errorf("the stream took %v, want %v", got, want)
+		check := func(header string, want time.Duration) {
+			if got := send(header); got != want {
+				t.Errorf("the %s stream took %v, want %v", header, got, want)
 			}
 		}
+		check("large", maxStreamDelay)
+		check("small", 0)
+		check("large", firstRetry)
+		check("unreadable", 2*firstRetry)
 	})
 }

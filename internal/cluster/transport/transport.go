@@ -106,8 +106,9 @@ type Config struct {
 	// MiB.
 	MaxCall int
 	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue
-	// per peer and channel); default 64 MiB. The limit for Control is a sixteenth of QueueBytes. An
-	// empty queue accepts one message of any allowed size.
+	// per peer and channel). The limit for Control is a sixteenth of QueueBytes. An empty queue accepts
+	// one message of any allowed size. The default is MaxMessage plus 48 MiB, so that the largest message
+	// fits behind Raft's entries in flight. After a dropped message, Raft would send them all again.
 	QueueBytes int
 	// MaxPeers is the maximum number of members with inbound connections; default 128. Members that
 	// SetPeer has added are always accepted.
@@ -145,7 +146,7 @@ func (c Config) withDefaults() Config {
 	}
 	size(&c.MaxMessage, 72<<20)
 	size(&c.MaxCall, 1<<20)
-	size(&c.QueueBytes, 64<<20)
+	size(&c.QueueBytes, c.MaxMessage+48<<20)
 	size(&c.MaxPeers, 128)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

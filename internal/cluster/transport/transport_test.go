@@ -153,6 +153,18 @@ func TestQueueLimit(t *testing.T) {
 	}
 }
 
+// After a dropped message, Raft would send its 16 MiB of entries in flight again.
+func TestLargestMessageFitsBehindEntriesInFlight(t *testing.T) {
+	cfg := Config{}.withDefaults()
+	q := newSendQueue(cfg.queueBytes(Append), nil)
+	payload := make([]byte, cfg.MaxMessage)
+	for _, size := range []int{16 << 20, cfg.MaxMessage, 100} {
+		if !q.put(kindMessage, payload[:size]) {
+			t.Errorf("a message of %d bytes was dropped", size)
+		}
+	}
+}
+
 func TestPeerDownIsReportedOnce(t *testing.T) {
 	patient := func(c *Config, _ *testHandler) { c.PeerTimeout = time.Hour } // no loss by timeout
 	a, b := pair(t, tcpNetwork{}, patient)

@@ -148,8 +148,9 @@ func TestFlippedBitIsDetected(t *testing.T) {
 			if err == nil || !bytes.HasPrefix(want, got) {
 				t.Fatalf("byte %d bit %d: Read returned %d bytes and error %v", off, bit, len(got), err)
 			}
-			if err := s.SendTo(70, io.Discard); !errors.As(err, &c) || c.File != path {
-				t.Fatalf("byte %d bit %d: SendTo returned %v, want a CorruptError", off, bit, err)
+			sender := mustOpen(t, fs, "snap", 0)
+			if err := sender.SendTo(70, io.Discard); !errors.As(err, &c) || c.File != path || len(sender.List()) != 0 {
+				t.Fatalf("byte %d bit %d: SendTo returned %v, want a CorruptError; List returned %v, want none", off, bit, err, sender.List())
 			}
 			fresh := mustOpen(t, fs, "snap", 0)
 			_ = fresh.Retain(2)

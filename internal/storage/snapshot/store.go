@@ -318,14 +318,21 @@ func (s *Store) Open(index uint64) (*Reader, error) {
 }
 
 // SendTo writes the snapshot file to w and verifies it at the same time. If the file is
-// damaged, it stops at the damage and returns a *CorruptError.
+// damaged, it stops at the damage and returns a *CorruptError, and List no longer returns the snapshot.
 func (s *Store) SendTo(index uint64, w io.Writer) error {
 	r, err := s.Open(index)
-	if err != nil {
-		return err
+	if err == nil {
+		_, err = r.verify(w)
+		err = errors.Join(err, r.Close())
 	}
-	_, err = r.verify(w)
-	return errors.Join(err, r.Close())
+	if _, damaged := errors.AsType[*CorruptError](err); damaged || isUnreadable(err) {
+		_, _ = s.Check(s.dir, index, io.Discard) // records the damage if another read confirms it
+	}
+	return err
+}
+
+func isUnreadable(err error) bool {
+	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EIO)
 }
 
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
@@ -344,7 +351,7 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 		// Faulty memory can cause a checksum error. A repair would then replace an intact file with that memory.
 		m, err = s.readFromDisk(path, w)
 	}
-	if w != nil && (errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EIO)) {
+	if w != nil && isUnreadable(err) {
 		err = &CorruptError{File: known.path, Reason: err.Error()}
 	}
 	s.mu.Lock()
