@@ -568,7 +568,7 @@ func TestRecoverClearsMismatchAlarms(t *testing.T) {
 	dir := newDirOfRemovedMember(t)
 	n := startMember(t, dir)
 	noSpace := kv.Alarm{Member: 7, Type: kv.AlarmNoSpace}
-	for _, alarm := range []kv.Alarm{{Member: 7, Type: kv.AlarmDataMismatch}, noSpace} {
+	for _, alarm := range []kv.Alarm{{Member: 7, Type: kv.AlarmDataMismatch}, {Type: kv.AlarmCorrupt}, noSpace} {
 		n.propose(t, machine.EncodeAlarm(nil, alarm, true))
 	}
 	n.stop()

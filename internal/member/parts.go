@@ -118,7 +118,7 @@ func (n *Node) newRulesHost() *rules.Host {
 func (n *Node) newBackupHost() *backups.Host {
 	return &backups.Host{
 		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
-		Authorize: n.CheckRight, Barrier: n.barrier, MapError: mapError, Overview: n.Overview,
+		Authorize: n.CheckRight, Barrier: n.dataBarrier, MapError: mapError, Overview: n.Overview,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) error {
 			_, err := n.proposeHeader(ctx, nil, encode)
 			return err
@@ -131,7 +131,7 @@ func (n *Node) newBackupHost() *backups.Host {
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,
-		Barrier: n.barrier, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
+		Barrier: n.dataBarrier, Caller: n.Caller, Authorize: n.Authorize, PeerAddrs: n.peerAddrs, CallAddr: n.callPeer,
 		RaiseLevel:  func(ctx context.Context, level uint32) error { return n.levelAdmin().RaiseLevel(ctx, level) },
 		Quarantined: n.service.quarantined.Load,
 		CaughtUp:    func() bool { return n.timeline.caughtUp.Load() },

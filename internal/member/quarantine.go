@@ -207,6 +207,21 @@ func (n *Node) hasMismatchAlarm() bool {
 
 func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
 
+// isDisputed reports whether the voters have different data, and no majority has decided whose data is wrong.
+func (n *Node) isDisputed() bool {
+	alarms := n.machine.Alarms()
+	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
+	return slices.Contains(alarms, consistency.NoMajorityAlarm()) && !slices.ContainsFunc(alarms, isMismatch)
+}
+
+// checkUndisputed is for requests that return data. Those with which an operator examines the cluster must continue.
+func (n *Node) checkUndisputed() error {
+	if n.isDisputed() {
+		return kv.WithNextStep(kv.ErrCorrupt, "no majority of the voters has the same data; start the voters that are down")
+	}
+	return nil
+}
+
 var errDisputedData = errors.New("the data of this member may be wrong, so it copies it to no other member; " +
 	"start the voters that are down")
 
@@ -218,7 +233,7 @@ type undisputedWriter struct {
 }
 
 func (w undisputedWriter) Write(p []byte) (int, error) {
-	if w.node.differs() || slices.Contains(w.node.machine.Alarms(), consistency.NoMajorityAlarm()) {
+	if w.node.differs() || w.node.isDisputed() {
 		return 0, errDisputedData
 	}
 	return w.to.Write(p)

@@ -43,17 +43,27 @@ func TestWrongDataIsNotCopied(t *testing.T) {
 				}
 				return nil
 			})
-
-			c.start(healthy)
-			c.makeLeader(healthy)
-			c.waitFor(func() error {
-				if isQuarantined && slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) {
-					return errors.New("the healthy members have not formed a majority")
-				}
-				return nil
-			})
 		})
 	}
+}
+
+// A majority has already decided against the faulty member, so the data of the leader is not in dispute.
+func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	const healthy, behind, faulty = 0, 1, 2
+	c := openFaulty(t, 3, map[int]string{faulty: "lost"})
+	c.makeLeader(healthy)
+	n := c.nodes[healthy]
+	mustPut(t, n, "lost")
+	poll.Until(t, "the alarm is applied", c.nodes[faulty].hasMismatchAlarm)
+	c.kill(behind)
+	poll.Until(t, "the cluster rejects writes", func() bool { return slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) })
+	c.truncateLog(healthy, healthy)
+	c.truncateLog(faulty, healthy)
+	c.start(behind)
+	poll.Until(t, "the cluster accepts writes", func() bool { return !slices.Contains(n.Alarms(), consistency.NoMajorityAlarm()) })
+	checkValue(t, c.nodes[behind], "lost", "value")
 }
 
 // truncateLog writes through the member writer until the log of member i has lost all its current entries.

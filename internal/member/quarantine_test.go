@@ -223,7 +223,7 @@ func TestLeaderWithDifferentData(t *testing.T) {
 	mustPut(t, c.nodes[2], "and on")
 }
 
-// TestNoMajorityWithEqualData checks that a cluster rejects writes if no majority of its members has the same state.
+// TestNoMajorityWithEqualData checks that a cluster rejects requests for data if no majority of its members has the same state.
 func TestNoMajorityWithEqualData(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -239,6 +239,19 @@ func TestNoMajorityWithEqualData(t *testing.T) {
 	})
 	if diff := cmp.Diff([]kv.Alarm{{Type: kv.AlarmCorrupt}}, c.nodes[0].Alarms()); diff != "" {
 		t.Errorf("alarms (-want +got):\n%s", diff)
+	}
+	for _, n := range c.nodes { // neither knows whose data is wrong
+		_, err := n.Get(t.Context(), "lost", kv.Strong)
+		checkErr(t, "strong read", err, kv.ErrCorrupt)
+		_, err = n.Range(t.Context(), kv.Range{Key: []byte("lost"), Level: kv.Eventual})
+		checkErr(t, "eventual read", err, kv.ErrCorrupt)
+		for _, err := range n.Watch(t.Context(), kv.WatchRequest{Key: []byte("lost"), Start: 1}) {
+			checkErr(t, "watch", err, kv.ErrCorrupt)
+			break
+		}
+		checkErr(t, "backup", n.Backup(t.Context(), io.Discard), kv.ErrCorrupt)
+		_, err = n.Members(t.Context())
+		checkErr(t, "members", err, nil)
 	}
 }
 

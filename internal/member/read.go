@@ -31,6 +31,14 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	return cmp.Or(mapError(err), n.checkServing()) // the quarantine may have begun during the wait
 }
 
+// dataBarrier is the barrier of a request that returns keys, leases, history or a backup.
+func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
+	if err := n.barrier(ctx, level); err != nil {
+		return err
+	}
+	return n.checkUndisputed()
+}
+
 func (n *Node) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	c := n.events.Begin(ctx, new(events.Call), observe.OpRange)
 	res, err := n.readRange(ctx, &r)
@@ -46,7 +54,7 @@ func (n *Node) readRange(ctx context.Context, r *kv.Range) (kv.RangeResult, erro
 	if err := n.cfg.Limits.CheckRange(r); err != nil {
 		return kv.RangeResult{}, err
 	}
-	if err := n.barrier(ctx, r.Level); err != nil {
+	if err := n.dataBarrier(ctx, r.Level); err != nil {
 		return kv.RangeResult{}, err
 	}
 	view := n.machine.ViewAs(n.Caller(ctx))
@@ -76,7 +84,7 @@ func (n *Node) get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyV
 	if err := n.cfg.Limits.CheckRange(&kv.Range{Key: []byte(key), Level: level}); err != nil {
 		return kv.KeyValue{}, err
 	}
-	if err := n.barrier(ctx, level); err != nil {
+	if err := n.dataBarrier(ctx, level); err != nil {
 		return kv.KeyValue{}, err
 	}
 	found, ok := n.machine.Get([]byte(key))
@@ -88,7 +96,7 @@ func (n *Node) get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyV
 
 // readTxn executes a read-only transaction.
 func (n *Node) readTxn(ctx context.Context, t *kv.Txn) (kv.TxnResult, error) {
-	if err := n.barrier(ctx, txnLevel(t)); err != nil {
+	if err := n.dataBarrier(ctx, txnLevel(t)); err != nil {
 		return kv.TxnResult{}, err
 	}
 	view := n.machine.ViewAs(n.Caller(ctx))
@@ -119,7 +127,7 @@ func txnLevel(t *kv.Txn) kv.ReadLevel {
 // linearizableView returns a view of the state that contains all acknowledged writes. The caller must
 // close the view.
 func (n *Node) linearizableView(ctx context.Context) (machine.View, error) {
-	if err := n.barrier(ctx, kv.Strong); err != nil {
+	if err := n.dataBarrier(ctx, kv.Strong); err != nil {
 		return machine.View{}, err
 	}
 	return n.machine.ViewAs(n.Caller(ctx)), nil

@@ -85,6 +85,9 @@ func (n *Node) admitWatch(ctx context.Context, r *kv.WatchRequest) (*kv.Caller, 
 			return nil, err
 		}
 	}
+	if err := n.checkUndisputed(); err != nil {
+		return nil, err
+	}
 	caller := n.Caller(ctx)
 	view := n.machine.ViewAs(caller)
 	defer view.Close()

@@ -130,10 +130,12 @@ func hasPut(t *kv.Txn) bool {
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
 // ClearMismatchAlarms clears the alarms about members with different data. A recovery needs it: the operator has chosen this
-// data, and no comparison with other members could end the quarantine of the only one.
+// data, and no comparison with other members could end these alarms for the only one.
 func (m *Machine) ClearMismatchAlarms() {
 	c := *m.config.Load()
-	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
+	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool {
+		return a.Type == kv.AlarmDataMismatch || a == kv.Alarm{Type: kv.AlarmCorrupt}
+	})
 	m.setConfig(&c)
 }
 

@@ -94,12 +94,12 @@ func TestAlarms(t *testing.T) {
 		compareCases(t, p, []errorCase{
 			alarm("clear another type", clear, 4, space), alarm("clear of all members", clear, 0, space), alarm("clear", clear, 9, space),
 			alarm("clear again", clear, 9, space), caseOf("put without alarms", nil, &pb.PutRequest{Key: []byte("a")}),
-			alarm("raise for no member", raise, 0, corrupt),
+			alarm("raise the other type", raise, 9, corrupt),
 		})
 		compareCases(t, p, alarmCases(rpctypes.ErrGRPCCorrupt, nil))
 		compareCases(t, p, []errorCase{
 			alarm("both", raise, 1, space), statusCall,
-			alarm("clear of the first", clear, 0, corrupt), caseOf("put with the second", rpctypes.ErrGRPCNoSpace, &pb.PutRequest{Key: []byte("a")}),
+			alarm("clear of the first", clear, 9, corrupt), caseOf("put with the second", rpctypes.ErrGRPCNoSpace, &pb.PutRequest{Key: []byte("a")}),
 			alarm("clear of the second", clear, 1, space), caseOf("put without alarms", nil, &pb.PutRequest{Key: []byte("a")}), statusCall,
 		})
 	}
