@@ -87,3 +87,6 @@ bench-config: build ## measure event streams, apply, load, levels, the CPU time 
 bench-leases: NETWORK = -rounds 5
 bench-leases: build ## measure puts with 100,000 leases that clients renew; with -members 3, also kill the leader
 	go -C test/bench run ./network -concord "$(CURDIR)/bin/concord" -ops leases -clients 100 $(NETWORK)
+
+bench-catchup: build ## let a follower with a backlog of 1 GB catch up at 100 Mbit/s under load; needs root, iproute2 and 15 GB of disk
+	go -C test/programs run ./catchup -binary "$(CURDIR)/bin/concord"
