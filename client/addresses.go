@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/concord-kv/concord/internal/sys/dialhook"
 )
 
 // This file maintains the list of endpoints. Each address of a host name is an endpoint.
@@ -160,8 +162,9 @@ func (e *endpoint) unresolved() bool { return e.name != nil && e.ip.Load() == ni
 
 // dialTarget opens a connection to the address of e.
 func (e *endpoint) dialTarget(ctx context.Context, timeout time.Duration) (net.Conn, error) {
-	d, target := net.Dialer{Timeout: timeout}, e.target
+	target := e.target
 	if path, ok := strings.CutPrefix(target, "unix://"); ok {
+		d := net.Dialer{Timeout: timeout}
 		return d.DialContext(ctx, "unix", path)
 	}
 	if e.name != nil {
@@ -173,7 +176,7 @@ func (e *endpoint) dialTarget(ctx context.Context, timeout time.Duration) (net.C
 	if e.obsolete.Load() { // another cluster can have taken the address
 		return nil, &net.OpError{Op: "dial", Err: errOtherMember}
 	}
-	return d.DialContext(ctx, "tcp", target)
+	return dialhook.DialTCP(ctx, target, timeout)
 }
 
 // label names e in errors.

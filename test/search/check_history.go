@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,9 +21,13 @@ type history struct {
 
 	mu sync.Mutex
 	// seen contains the changes that results outside of operations prove.
-	seen     []change
-	watches  []watchRecord
-	expiries []expiry
+	seen       []change
+	watches    []watchRecord
+	keyWatches []keyWatch
+	expiries   []expiry
+	tokens     []tokenUse
+	// rejected contains the final errors of writes, by their values.
+	rejected map[string]error
 }
 
 // change is the new state of a key at a revision.
@@ -30,6 +35,13 @@ type change struct {
 	revision   kv.Revision
 	key, value string
 	deleted    bool
+}
+
+func (c change) String() string {
+	if c.deleted {
+		return fmt.Sprintf("%.40s deleted at %d", c.key, c.revision)
+	}
+	return fmt.Sprintf("%.40s=%.20q at %d", c.key, c.value, c.revision)
 }
 
 func changeOf(k kv.KeyValue) change {
@@ -43,6 +55,15 @@ type watchRecord struct {
 	batches []watchBatch
 	// compacted is the revision in the error with which a compaction has ended the watch, or 0.
 	compacted kv.Revision
+}
+
+// keyWatch is what a watch of one key has delivered. Its first batch tells where it starts.
+type keyWatch struct {
+	watchRecord
+	key string
+	// memberSawAll is true if one member has served the watch, and has applied each entry since its start. After a snapshot
+	// or a change of the member, nobody can know whether the compacted revisions contained an event.
+	memberSawAll bool
 }
 
 type watchBatch struct {
@@ -61,7 +82,7 @@ type expiry struct {
 // newHistory numbers the calls and the returns, because many of them happen at the same virtual time.
 func newHistory() *history {
 	var clock atomic.Int64
-	return &history{operations: lincheck.NewHistory(func() int64 { return clock.Add(1) })}
+	return &history{operations: lincheck.NewHistory(func() int64 { return clock.Add(1) }), rejected: map[string]error{}}
 }
 
 func (h *history) update(add func()) {
@@ -70,14 +91,77 @@ func (h *history) update(add func()) {
 	add()
 }
 
+func (h *history) reject(t kv.Txn, err error) {
+	for _, op := range t.Success {
+		if value := string(op.Value); strings.HasPrefix(value, valuePrefix) {
+			h.update(func() { h.rejected[value] = err })
+		}
+	}
+}
+
 // check must run outside the bubble, because the check for linearizability needs a limit in real time. A lost write is
 // not linearizable, because the clients read all keys after each round.
 func (h *history) check() error {
 	changes, err := checkWatches(h.watches)
-	if err == nil {
-		err = checkDelivered(changes, slices.Concat(h.seen, provenChanges(h.operations.Operations())))
+	proven := slices.Concat(h.seen, provenChanges(h.operations.Operations()))
+	errs := []error{
+		err, checkDelivered(changes, proven), checkExpiries(h.expiries),
+		checkRejected(h.rejected, slices.Concat(proven, slices.Concat(slices.Collect(maps.Values(changes))...))),
+		h.operations.Check(lincheck.Options{Timeout: 5 * time.Minute}),
 	}
-	return errors.Join(err, checkExpiries(h.expiries), h.operations.Check(lincheck.Options{Timeout: 5 * time.Minute}))
+	for _, w := range h.keyWatches {
+		if err := w.check(changes); err != nil {
+			errs = append(errs, fmt.Errorf("the watch of %s on %s %w", w.key, w.member, err))
+		}
+	}
+	for _, use := range h.tokens {
+		errs = append(errs, use.check())
+	}
+	return errors.Join(errs...)
+}
+
+// checkRejected checks that a final error means no effect.
+func checkRejected(rejected map[string]error, changes []change) error {
+	for _, c := range changes {
+		if err := rejected[c.value]; err != nil {
+			return fmt.Errorf("a write of %.40s has taken effect at revision %d despite its final error: %w", c.key, c.revision, err)
+		}
+	}
+	return nil
+}
+
+// check compares w with the changes that the watches of all keys have delivered.
+func (w keyWatch) check(all map[kv.Revision][]change) error {
+	if len(w.batches) == 0 {
+		return nil
+	}
+	changesKey := func(c change) bool { return c.key == w.key }
+	last := w.batches[0].revision
+	for _, batch := range w.batches[1:] {
+		if batch.revision < last || batch.revision == last && len(batch.changes) > 0 {
+			return fmt.Errorf("has delivered revision %d after %d", batch.revision, last)
+		}
+		for revision := last + 1; revision <= batch.revision; revision++ {
+			i := slices.IndexFunc(all[revision], changesKey)
+			if i >= 0 && !slices.Contains(batch.changes, all[revision][i]) {
+				return fmt.Errorf("has omitted the change at revision %d", revision)
+			}
+		}
+		if err := checkDelivered(all, batch.changes); err != nil {
+			return err
+		}
+		last = batch.revision
+	}
+	if w.compacted == 0 {
+		return nil
+	}
+	for revision := last + 1; revision <= w.compacted; revision++ {
+		changes, known := all[revision]
+		if !w.memberSawAll || !known || slices.ContainsFunc(changes, changesKey) {
+			return nil
+		}
+	}
+	return fmt.Errorf("has missed no event after revision %d, but was ended by the compaction at %d", last, w.compacted)
 }
 
 // checkWatches checks that each watch has delivered each revision once, in order, and with the same changes as the other
@@ -168,10 +252,20 @@ func (h *history) writeTo(w io.Writer) {
 	for _, e := range h.expiries {
 		fmt.Fprintf(w, "expiry of %s: TTL %v, age %v\n", e.key, e.ttl, e.age)
 	}
+	for _, value := range slices.Sorted(maps.Keys(h.rejected)) {
+		fmt.Fprintf(w, "rejected %.20s: %v\n", value, h.rejected[value])
+	}
 	for _, watch := range h.watches {
-		fmt.Fprintf(w, "watch on %s from revision %d, compacted at %d\n", watch.member, watch.start, watch.compacted)
-		for _, batch := range watch.batches {
-			fmt.Fprintf(w, "  %+v\n", batch)
-		}
+		watch.writeTo(w, "all keys")
+	}
+	for _, watch := range h.keyWatches {
+		watch.writeTo(w, watch.key)
+	}
+}
+
+func (w watchRecord) writeTo(out io.Writer, keys string) {
+	fmt.Fprintf(out, "watch of %s on %s from revision %d, compacted at %d\n", keys, w.member, w.start, w.compacted)
+	for _, batch := range w.batches {
+		fmt.Fprintf(out, "  %d %v\n", batch.revision, batch.changes)
 	}
 }

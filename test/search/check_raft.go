@@ -149,6 +149,7 @@ func (o observedMachine) ApplyMembers(at replica.Position, change []byte) any {
 }
 
 func (o observedMachine) Restore(r io.Reader) error {
+	o.process.restores.Add(1)
 	err := o.Machine.Restore(r)
 	index, _ := o.Hash()
 	o.process.applied.Store(index)

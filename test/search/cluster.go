@@ -24,19 +24,26 @@ type cluster struct {
 	log    *slog.Logger
 	report *report
 	raft   *raftChecker
+	locks  *lockChecker
+
+	// rootToken is empty without authentication. It is set while no client runs.
+	rootToken string
 
 	supervisors sync.WaitGroup
 
 	mu       sync.Mutex
 	machines []*machine // including the retired ones
-	routes   map[[2]*machine]routeFaults
+
+	routesMu sync.Mutex
+	routes   map[route]routeFaults
 }
 
 // machine is a computer with a disk, on which a supervisor runs one member.
 type machine struct {
 	// Set by addMachine, then read only.
-	name, addr string
-	disk       *vfs.Mem
+	number                 int
+	name, addr, clientAddr string
+	disk                   *vfs.Mem
 
 	mu sync.Mutex
 	machineState
@@ -70,7 +77,7 @@ type machineState struct {
 func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
 	return &cluster{
 		settings: s.settings, seed: s.seed, start: time.Now(), net: memnet.New(), log: log, report: r, raft: newRaftChecker(r),
-		routes: map[[2]*machine]routeFaults{},
+		locks: newLockChecker(r), routes: map[route]routeFaults{},
 	}
 }
 
@@ -78,11 +85,15 @@ func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
 func (c *cluster) addMachine() *machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	name := fmt.Sprintf("n%d", len(c.machines)+1)
-	m := &machine{name: name, addr: name + ":2380", disk: &vfs.Mem{CanExchange: c.canExchange}}
+	number := len(c.machines) + 1
+	name := fmt.Sprintf("n%d", number)
+	m := &machine{number: number, name: name, addr: name + ":2380", clientAddr: name + ":2379", disk: &vfs.Mem{CanExchange: c.canExchange}}
 	for _, other := range c.machines {
-		c.updateRoute(m, other)
-		c.updateRoute(other, m)
+		c.addRouteFaults(route{m.addr, other.addr}, routeFaults{})
+		c.addRouteFaults(route{other.addr, m.addr}, routeFaults{})
+	}
+	for host := range clientHosts {
+		c.addRouteFaults(route{clientHost(host), m.clientAddr}, routeFaults{})
 	}
 	c.machines = append(c.machines, m)
 	return m
@@ -93,6 +104,25 @@ func (c *cluster) planned() []*machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
+}
+
+// expectedNumbers returns the numbers of the planned machines, and of those that can join in a round.
+func (c *cluster) expectedNumbers(r round) (numbers []int) {
+	for _, m := range c.planned() {
+		numbers = append(numbers, m.number)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next := len(c.machines) + 1
+	for _, s := range r.steps {
+		for _, f := range s.faults {
+			if f.name == "join" {
+				numbers = append(numbers, next)
+				next++
+			}
+		}
+	}
+	return numbers
 }
 
 func (m *machine) state() machineState {
@@ -146,6 +176,7 @@ func (c *cluster) shutDown() {
 		c.retire(m)
 	}
 	c.supervisors.Wait()
+	time.Sleep(time.Minute) // package coord gives up its leases in the background
 }
 
 func (c *cluster) retire(m *machine) {

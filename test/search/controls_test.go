@@ -1,6 +1,7 @@
 package search
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
@@ -166,6 +168,63 @@ func TestHistoryControls(t *testing.T) {
 		}
 		wantFinding(t, h.check(), want)
 	}
+}
+
+func TestRejectedWriteControl(t *testing.T) {
+	h := newHistory()
+	h.reject(kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Value: []byte(valuePrefix)}}}, kv.ErrKeyNotFound)
+	h.seen = []change{{revision: 2, key: "k", value: valuePrefix}}
+	wantFinding(t, h.check(), "despite its final error")
+}
+
+func TestKeyWatchControls(t *testing.T) {
+	all := map[kv.Revision][]change{2: {{revision: 2, key: "k"}}, 3: {{revision: 3, key: "other"}}, 4: {{revision: 4, key: "other"}}}
+	for want, record := range map[string]watchRecord{
+		"omitted the change at revision 2": {batches: []watchBatch{{revision: 1}, {revision: 3}}},
+		"revision 2 after 3":               {batches: []watchBatch{{revision: 3}, {revision: 2}}},
+		"the watches have delivered":       {batches: []watchBatch{{revision: 2}, {revision: 3, changes: []change{{revision: 3, key: "k"}}}}},
+		"has missed no event":              {batches: []watchBatch{{revision: 2}}, compacted: 4},
+	} {
+		wantFinding(t, keyWatch{watchRecord: record, key: "k", memberSawAll: true}.check(all), want)
+	}
+}
+
+func TestLockControls(t *testing.T) {
+	for want, events := range map[string]func(*lockChecker) error{
+		"has two holders": func(l *lockChecker) error {
+			l.acquired("lock", holder{ctx: t.Context(), token: 2})
+			l.acquired("lock", holder{ctx: t.Context(), token: 3})
+			return l.report.err()
+		},
+		"has gone from 3 to 2": func(l *lockChecker) error {
+			l.acquired("lock", holder{ctx: t.Context(), token: 3, lease: 1})
+			l.revoked[1] = true
+			l.acquired("lock", holder{ctx: t.Context(), token: 2})
+			return l.report.err()
+		},
+		"job1 has not finished": func(l *lockChecker) error {
+			l.added = []string{"job1"}
+			return l.checkFinished()
+		},
+	} {
+		wantFinding(t, events(newLockChecker(newReport(slog.New(slog.DiscardHandler)))), want)
+	}
+}
+
+// Without authentication, a revocation has no effect.
+func TestWorkingRevokedTokenIsFound(t *testing.T) {
+	disable := &fault{name: "control", begin: func(a *action) {
+		a.command("control", a.target, func(ctx context.Context, n *member.Node) error {
+			_, err := n.Capabilities().Auth.DisableAuth(ctx)
+			return err
+		})
+		a.undo(func() {})
+	}}
+	r := run(t, scenario{
+		settings: settings{founders: 1, level: 4, latency: time.Millisecond, servers: true, auth: true},
+		rounds:   []round{{pause: time.Second, steps: []step{{faults: []plannedFault{{fault: disable, lasts: 10 * time.Second}}}}}},
+	}, t.TempDir())
+	wantFinding(t, r.err(), "a revoked token still works: {read:true wrote:true watched:true}")
 }
 
 func TestPairControls(t *testing.T) {

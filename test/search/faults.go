@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/concord-kv/concord/internal/cluster/memnet"
 )
 
 // fault is something that goes wrong, or an action of the operator.
@@ -56,6 +54,7 @@ var allFaults = []*fault{
 	{name: "cut-link", class: passing, begin: cutLink},
 	{name: "one-way-links", class: passing, begin: cutOneWay},
 	{name: "slow-links", class: passing, begin: slowLinks},
+	{name: "client-links", class: passing, begin: disturbClients},
 	{name: "slow-disk", class: passing, begin: slowDisk},
 	{name: "full-disk", class: passing, begin: fillDisk},
 
@@ -63,6 +62,7 @@ var allFaults = []*fault{
 	{name: "move-leader", class: harmless, begin: moveLeader},
 	{name: "compaction", class: harmless, begin: compact},
 	{name: "raise-level", class: harmless, begin: raiseLevel},
+	{name: "revoke-lease", class: harmless, begin: revokeLease},
 	{name: "leave", class: shrinking, begin: leave},
 	{name: "remove", class: shrinking, begin: remove},
 
@@ -204,75 +204,6 @@ func blackout(a *action) {
 func stop(a *action) {
 	a.undo(a.target.hold())
 	a.target.terminate()
-}
-
-// routeFaults is the sum of the faults on a route.
-type routeFaults struct {
-	cuts  int
-	delay time.Duration
-}
-
-// updateRoute needs c.mu.
-func (c *cluster) updateRoute(from, to *machine) {
-	f := c.routes[[2]*machine{from, to}]
-	c.net.SetRoute(from.addr, to.addr, memnet.Route{Cut: f.cuts > 0, Delay: c.latency + f.delay})
-}
-
-func (c *cluster) addRouteFaults(from, to *machine, f routeFaults) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	key := [2]*machine{from, to}
-	c.routes[key] = routeFaults{cuts: c.routes[key].cuts + f.cuts, delay: c.routes[key].delay + f.delay}
-	c.updateRoute(from, to)
-}
-
-// disturb changes the connections that one machine opens to another, until the fault ends.
-func (a *action) disturb(from, to *machine, f routeFaults) {
-	a.addRouteFaults(from, to, f)
-	a.undo(func() { a.addRouteFaults(from, to, routeFaults{cuts: -f.cuts, delay: -f.delay}) })
-}
-
-func (a *action) separate(side, otherSide []*machine) {
-	for _, m := range side {
-		for _, other := range otherSide {
-			a.disturb(m, other, routeFaults{cuts: 1})
-			a.disturb(other, m, routeFaults{cuts: 1})
-		}
-	}
-}
-
-func isolate(a *action) { a.separate([]*machine{a.target}, a.others()) }
-
-func partition(a *action) {
-	others := a.others()
-	a.rng.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	half := len(others) / 2
-	a.separate(append([]*machine{a.target}, others[:half]...), others[half:])
-}
-
-func cutLink(a *action) {
-	if others := a.others(); len(others) > 0 {
-		a.separate([]*machine{a.target}, []*machine{pick(a.rng, others...)})
-	}
-}
-
-func cutOneWay(a *action) {
-	outgoing := pick(a.rng, false, true)
-	for _, other := range a.others() {
-		if outgoing {
-			a.disturb(a.target, other, routeFaults{cuts: 1})
-		} else {
-			a.disturb(other, a.target, routeFaults{cuts: 1})
-		}
-	}
-}
-
-func slowLinks(a *action) {
-	limit := pick(a.rng, 50*time.Millisecond, 400*time.Millisecond, 2*time.Second)
-	for _, other := range a.others() {
-		a.disturb(a.target, other, routeFaults{delay: upTo(a.rng, limit)})
-		a.disturb(other, a.target, routeFaults{delay: upTo(a.rng, limit)})
-	}
 }
 
 func slowDisk(a *action) {

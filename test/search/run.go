@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/sys/dialhook"
 )
 
 // report is the result of a scenario. It is safe for concurrent use.
@@ -75,6 +76,7 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	bubble(func() {
 		defer tick(&ticks)()
 		c := newCluster(s, log, r)
+		defer dialhook.Replace(c.dialServer)()
 		defer c.shutDown()
 		if err := runRounds(c, h, s.rounds); err != nil {
 			r.fail("%w", err)
@@ -139,11 +141,15 @@ func (c *cluster) form() (voters int, err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	err = c.running()[0].node.Load().ChangeSettings(ctx, func(s *member.Settings) {
+	node := c.running()[0].node.Load()
+	err = node.ChangeSettings(ctx, func(s *member.Settings) {
 		s.DeadAfter = c.deadAfter
 		s.RemoveAfter = c.removeAfter
 		s.LeaderReads = c.leaderReads
 	})
+	if err == nil && c.auth {
+		err = c.enableAuth(ctx, node)
+	}
 	if err != nil {
 		return 0, err
 	}

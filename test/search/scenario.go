@@ -28,13 +28,18 @@ type settings struct {
 	leaderReads          bool
 	canExchange          bool // see vfs.Mem
 	latency              time.Duration
+	// servers is true if the members serve clients over the network, and auth if these clients need tokens.
+	servers, auth bool
+	lockTTL       time.Duration
 }
 
 // round is a time with faults, after which the cluster must recover.
 type round struct {
 	// pause is the longest time between two requests of a client. Some faults need an idle cluster.
 	pause time.Duration
-	steps []step
+	// locks and jobs enable the clients of package coord.
+	locks, jobs bool
+	steps       []step
 }
 
 // step applies faults to one member at the same moment.
@@ -95,7 +100,10 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 		leaderReads:   pick(rng, false, true),
 		canExchange:   pick(rng, false, true, true),
 		latency:       pick(rng, 100*time.Microsecond, time.Millisecond, 10*time.Millisecond),
+		servers:       pick(rng, false, true),
+		lockTTL:       pick(rng, 2*time.Second, 5*time.Second, 10*time.Second),
 	}}
+	s.auth = s.servers && pick(rng, false, true)
 	if s.level >= state.Level3 {
 		s.removeAfter = pick(rng, 0, s.deadAfter)
 	}
@@ -112,6 +120,8 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 
 func drawRound(rng *rand.Rand, enabled []*fault) round {
 	r := round{pause: pick(rng, 100*time.Millisecond, 500*time.Millisecond, 4*time.Second)}
+	r.locks = pick(rng, false, false, true)
+	r.jobs = pick(rng, false, false, true)
 	// A round has one main fault, and only companions with which the cluster must keep its data and its majority.
 	main := pick(rng, enabled...)
 	companions := slices.DeleteFunc(slices.Clone(enabled), func(f *fault) bool { return !main.class.permits(f.class) })
@@ -154,8 +164,9 @@ func (s scenario) String() string {
 	fmt.Fprintf(&b, "seed %d: %d founders, %d latecomers, level %d, latency %v\n", s.seed, s.founders, s.latecomers, s.level, s.latency)
 	fmt.Fprintf(&b, "snapshot bytes %d, dead after %v, remove after %v, leader reads %v, exchange of files %v\n",
 		s.snapshotBytes, s.deadAfter, s.removeAfter, s.leaderReads, s.canExchange)
+	fmt.Fprintf(&b, "servers %v, authentication %v, TTL of locks %v\n", s.servers, s.auth, s.lockTTL)
 	for i, r := range s.rounds {
-		fmt.Fprintf(&b, "round %d: clients pause for up to %v\n", i+1, r.pause)
+		fmt.Fprintf(&b, "round %d: clients pause for up to %v, locks %v, jobs %v\n", i+1, r.pause, r.locks, r.jobs)
 		for _, step := range r.steps {
 			fmt.Fprintf(&b, "  %v\n", step)
 		}

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +23,7 @@ var (
 	timeLimit = flag.Duration("search.time", 0, "start no scenario after this time; 0 means no limit")
 	repeat    = flag.Bool("search.repeat", false, "run only the first seed, until it fails")
 	without   = flag.String("search.without", "", "names of faults that no scenario uses, with commas")
+	threads   = flag.Int("search.threads", 1, "number of threads that run goroutines")
 	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
 )
 
@@ -92,6 +95,9 @@ func TestSeedDeterminesScenario(t *testing.T) {
 // TestSearch is the program behind 'make search'. Without flags it uses fixed seeds, so that a change of the product is
 // the likely cause of a new failure.
 func TestSearch(t *testing.T) {
+	// A bubble waits for each of its goroutines at every step of the time, so a second thread only costs CPU time.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(*threads))
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	seed, began := *start, time.Now()
 	if seed == 0 {
 		seed = 1 + rand.Uint64N(1e12)

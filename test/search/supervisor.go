@@ -37,6 +37,7 @@ type process struct {
 	sawFullDisk        atomic.Bool
 	diskChanges        atomic.Int64
 	applied            atomic.Uint64
+	restores           atomic.Int64 // the number of snapshots that the member has loaded
 }
 
 func (p *process) id() kv.MemberID {
@@ -83,8 +84,10 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
+	awaitServer := func() {}
 	if err == nil {
 		p.node.Store(node)
+		awaitServer = c.serve(p, node)
 		m.update(func(s *machineState) { s.rejoin, s.refusals = false, 0 })
 		select {
 		case <-p.ctx.Done():
@@ -94,6 +97,7 @@ func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted boo
 	}
 	interrupted = p.ctx.Err() != nil && err == nil || errors.Is(err, context.Canceled)
 	p.stop()
+	awaitServer()
 	switch {
 	case node == nil:
 	case p.crashed.Load():
@@ -105,6 +109,7 @@ func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted boo
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c.net.Stop(m.addr)
+	c.net.Stop(m.clientAddr)
 	m.disk.Kill()
 	if p.lostPower.Load() {
 		m.disk.Crash(newRand(c.seed + uint64(time.Since(c.start))))
@@ -201,8 +206,9 @@ func (c *cluster) crash(m *machine, lostPower bool) {
 		return
 	default:
 	}
-	c.net.Stop(m.addr)
 	p.crashed.Store(true)
+	c.net.Stop(m.addr)
+	c.net.Stop(m.clientAddr)
 	if lostPower {
 		p.lostPower.Store(true)
 	}

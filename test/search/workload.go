@@ -11,7 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	netclient "github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/kv/kvtest/lincheck"
 )
 
 const (
@@ -20,9 +22,11 @@ const (
 	requestTimeout = 3 * time.Second
 	// errorPause limits the number of writes with an unknown outcome. Each of them slows the check for linearizability.
 	errorPause = time.Second
+	// valuePrefix begins each value that is written only once.
+	valuePrefix = "value-"
 )
 
-// workload runs the clients of a scenario. They call the members directly.
+// workload runs the clients of a scenario.
 type workload struct {
 	*cluster
 	history *history
@@ -31,6 +35,12 @@ type workload struct {
 	keys []string
 	// nextRevisions contains the first revision that each watcher has not received.
 	nextRevisions [2]atomic.Int64
+
+	// Set by start for one round.
+	prefix         string // of its keys
+	machineNumbers []int  // which its network clients know
+	// finishing is true when the producer must add no more jobs.
+	finishing atomic.Bool
 }
 
 func newWorkload(c *cluster, h *history) *workload {
@@ -41,17 +51,44 @@ func newWorkload(c *cluster, h *history) *workload {
 	return w
 }
 
-// connection is the access of a client to one process.
+// connection is the access of a client to the cluster.
 type connection struct {
 	kv.Store
+	history *history
+	// process is the member that the client calls directly. It is nil for a network client.
 	process *process
 }
 
-// Txn hides the errors of a crashed process, which would never reach a client.
+func (c connection) name() string {
+	if c.process == nil {
+		return "a network client"
+	}
+	return c.process.machine.name
+}
+
+func (c connection) isTrusted() bool { return c.process == nil || c.process.isTrusted() }
+
+// withTimeout returns a context that also ends with the process, as the program that embeds the member would.
+func (c connection) withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	if c.process == nil {
+		return ctx, cancel
+	}
+	forget := context.AfterFunc(c.process.ctx, cancel)
+	return ctx, func() {
+		forget()
+		cancel()
+	}
+}
+
+// Txn records the writes with a final error. It hides the errors of a crashed process, which would never reach a client.
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
-	if err != nil && c.process.crashed.Load() {
+	if err != nil && c.process != nil && c.process.crashed.Load() {
 		err = kv.ErrUnavailable
+	}
+	if err != nil && !lincheck.MayHaveHappened(err) {
+		c.history.reject(t, err)
 	}
 	return result, err
 }
@@ -62,35 +99,42 @@ type client struct {
 	number int
 	rng    *rand.Rand
 	keys   []string
+	// remote is nil for a client that calls the members directly.
+	remote *netclient.Client
 	// revisions contains the revision of the last read of the pair on each process.
 	revisions map[*process]kv.Revision
 }
 
+// request is what a client does again and again.
+type request func(*client, context.Context, connection) error
+
 // start runs the clients of a round until stop is called. Each round has its own keys.
 func (w *workload) start(number int, r round) (stop func()) {
+	w.prefix = fmt.Sprintf("round%d/", number)
+	w.machineNumbers = w.expectedNumbers(r)
+	w.finishing.Store(false)
 	var keys []string
 	for i := range keysPerRound {
-		keys = append(keys, fmt.Sprintf("round%d/key%d", number, i))
+		keys = append(keys, fmt.Sprintf("%skey%d", w.prefix, i))
 	}
 	w.keys = append(w.keys, keys...)
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	clients := 0
-	repeat := func(request func(*client, context.Context, connection) error) {
+	repeat := func(do request, needsNetwork bool) {
 		rng := rand.New(rand.NewPCG(w.seed, uint64(100*number+clients)))
 		c := &client{workload: w, number: clients, rng: rng, keys: keys, revisions: map[*process]kv.Revision{}}
 		clients++
-		group.Go(func() { c.run(ctx, r.pause, request) })
+		if needsNetwork || w.servers && pick(rng, false, true, true) {
+			c.remote = c.newNetworkClient(w.rootToken)
+		}
+		group.Go(func() { c.run(ctx, r.pause, do) })
 	}
-	for range keyClients {
-		repeat((*client).useKey)
+	for _, do := range w.requests(r) {
+		repeat(do, false)
 	}
-	repeat((*client).usePair)
-	repeat((*client).holdLease)
-	for i := range w.nextRevisions {
-		repeat(func(c *client, ctx context.Context, conn connection) error {
-			return c.watch(ctx, conn, &w.nextRevisions[i])
-		})
+	if w.auth {
+		repeat((*client).useToken, true)
 	}
 	return func() {
 		cancel()
@@ -98,25 +142,61 @@ func (w *workload) start(number int, r round) (stop func()) {
 	}
 }
 
-func (c *client) run(ctx context.Context, pause time.Duration, request func(*client, context.Context, connection) error) {
+// requests returns one element for each client of a round.
+func (w *workload) requests(r round) []request {
+	all := slices.Repeat([]request{(*client).useKey}, keyClients)
+	all = append(all, (*client).usePair, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
+	for i := range w.nextRevisions {
+		all = append(all, func(c *client, ctx context.Context, conn connection) error {
+			return c.watchAll(ctx, conn, &w.nextRevisions[i])
+		})
+	}
+	if r.locks {
+		all = append(all, (*client).useLock, (*client).useLock, (*client).useLock)
+	}
+	if r.jobs {
+		all = append(all, (*client).addJob, (*client).work, (*client).work, (*client).work)
+	}
+	return all
+}
+
+func (c *client) run(ctx context.Context, pause time.Duration, do request) {
+	if c.remote != nil {
+		defer c.remote.Close()
+	}
 	for sleep(ctx, upTo(c.rng, pause)) {
-		usable := slices.DeleteFunc(c.running(), func(p *process) bool { return !p.isTrusted() })
-		if len(usable) == 0 {
+		conn, ok := c.connect()
+		if !ok {
 			continue
 		}
-		p := pick(c.rng, usable...)
-		err := request(c, ctx, connection{Store: p.node.Load(), process: p})
-		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		if err := do(c, ctx, conn); err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 			sleep(ctx, errorPause)
 		}
 	}
+}
+
+func (c *client) connect() (_ connection, ok bool) {
+	if c.remote != nil {
+		c.report.count("request of a network client")
+		return connection{Store: c.remote, history: c.history}, true
+	}
+	usable := slices.DeleteFunc(c.running(), func(p *process) bool { return !p.isTrusted() })
+	if len(usable) == 0 {
+		return connection{}, false
+	}
+	p := pick(c.rng, usable...)
+	return connection{Store: p.node.Load(), history: c.history, process: p}, true
 }
 
 // isTrusted is false for a member that skips commands.
 func (p *process) isTrusted() bool { return !p.machine.state().diverged }
 
 func (c *client) newValue() string {
-	return fmt.Sprintf("v%d%s", c.values.Add(1), strings.Repeat(".", pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)))
+	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)
+	if c.rng.IntN(300) == 0 {
+		padding = c.rng.IntN(300 << 10) // servers treat requests above 64 and above 256 KiB differently
+	}
+	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
 
 // useKey sends a request whose result must be linearizable.
@@ -138,6 +218,19 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 		if err == nil || errors.Is(err, kv.ErrKeyNotFound) {
 			_, err = recorder.Swap(ctx, key, c.newValue(), old.ModRevision)
 		}
+	}
+	return err
+}
+
+// updateOrCreate sends a write that fails because of the state, and then changes that state. A late copy of the
+// rejected write would succeed.
+func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	key := fmt.Appendf(nil, "created/%d%s", c.values.Add(1), strings.Repeat("k", pick(c.rng, 0, 0, 0, 0, 0, 0, 0, 900)))
+	_, err := conn.Txn(ctx, kv.Txn{Success: []kv.Op{{Kind: kv.OpPut, Key: key, Value: []byte(c.newValue()), IgnoreLease: true}}})
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		_, err = kv.Put(ctx, conn, key, "created", kv.WithTTL(30*time.Second))
 	}
 	return err
 }
@@ -167,9 +260,11 @@ func (c *client) readPair(ctx context.Context, conn connection) error {
 		return err
 	}
 	if err := checkPair(result, c.revisions[conn.process]); err != nil {
-		c.report.fail("a read on %s %v", conn.process.machine.name, err)
+		c.report.fail("a read on %s %v", conn.name(), err)
 	}
-	c.revisions[conn.process] = result.Revision
+	if conn.process != nil { // a network client can change the member
+		c.revisions[conn.process] = result.Revision
+	}
 	for _, k := range result.KVs {
 		c.see(changeOf(k))
 	}
@@ -224,36 +319,19 @@ func (c *client) holdLease(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// watch follows all keys on one member for a while, from the revision at which the previous watch has ended.
-func (c *client) watch(ctx context.Context, conn connection, next *atomic.Int64) error {
-	ctx, cancel := context.WithTimeout(ctx, upTo(c.rng, 15*time.Second))
-	defer cancel()
-	record := watchRecord{member: conn.process.machine.name, start: kv.Revision(next.Load())}
-	request := kv.WatchRequest{Key: []byte{0}, End: []byte{0}, Start: record.start, Progress: time.Second}
-	for batch, err := range conn.Watch(ctx, request) {
-		if compacted, ok := errors.AsType[*kv.CompactedError](err); ok {
-			c.report.count("a compaction has ended a watch")
-			record.compacted = compacted.Compacted
-			next.Store(max(next.Load(), int64(compacted.Compacted)+1))
-		}
-		if err != nil || !conn.process.isTrusted() {
-			break
-		}
-		recorded := watchBatch{revision: batch.Revision}
-		for _, e := range batch.Events {
-			changed := changeOf(e.KV)
-			changed.deleted = e.Type == kv.DeleteEvent
-			recorded.changes = append(recorded.changes, changed)
-			next.Store(int64(changed.revision) + 1)
-		}
-		record.batches = append(record.batches, recorded)
-	}
-	c.history.update(func() { c.history.watches = append(c.history.watches, record) })
-	return nil
-}
-
-// finishRound reads the keys of all rounds on each member, and waits until the watchers have received all changes so far.
+// finishRound reads the keys of all rounds on each member, and waits for the workers and the watchers.
 func (w *workload) finishRound() error {
+	w.finishing.Store(true)
+	err := await(recoveryLimit, func() error {
+		running := w.running()
+		if len(running) == 0 {
+			return errors.New("no member runs")
+		}
+		return w.checkQueue(running[0].node.Load())
+	})
+	if err != nil {
+		return fmt.Errorf("%v after the recovery: %w", recoveryLimit, err)
+	}
 	var revision kv.Revision
 	for _, p := range w.running() {
 		recorder := w.history.operations.Recorder(p.node.Load(), keyClients, kv.Strong)

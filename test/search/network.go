@@ -1,0 +1,182 @@
+package search
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"syscall"
+	"time"
+
+	netclient "github.com/concord-kv/concord/client"
+	"github.com/concord-kv/concord/internal/cluster/memnet"
+	"github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/server"
+)
+
+// clientHosts is the number of machines on which the network clients run.
+const clientHosts = 3
+
+func clientHost(number int) string { return fmt.Sprintf("app%d", number) }
+
+// endpoint returns the address under which a client host reaches a machine. It contains both numbers, because all clients
+// share one dial function. With a name, the client would ask a real name server.
+func endpoint(host, machine int) string { return fmt.Sprintf(endpointFormat, host, machine) }
+
+const endpointFormat = "127.1.%d.%d:2379"
+
+func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error) {
+	var host, number int
+	if _, err := fmt.Sscanf(addr, endpointFormat, &host, &number); err != nil {
+		return nil, err
+	}
+	planned := c.planned()
+	i := slices.IndexFunc(planned, func(m *machine) bool { return m.number == number })
+	if i < 0 || planned[i].state().diverged {
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	}
+	conn, err := c.net.Dial(ctx, clientHost(host), planned[i].clientAddr)
+	if err != nil {
+		return nil, err
+	}
+	return trustedConn{Conn: conn, machine: planned[i]}, nil
+}
+
+// trustedConn fails when its member skips commands; see skipCommand.
+type trustedConn struct {
+	net.Conn
+	machine *machine
+}
+
+func (c trustedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.machine.state().diverged {
+		return 0, &net.OpError{Op: "read", Err: syscall.ECONNRESET}
+	}
+	return n, err
+}
+
+// serve runs the server of a member until the process is told to stop. wait returns when the server has ended.
+func (c *cluster) serve(p *process, node *member.Node) (wait func()) {
+	if !c.servers {
+		return func() {}
+	}
+	m := p.machine
+	var listener net.Listener
+	m.update(func(*machineState) { // a crash must not come between the check and the listener
+		if !p.crashed.Load() {
+			listener = c.net.Listen(m.clientAddr)
+		}
+	})
+	if listener == nil {
+		return func() {}
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		s, err := server.New(node, node, server.Config{Listeners: []net.Listener{listener}, Logger: c.log.With("member", m.name)})
+		if err == nil {
+			err = s.Run(p.ctx)
+		}
+		if err != nil && !p.crashed.Load() {
+			c.report.fail("the server of %s has failed: %v", m.name, err)
+		}
+	}()
+	return func() { <-done }
+}
+
+// newNetworkClient returns a client that tries the endpoints in a random order.
+func (c *client) newNetworkClient(token string) *netclient.Client {
+	var endpoints []string
+	for _, i := range c.rng.Perm(len(c.machineNumbers)) {
+		endpoints = append(endpoints, endpoint(c.number%clientHosts, c.machineNumbers[i]))
+	}
+	remote, err := netclient.New(netclient.Config{Endpoints: endpoints, Token: token, NoRequestIDs: c.rng.IntN(8) == 0})
+	if err != nil {
+		panic(err) // the settings are valid
+	}
+	return remote
+}
+
+// route contains the addresses of the dialing and the listening side.
+type route struct{ from, to string }
+
+// routeFaults is the sum of the faults on a route.
+type routeFaults struct {
+	cuts  int
+	delay time.Duration
+}
+
+func (c *cluster) addRouteFaults(r route, f routeFaults) {
+	c.routesMu.Lock()
+	defer c.routesMu.Unlock()
+	sum := c.routes[r]
+	sum.cuts += f.cuts
+	sum.delay += f.delay
+	c.routes[r] = sum
+	c.net.SetRoute(r.from, r.to, memnet.Route{Cut: sum.cuts > 0, Delay: c.latency + sum.delay})
+}
+
+// disturbRoute changes a route until the fault ends.
+func (a *action) disturbRoute(r route, f routeFaults) {
+	a.addRouteFaults(r, f)
+	a.undo(func() { a.addRouteFaults(r, routeFaults{cuts: -f.cuts, delay: -f.delay}) })
+}
+
+// disturb changes the connections that one machine opens to another.
+func (a *action) disturb(from, to *machine, f routeFaults) {
+	a.disturbRoute(route{from.addr, to.addr}, f)
+}
+
+// disturbClients cuts or delays the connections of a client host to the target or to all members. A client can then repeat
+// a request whose first copy arrives later.
+func disturbClients(a *action) {
+	host := clientHost(a.rng.IntN(clientHosts))
+	f := pick(a.rng, routeFaults{cuts: 1}, routeFaults{delay: upTo(a.rng, 2*time.Second)})
+	for _, m := range pick(a.rng, []*machine{a.target}, a.planned()) {
+		a.disturbRoute(route{host, m.clientAddr}, f)
+	}
+}
+
+func (a *action) separate(side, otherSide []*machine) {
+	for _, m := range side {
+		for _, other := range otherSide {
+			a.disturb(m, other, routeFaults{cuts: 1})
+			a.disturb(other, m, routeFaults{cuts: 1})
+		}
+	}
+}
+
+func isolate(a *action) { a.separate([]*machine{a.target}, a.others()) }
+
+func partition(a *action) {
+	others := a.others()
+	a.rng.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	half := len(others) / 2
+	a.separate(append([]*machine{a.target}, others[:half]...), others[half:])
+}
+
+func cutLink(a *action) {
+	if others := a.others(); len(others) > 0 {
+		a.separate([]*machine{a.target}, []*machine{pick(a.rng, others...)})
+	}
+}
+
+func cutOneWay(a *action) {
+	outgoing := pick(a.rng, false, true)
+	for _, other := range a.others() {
+		if outgoing {
+			a.disturb(a.target, other, routeFaults{cuts: 1})
+		} else {
+			a.disturb(other, a.target, routeFaults{cuts: 1})
+		}
+	}
+}
+
+func slowLinks(a *action) {
+	limit := pick(a.rng, 50*time.Millisecond, 400*time.Millisecond, 2*time.Second)
+	for _, other := range a.others() {
+		a.disturb(a.target, other, routeFaults{delay: upTo(a.rng, limit)})
+		a.disturb(other, a.target, routeFaults{delay: upTo(a.rng, limit)})
+	}
+}
