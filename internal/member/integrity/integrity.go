@@ -44,7 +44,7 @@ type checker struct {
 	host                                Host
 	unit                                time.Duration // the election timeout, unless that is very short
 	detached, unwritable, damaged, full atomic.Bool
-	logDir                              os.FileInfo // at the start; nil on a simulated disk
+	logDir                              vfs.Identity // at the start
 	probeStart                          atomic.Pointer[time.Time]
 }
 
@@ -64,7 +64,7 @@ const (
 // beforeStop must be called while the replica runs.
 func Loops(h Host) (loops []func(context.Context) error, beforeStop func()) {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
-	c.logDir, _ = os.Stat(filepath.Join(h.Dir, "wal"))
+	c.logDir, _ = vfs.Identify(h.Files, filepath.Join(h.Dir, "wal"))
 	return []func(context.Context) error{c.publish, c.watchDirectory, c.probeDisk, c.checkFiles, c.repair}, c.lastRepair
 }
 
@@ -122,7 +122,8 @@ func (c *checker) isDetached() bool {
 	h := &c.host
 	dir := filepath.Join(h.Dir, "wal")
 	detached := h.WAL.Detached(dir)
-	if now, _ := os.Stat(dir); detached && os.SameFile(c.logDir, now) {
+	now, _ := vfs.Identify(h.Files, dir)
+	if detached && c.logDir.Same(now) {
 		abandoned := h.WAL.AbandonDeleted(dir)
 		if abandoned && !c.damaged.Swap(true) {
 			h.Log.Error("a log file was deleted; replacing it with a snapshot of the memory", "dir", dir)
@@ -133,8 +134,8 @@ func (c *checker) isDetached() bool {
 }
 
 func (c *checker) lacks(name string) bool {
-	_, err := os.Stat(filepath.Join(c.host.Dir, name))
-	return c.logDir != nil && errors.Is(err, os.ErrNotExist)
+	_, err := vfs.Identify(c.host.Files, filepath.Join(c.host.Dir, name))
+	return c.logDir.IsKnown() && errors.Is(err, os.ErrNotExist)
 }
 
 // sampleFiles finds the files that another program has deleted or overwritten, long before checkFiles would.
@@ -268,7 +269,7 @@ func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)
 	defer cancel()
-	if c.logDir == nil || !c.trustsMemory() || c.isDetached() {
+	if !c.logDir.IsKnown() || !c.trustsMemory() || c.isDetached() {
 		return
 	}
 	c.sampleFiles()

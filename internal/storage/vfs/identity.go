@@ -1,0 +1,54 @@
+package vfs
+
+import (
+	"errors"
+	"os"
+	"path"
+)
+
+// Identity distinguishes a file or a directory from another one that takes its name. The zero Identity is unknown.
+type Identity struct {
+	info  os.FileInfo // on the real file system
+	entry entry       // in a Mem
+}
+
+// Identify returns the identity of the file or directory with the given name. If the file system does not support it, the
+// error matches errors.ErrUnsupported.
+func Identify(fsys FS, name string) (Identity, error) {
+	if i, ok := fsys.(interface {
+		Identify(name string) (Identity, error)
+	}); ok {
+		return i.Identify(name)
+	}
+	return Identity{}, errors.ErrUnsupported
+}
+
+// IsKnown reports whether [Identify] has succeeded.
+func (i Identity) IsKnown() bool { return i.info != nil || i.entry.exists() }
+
+// Same reports whether both identities are known and equal.
+func (i Identity) Same(other Identity) bool {
+	if i.entry.exists() {
+		return i.entry == other.entry
+	}
+	return os.SameFile(i.info, other.info)
+}
+
+func (osFS) Identify(name string) (Identity, error) {
+	info, err := os.Stat(name)
+	return Identity{info: info}, err
+}
+
+// Identify implements [Identify].
+func (m *Mem) Identify(name string) (Identity, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if d := m.dir(path.Clean(name)); d != nil {
+		return Identity{entry: entry{dir: d}}, nil
+	}
+	e := m.place(name).entry()
+	if !e.exists() {
+		return Identity{}, notExist("stat", name)
+	}
+	return Identity{entry: e}, nil
+}
