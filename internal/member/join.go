@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,7 +25,10 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 		request = neverVoteRequest{self}
 	}
 	var response joinResponse
-	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported)
+	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported, kv.NotFound)
+	if kv.CodeOf(err) == kv.NotFound {
+		return id, n.replaceUnusedID(id, err)
+	}
 	if self.NeverVote && kv.CodeOf(err) == kv.Unsupported {
 		return id, kv.Errorf(kv.FailedPrecondition, "cannot join as %s: %v: %w", membership.NeverVoteFeature, err, kv.ErrLevelTooLow)
 	}
@@ -43,6 +47,22 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	n.addPeers(response.Members)
 	n.log.Info("joined the cluster as a learner", "cluster", response.Cluster, "members", len(response.Members))
 	return id, nil
+}
+
+// errNewID makes Open start again.
+var errNewID = errors.New("the member has a new ID")
+
+// replaceUnusedID lets a member continue whose join was interrupted after its admission, and which the cluster has removed
+// since then. The cluster would reject its ID for good. The member has never run Raft, so it loses nothing with that ID.
+func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
+	n.log.Warn("the cluster has removed this member before its join was complete; joining with a new member ID", "error", cause)
+	id.ID = membership.RandomID()
+	id.Bootstrap = nil
+	id.JoinOnly = true
+	if err := memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id); err != nil {
+		return err
+	}
+	return errNewID
 }
 
 // callAny sends a request to the configured peer addresses and to addrs, one after the other. It
@@ -83,6 +103,9 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	n.endConflict(m)
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
 		return membersResponse{}, err
+	}
+	if n.machine.Removed(m.ID) {
+		return membersResponse{}, kv.Errorf(kv.NotFound, "member ID %v was removed, and cannot be used again: %w", m.ID, kv.ErrMemberNotFound)
 	}
 	m, err := n.NewEntry(m)
 	if err != nil {

@@ -9,7 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/loopback"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -132,6 +135,36 @@ func TestJoinAfterBootstrap(t *testing.T) {
 	}
 	if calls != 1 {
 		t.Errorf("%d calls of the method Again, want 1", calls)
+	}
+}
+
+// TestJoinAfterRemovalOfInterruptedJoin starts a member that has crashed before it saved its admission, and that the cluster
+// has removed since then.
+func TestJoinAfterRemovalOfInterruptedJoin(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 1)
+	c.openAll()
+	addr, dir := loopback.For(t), t.TempDir()
+	admitted := kv.Member{ID: 7, Name: "n2", PeerAddrs: []string{addr}, Learner: true}
+	if _, err := c.nodes[0].admitMember(t.Context(), joinRequest{admitted}); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.nodes[0].RemoveMember(t.Context(), admitted.ID); err != nil {
+		t.Fatal(err)
+	}
+	if err := memberfile.Save(vfs.OS(), dir, memberfile.File{ID: uint64(admitted.ID), Name: admitted.Name}); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	n, err := openWith(ctx, dir, Name("n2"), Peers(addr, map[string]string{"n1": c.peers["n1"], "n2": addr}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	if err := n.Ready(ctx); err != nil || n.id == admitted.ID {
+		t.Errorf("the member runs with the ID %v (error: %v), want a new ID", n.id, err)
 	}
 }
 

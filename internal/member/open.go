@@ -49,6 +49,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			if err := cfg.discardData(discard); err != nil {
 				return nil, err
 			}
+		case errors.Is(err, errNewID):
 		case clusterExists && !cfg.JoinExisting:
 			// The other members have formed the cluster without this member. An operator may have
 			// added this member later, so try to join the cluster.
