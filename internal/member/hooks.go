@@ -19,7 +19,7 @@ func (n *Node) heapBytes() int64 {
 	return max(0, n.heap.Needed(time.Now(), temporary)-n.cfg.Ballast)
 }
 
-// hooks implements the functions of a member that only package concordtest uses.
+// hooks implements the functions of a member that only tests use.
 type hooks struct{ *Node }
 
 var _ testhooks.MemberHooks = hooks{}
@@ -37,6 +37,13 @@ func (h hooks) ClusterTime() (ms int64, leads bool) {
 func (h hooks) Settled(ctx context.Context) bool {
 	p, err := h.replica.Peers(ctx)
 	return err == nil && p.Term != 0 && !p.ChangePending
+}
+
+func (h hooks) CutLog(ctx context.Context) error {
+	if _, err := h.replica.Snapshot(ctx); err != nil {
+		return err
+	}
+	return h.replica.FreeDiskSpace(ctx)
 }
 
 // advancePoll is the interval at which AdvanceTo checks whether everything that was due has expired.

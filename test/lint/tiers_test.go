@@ -16,7 +16,9 @@ var stepOfTarget = map[string]string{
 }
 
 // partOfTarget names the target that runs the same checks.
-var partOfTarget = map[string]string{"compat-prod": "compat-etcdctl", "sim-long": "sim", "search-repeat": "search"}
+var partOfTarget = map[string]string{
+	"compat-prod": "compat-etcdctl", "sim-long": "sim", "search-repeat": "search", "search-coverage": "search",
+}
 
 var targetsWithoutChecks = []string{"help", "help-all", "build", "generate", "proto", "ci", "nightly"}
 

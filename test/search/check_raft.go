@@ -23,6 +23,7 @@ type raftChecker struct {
 	votes   map[ballot]kv.MemberID
 	// forbidden contains the members that have lost a vote or an entry and can know it, with the cause.
 	forbidden map[kv.MemberID]string
+	suspended bool // while a disaster breaks the conditions of Raft
 }
 
 type appliedEntry struct {
@@ -37,7 +38,26 @@ type ballot struct {
 }
 
 func newRaftChecker(r *report) *raftChecker {
-	return &raftChecker{report: r, entries: map[uint64]appliedEntry{}, votes: map[ballot]kv.MemberID{}, forbidden: map[kv.MemberID]string{}}
+	checker := &raftChecker{report: r}
+	checker.reset()
+	return checker
+}
+
+// reset begins a new history.
+func (r *raftChecker) reset() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.entries = map[uint64]appliedEntry{}
+	r.votes = map[ballot]kv.MemberID{}
+	r.forbidden = map[kv.MemberID]string{}
+	r.suspended = false
+}
+
+// suspend ends the checks until the next reset.
+func (r *raftChecker) suspend() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.suspended = true
 }
 
 func (r *raftChecker) forbid(id kv.MemberID, cause string) {
@@ -53,7 +73,7 @@ func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
 	first, known := r.entries[index]
 	if !known {
 		r.entries[index] = e
-	} else if e != first {
+	} else if e != first && !r.suspended {
 		r.report.fail("two entries are committed at index %d: %s applies %+v, but the first was %+v", index, name, e, first)
 	}
 }
@@ -62,6 +82,9 @@ func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
 func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.suspended {
+		return
+	}
 	from := kv.MemberID(m.GetFrom())
 	if cause, forbidden := r.forbidden[from]; forbidden {
 		r.report.fail("%s uses the ID %v again, although %s", name, from, cause)
@@ -120,6 +143,7 @@ func (o observedMachine) Apply(at replica.Position, commands [][]byte, results [
 	o.record(at.Index, e)
 	skipped := slices.IndexFunc(commands, func(command []byte) bool { return bytes.Contains(command, []byte(skippedKey)) })
 	if skipped >= 0 && o.process.machine.state().diverged {
+		o.process.differs.Store(true)
 		o.applyWithout(skipped, at, commands, results)
 		return
 	}
@@ -150,6 +174,7 @@ func (o observedMachine) ApplyMembers(at replica.Position, change []byte) any {
 
 func (o observedMachine) Restore(r io.Reader) error {
 	o.process.restores.Add(1)
+	o.process.differs.Store(false)
 	err := o.Machine.Restore(r)
 	index, _ := o.Hash()
 	o.process.applied.Store(index)
@@ -178,6 +203,9 @@ func (o observedTransport) Send(to uint64, ch replica.Channel, payload []byte) b
 	p, m := o.process, new(raftpb.Message)
 	if payload[0] == wireRaft && proto.Unmarshal(payload[1:], m) == nil && !p.crashed.Load() {
 		o.raft.sent(p.machine.name, p.applied.Load(), m)
+		if m.GetType() == raftpb.MsgApp && p.leaderTerm.Swap(m.GetTerm()) != m.GetTerm() {
+			p.machine.notify(wonElection, 0)
+		}
 	}
 	return o.Transport.Send(to, ch, payload)
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/memnet"
@@ -28,8 +29,15 @@ type cluster struct {
 
 	// rootToken is empty without authentication. It is set while no client runs.
 	rootToken string
+	// histories has one element for the start, and one for each disaster. Only runRounds changes it.
+	histories []*history
+	// initialSize is the number of members with which the cluster was created. It determines the default number of voters.
+	initialSize int
 
+	values      atomic.Int64 // makes each written value unique
 	supervisors sync.WaitGroup
+	triggers    triggers
+	rebuild     atomic.Pointer[rebuild] // set by a disaster
 
 	mu       sync.Mutex
 	machines []*machine // including the retired ones
@@ -44,6 +52,9 @@ type machine struct {
 	number                 int
 	name, addr, clientAddr string
 	disk                   *vfs.Mem
+	triggers               *triggers // of the cluster
+
+	heap atomic.Int64 // the bytes that its member uses in addition to the data
 
 	mu sync.Mutex
 	machineState
@@ -56,20 +67,22 @@ type machineState struct {
 	holds int
 	// beforeStart contains changes of the disk that need a stopped member.
 	beforeStart []func()
-	triggers    []*trigger
 	lastChange  uint64 // the index of the newest membership change that a process has applied
 	syncDelay   time.Duration
+	hangs       int // the number of faults that keep a sync from returning
 	fillers     int // the number of faults that keep the disk full
 
 	rejoin bool // the next start has the flag --rejoin
 	// parked is true if systemd does not restart the member, and retired if the machine is switched off for good.
 	parked, retired bool
+	destroyed       bool // by a disaster
 	// refusals counts the failures since the last successful start or the last fault.
 	refusals int
 	exit     error // with which the member has last ended by itself
 
 	// These fields excuse failures.
 	damaged  bool // a fault has changed the files
+	oldCopy  bool // a fault has put an old copy back
 	diverged bool // the member has skipped a command
 	removing bool // the operator has requested its removal
 }
@@ -77,7 +90,7 @@ type machineState struct {
 func newCluster(s scenario, log *slog.Logger, r *report) *cluster {
 	return &cluster{
 		settings: s.settings, seed: s.seed, start: time.Now(), net: memnet.New(), log: log, report: r, raft: newRaftChecker(r),
-		locks: newLockChecker(r), routes: map[route]routeFaults{},
+		locks: newLockChecker(r), routes: map[route]routeFaults{}, initialSize: s.founders,
 	}
 }
 
@@ -88,6 +101,7 @@ func (c *cluster) addMachine() *machine {
 	number := len(c.machines) + 1
 	name := fmt.Sprintf("n%d", number)
 	m := &machine{number: number, name: name, addr: name + ":2380", clientAddr: name + ":2379", disk: &vfs.Mem{CanExchange: c.canExchange}}
+	m.triggers = &c.triggers
 	for _, other := range c.machines {
 		c.addRouteFaults(route{m.addr, other.addr}, routeFaults{})
 		c.addRouteFaults(route{other.addr, m.addr}, routeFaults{})
@@ -155,8 +169,11 @@ func (c *cluster) running() (all []*process) {
 	return all
 }
 
-// resolve returns the machine for the target of a step.
+// resolve returns the machine for the target of a step, or nil for anyMember.
 func (c *cluster) resolve(target int) *machine {
+	if target == anyMember {
+		return nil
+	}
 	planned := c.planned()
 	if target != theLeader {
 		return planned[target%len(planned)]

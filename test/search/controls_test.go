@@ -3,10 +3,13 @@ package search
 import (
 	"context"
 	"errors"
+	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -225,6 +228,73 @@ func TestWorkingRevokedTokenIsFound(t *testing.T) {
 		rounds:   []round{{pause: time.Second, steps: []step{{faults: []plannedFault{{fault: disable, lasts: 10 * time.Second}}}}}},
 	}, t.TempDir())
 	wantFinding(t, r.err(), "a revoked token still works: {read:true wrote:true watched:true}")
+}
+
+func TestDisasterControls(t *testing.T) {
+	wantFinding(t, checkRecovery(kv.Status{Keys: 11, Applied: 18}, kv.Status{Keys: 1, Applied: 9}), "but its preview has shown")
+	wantFinding(t, checkBackup(kv.Status{Revision: 4}, 5), "was acknowledged before its start")
+}
+
+func TestBoundsControls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := slog.New(slog.DiscardHandler)
+		c := newCluster(scenario{}, log, newReport(log))
+		m := c.addMachine()
+		if err := errors.Join(m.disk.MkdirAll(dataDir), m.disk.WriteFile(dataDir+"/large", nil)); err != nil {
+			t.Fatal(err)
+		}
+		file, err := m.disk.OpenFile(dataDir+"/large", os.O_RDWR)
+		if err != nil || file.Truncate(maxDiskUse+1) != nil {
+			t.Fatal("cannot grow the file", err)
+		}
+		wantFinding(t, c.checkBounds(), "the data directory of n1 has")
+
+		c.net.Listen(m.addr)
+		conn, err := c.net.Dial(t.Context(), "sender", m.addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(2*time.Second, func() { _, _ = conn.Write(make([]byte, 4*maxIdleTraffic)) })
+		wantFinding(t, c.checkBounds(), "bytes per second")
+	})
+}
+
+func TestEndedQuarantineControl(t *testing.T) {
+	r, p := newReport(slog.New(slog.DiscardHandler)), &process{machine: &machine{name: "n1"}}
+	p.differs.Store(true)
+	slog.New(observedLog{Handler: slog.NewTextHandler(io.Discard, nil), process: p, report: r}).Warn(quarantineEnded)
+	wantFinding(t, r.err(), "serves again")
+}
+
+func TestReachControl(t *testing.T) {
+	counts := map[string]int{}
+	for _, m := range mechanisms[1:] {
+		counts[m.counter()] = 1
+	}
+	wantFinding(t, checkReach(counts), "has never reached: "+mechanisms[0].name)
+}
+
+// A reworded message would otherwise fail only the next campaign.
+func TestEvidenceIsInTheProduct(t *testing.T) {
+	var product strings.Builder
+	for _, dir := range []string{"../../internal/member", "../../internal/replica"} {
+		err := filepath.WalkDir(dir, func(name string, _ fs.DirEntry, err error) error {
+			if err != nil || filepath.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
+				return err
+			}
+			source, err := os.ReadFile(name)
+			product.Write(source)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range append(slices.Clone(mechanisms), mechanism{"end of a quarantine", quarantineEnded}) {
+		if !strings.Contains(product.String(), m.evidence) {
+			t.Errorf("no member logs %q any more; change the evidence for %q in reach.go", m.evidence, m.name)
+		}
+	}
 }
 
 func TestPairControls(t *testing.T) {

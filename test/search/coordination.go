@@ -35,7 +35,19 @@ type lockChecker struct {
 }
 
 func newLockChecker(r *report) *lockChecker {
-	return &lockChecker{report: r, holders: map[string][]holder{}, revoked: map[kv.LeaseID]bool{}, finished: map[string]bool{}}
+	l := &lockChecker{report: r}
+	l.reset()
+	return l
+}
+
+// reset begins a new history.
+func (l *lockChecker) reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.holders = map[string][]holder{}
+	l.revoked = map[kv.LeaseID]bool{}
+	l.added = nil
+	l.finished = map[string]bool{}
 }
 
 func (l *lockChecker) update(change func()) {

@@ -32,6 +32,9 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		s.damaged = true
 		files, _ := walk(disk, dataDir)
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
+		if pick(a.rng, false, true) { // the segments are few, but have the acknowledged data
+			files = append(slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" }), files...)
+		}
 		for _, name := range files {
 			if used, size := usedLength(disk, name); used > 0 {
 				a.log.Info("DAMAGE", "member", a.target.name, "file", name, "used", used, "size", size, "error", damage(name, used, size))
@@ -98,9 +101,7 @@ func replaceDisk(a *action) {
 func restoreOldCopy(a *action) {
 	m, old := a.target, new(vfs.Mem)
 	whileStopped := func(f func() error) {
-		defer m.hold()()
-		<-m.terminate()
-		if err := f(); err != nil {
+		if err := m.whileStopped(f); err != nil {
 			a.report.fail("old copy of %s: %v", m.name, err)
 		}
 	}
@@ -108,14 +109,14 @@ func restoreOldCopy(a *action) {
 		whileStopped(func() error { return copyData(m.disk, old) })
 		time.Sleep(a.lasts)
 		whileStopped(func() error {
-			m.update(func(s *machineState) { s.damaged = true })
+			m.update(func(s *machineState) { s.damaged, s.oldCopy = true, true })
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
 		// A member that has noticed its loss must be safe without the help of the others.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		a.lasts = upTo(a.rng, 30*time.Second)
-		m.awaitMoment(ctx, moment{event: lostEntries, n: 1}, func() { pick(a.rng, isolate, failPower, cutLink)(a) })
+		a.triggers.await(ctx, m, moment{event: lostEntries, n: 1}, func(*machine) { pick(a.rng, isolate, failPower, cutLink)(a) })
 	})
 }
 
@@ -151,5 +152,6 @@ func skipCommand(a *action) {
 		if err != nil {
 			a.report.fail("%v", err)
 		}
+		time.Sleep(a.lasts) // the quarantine must last until the operator acts
 	})
 }

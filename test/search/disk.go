@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"os"
 	"path"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -65,7 +67,25 @@ func (d processDisk) Remove(name string) error {
 }
 
 func (d processDisk) SyncDir(dir string) error {
-	return d.change(func() error { return d.Mem.SyncDir(dir) })
+	err := d.change(func() error { return d.Mem.SyncDir(dir) })
+	p := d.process
+	if err == nil && path.Base(dir) == "snap" && p.node.Load() != nil {
+		names, _ := d.ReadDir(dir)
+		if slices.ContainsFunc(names, func(name string) bool { return snapshotIndex(name) > p.applied.Load() }) {
+			p.machine.notify(receivedSnapshot, 0)
+		}
+	}
+	return err
+}
+
+// snapshotIndex returns 0 for the name of another file.
+func snapshotIndex(name string) uint64 {
+	digits, isSnapshot := strings.CutSuffix(name, ".snap")
+	index, err := strconv.ParseUint(digits, 16, 64)
+	if !isSnapshot || err != nil {
+		return 0
+	}
+	return index
 }
 
 type processFile struct {
@@ -90,13 +110,16 @@ func (f processFile) Allocate(off, n int64) error {
 	return f.disk.change(func() error { return f.File.Allocate(off, n) })
 }
 
-// Sync is slow only for log segments and snapshots. A member holds a mutex while it syncs other files, and virtual time
+// Sync is slow or hangs only for log segments and snapshots. A member holds a mutex while it syncs other files, and virtual time
 // would stand still as soon as another goroutine waits for that mutex.
 func (f processFile) Sync() error {
 	p := f.disk.process
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"
-	if delay := p.machine.state().syncDelay; mayWait && !p.crashed.Load() {
-		time.Sleep(delay)
+	if mayWait && !p.crashed.Load() {
+		time.Sleep(p.machine.state().syncDelay)
+		for p.machine.state().hangs > 0 && !p.crashed.Load() {
+			time.Sleep(50 * time.Millisecond)
+		}
 	}
 	return f.disk.change(f.File.Sync)
 }
@@ -141,4 +164,19 @@ func copyData(from, to *vfs.Mem) error {
 func usedLength(disk *vfs.Mem, name string) (used, size int64) {
 	data, _ := disk.ReadFile(name)
 	return int64(len(bytes.TrimRight(data, "\x00"))), int64(len(data))
+}
+
+// dataSize returns the sum of the sizes of the files in the data directory.
+func dataSize(disk *vfs.Mem) (sum int64) {
+	files, _ := walk(disk, dataDir)
+	for _, name := range files {
+		f, err := disk.OpenFile(name, os.O_RDONLY)
+		if err != nil {
+			continue // the member has deleted it
+		}
+		size, _ := f.Size()
+		sum += size
+		_ = f.Close() // only read
+	}
+	return sum
 }

@@ -1,7 +1,6 @@
 package search
 
 import (
-	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -31,13 +30,21 @@ const (
 	destroying
 	// undetectable faults destroy data in a way that only the other members reveal, so these members must work.
 	undetectable
+	// disasters lose the disks of a majority; see disaster.go.
+	disaster
+	// undetectableDisaster is a disaster that needs working members, like an undetectable fault.
+	undetectableDisaster
 )
+
+func (c class) needsThreeVoters() bool { return c >= destroying && c != disaster }
 
 // permits reports whether a round whose main fault has the class c can also have faults of the class other.
 func (c class) permits(other class) bool {
 	switch c {
-	case undetectable:
+	case undetectable, undetectableDisaster:
 		return false
+	case disaster:
+		return other == passing
 	case destroying:
 		return other <= harmless
 	}
@@ -49,19 +56,25 @@ var allFaults = []*fault{
 	{name: "power-failure", class: passing, begin: failPower},
 	{name: "blackout", class: passing, begin: blackout},
 	{name: "stop", class: passing, begin: stop},
+	{name: "pause", class: passing, begin: pause},
 	{name: "isolation", class: passing, begin: isolate},
 	{name: "partition", class: passing, begin: partition},
 	{name: "cut-link", class: passing, begin: cutLink},
 	{name: "one-way-links", class: passing, begin: cutOneWay},
 	{name: "slow-links", class: passing, begin: slowLinks},
+	{name: "narrow-links", class: passing, begin: narrowLinks},
 	{name: "client-links", class: passing, begin: disturbClients},
 	{name: "slow-disk", class: passing, begin: slowDisk},
+	{name: "hung-disk", class: passing, begin: hangDisk},
 	{name: "full-disk", class: passing, begin: fillDisk},
+	{name: "full-memory", class: passing, begin: fillMemory},
+	{name: "snapshot", class: passing, begin: cutLog},
 
 	{name: "join", class: harmless, begin: join},
 	{name: "move-leader", class: harmless, begin: moveLeader},
 	{name: "compaction", class: harmless, begin: compact},
 	{name: "raise-level", class: harmless, begin: raiseLevel},
+	{name: "change-voters", class: harmless, begin: changeVoters},
 	{name: "revoke-lease", class: harmless, begin: revokeLease},
 	{name: "leave", class: shrinking, begin: leave},
 	{name: "remove", class: shrinking, begin: remove},
@@ -73,6 +86,10 @@ var allFaults = []*fault{
 	{name: "new-disk", class: destroying, begin: replaceDisk},
 	{name: "old-copy", class: undetectable, begin: restoreOldCopy},
 	{name: "skipped-command", class: undetectable, begin: skipCommand},
+
+	{name: "recovery", class: disaster, begin: recoverFromOne},
+	{name: "restore", class: disaster, begin: restoreBackup},
+	{name: "old-copies", class: undetectableDisaster, begin: restoreOldCopies},
 }
 
 // action is one execution of a fault.
@@ -100,7 +117,7 @@ func (a *action) others() []*machine {
 }
 
 // momentWindow is the time from the start of a round after which no step waits for its moment any more.
-const momentWindow = faultWindow + 8*time.Second
+const momentWindow = faultWindow + 6*time.Second
 
 // runSteps returns when all faults of a round have ended.
 func (c *cluster) runSteps(r round, voters int) {
@@ -108,13 +125,16 @@ func (c *cluster) runSteps(r round, voters int) {
 	defer cancel()
 	var tasks sync.WaitGroup
 	for _, s := range r.steps {
-		if s.faults[0].class >= destroying && voters < 3 {
+		if s.faults[0].class.needsThreeVoters() && voters < 3 {
 			continue
 		}
 		tasks.Go(func() {
 			time.Sleep(s.at)
-			target := c.resolve(s.target)
-			target.awaitMoment(ctx, s.moment, func() { c.beginFaults(s, target, &tasks) })
+			for range 1 + s.repeats {
+				if !c.triggers.await(ctx, c.resolve(s.target), s.moment, func(m *machine) { c.beginFaults(s, m, &tasks) }) {
+					return
+				}
+			}
 		})
 	}
 	tasks.Wait()
@@ -128,57 +148,6 @@ func (c *cluster) beginFaults(s step, target *machine, tasks *sync.WaitGroup) {
 	}
 	if s.moment.event != "" {
 		c.report.count("fault at a " + string(s.moment.event))
-	}
-}
-
-// trigger is a function that waits for a moment.
-type trigger struct {
-	moment
-	seen  int // events so far
-	fire  func()
-	fired chan struct{}
-}
-
-// awaitMoment calls f at the moment, unless ctx ends first. The member does not continue until f has returned.
-func (m *machine) awaitMoment(ctx context.Context, at moment, f func()) {
-	if at.event == "" {
-		f()
-		return
-	}
-	t := &trigger{moment: at, fire: f, fired: make(chan struct{})}
-	m.update(func(s *machineState) { s.triggers = append(s.triggers, t) })
-	select {
-	case <-t.fired:
-	case <-ctx.Done():
-	}
-	waiting := false
-	m.update(func(s *machineState) {
-		waiting = slices.Contains(s.triggers, t)
-		s.triggers = slices.DeleteFunc(s.triggers, func(other *trigger) bool { return other == t })
-	})
-	if !waiting {
-		<-t.fired
-	}
-}
-
-// notify fires the triggers whose moment has come. If number is 0, each trigger counts the events since its creation.
-func (m *machine) notify(e event, number int) {
-	var due []*trigger
-	m.update(func(s *machineState) {
-		for _, t := range s.triggers {
-			if t.event != e {
-				continue
-			}
-			t.seen++
-			if cmp.Or(number, t.seen) == t.n {
-				due = append(due, t)
-			}
-		}
-		s.triggers = slices.DeleteFunc(s.triggers, func(t *trigger) bool { return slices.Contains(due, t) })
-	})
-	for _, t := range due {
-		t.fire()
-		close(t.fired)
 	}
 }
 
@@ -204,6 +173,30 @@ func blackout(a *action) {
 func stop(a *action) {
 	a.undo(a.target.hold())
 	a.target.terminate()
+}
+
+// pause suspends a process like SIGSTOP: its replica stands still at its next look at the clock, and no data moves.
+func pause(a *action) {
+	isolate(a)
+	for host := range clientHosts {
+		a.disturbRoute(route{clientHost(host), a.target.clientAddr}, routeFaults{cuts: 1})
+	}
+	if p := a.target.running(); p != nil {
+		p.pausedUntil.Store(max(p.pausedUntil.Load(), int64(time.Since(a.start)+a.lasts)))
+	}
+}
+
+func hangDisk(a *action) {
+	a.target.update(func(s *machineState) { s.hangs++ })
+	a.undo(func() { a.target.update(func(s *machineState) { s.hangs-- }) })
+}
+
+// fillMemory lets the heap of the target reach the memory limit. A full member collects the real garbage every second, so
+// this fault is short.
+func fillMemory(a *action) {
+	a.lasts = min(a.lasts, 5*time.Second)
+	a.target.heap.Add(memoryLimit)
+	a.undo(func() { a.target.heap.Add(-memoryLimit) })
 }
 
 func slowDisk(a *action) {

@@ -180,3 +180,14 @@ func slowLinks(a *action) {
 		a.disturb(other, a.target, routeFaults{delay: upTo(a.rng, limit)})
 	}
 }
+
+// narrowLinks limits the bandwidth between the target and each other member.
+func narrowLinks(a *action) {
+	rate := pick[int64](a.rng, 4<<10, 32<<10, 256<<10)
+	for _, other := range a.others() {
+		for _, r := range []route{{a.target.addr, other.addr}, {other.addr, a.target.addr}} {
+			a.net.SetBandwidth(r.from, r.to, rate)
+			a.undo(func() { a.net.SetBandwidth(r.from, r.to, 0) })
+		}
+	}
+}

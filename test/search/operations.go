@@ -62,6 +62,25 @@ func raiseLevel(a *action) {
 	})
 }
 
+// changeVoters changes the number of voters that the autopilot aims at.
+func changeVoters(a *action) {
+	voters := pick(a.rng, 3, 5)
+	a.command("change-voters", a.target, func(ctx context.Context, n *member.Node) error {
+		return n.ChangeSettings(ctx, func(s *member.Settings) { s.Voters = voters })
+	})
+}
+
+// cutLog makes a member send a snapshot to each follower that is behind.
+func cutLog(a *action) {
+	p := a.target.running()
+	a.command("snapshot", a.target, func(ctx context.Context, _ *member.Node) error {
+		if p == nil || !sleep(ctx, upTo(a.rng, 100*time.Millisecond)) {
+			return context.Canceled
+		}
+		return p.hooks.CutLog(ctx)
+	})
+}
+
 func leave(a *action) {
 	a.command("leave", a.target, func(ctx context.Context, n *member.Node) error {
 		return a.removeMember(a.target.state().process, func() error { return n.Leave(ctx) })

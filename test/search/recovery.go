@@ -1,6 +1,7 @@
 package search
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,18 +67,17 @@ func isQuarantined(p *process) bool {
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
+	if err := c.putOnAll(c.planned(), "shape", "regained"); err != nil {
+		return 0, err
+	}
 	running := map[kv.MemberID]bool{}
 	var last *member.Node
-	for _, m := range c.planned() {
-		p := m.running()
-		if p == nil {
-			return 0, fmt.Errorf("%s does not run; its last exit was: %v", m.name, m.state().exit)
-		}
+	for _, p := range c.running() {
 		last = p.node.Load()
 		running[p.id()] = true
-		if _, err := kv.Put(ctx, last, "shape", m.name); err != nil {
-			return 0, fmt.Errorf("write through %s: %w", m.name, err)
-		}
+	}
+	if len(running) < len(c.planned()) {
+		return 0, errors.New("a member has ended")
 	}
 	if alarms := last.Alarms(); len(alarms) > 0 {
 		return 0, fmt.Errorf("alarms are raised: %v", alarms)
@@ -86,11 +86,11 @@ func (c *cluster) checkShape() (voters int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return checkMembers(members, running, c.founders)
+	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
 }
 
 // checkMembers returns the number of voters. An absent learner is no fault, because it stays in the list for days.
-func checkMembers(members []kv.Member, running map[kv.MemberID]bool, founders int) (voters int, err error) {
+func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int) (voters int, err error) {
 	listed := 0
 	for _, m := range members {
 		if running[m.ID] {
@@ -108,8 +108,34 @@ func checkMembers(members []kv.Member, running map[kv.MemberID]bool, founders in
 		return 0, fmt.Errorf("only %d of %d running members are in the member list", listed, len(running))
 	}
 	largestOdd := (len(running) - 1) | 1
-	if want := min(largestOdd, max(3, founders)); voters < want {
+	if want := min(largestOdd, max(3, target)); voters < want {
 		return 0, fmt.Errorf("%d of %d members vote, want %d", voters, len(running), want)
 	}
 	return voters, nil
+}
+
+const (
+	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. For a minute after a
+	// large message, the probes of a link need 18 KB.
+	maxIdleTraffic = 32 << 10
+	// maxDiskUse is the constant part of the limit in docs/reference/limits.md. The data of a scenario is small.
+	maxDiskUse = 256 << 20
+)
+
+// checkBounds checks the traffic and the disks of a cluster without clients.
+func (c *cluster) checkBounds() error {
+	const seconds = 2
+	time.Sleep(time.Second) // for the last requests
+	machines, before := c.planned(), c.net.Sent()
+	time.Sleep(seconds * time.Second)
+	rate := (c.net.Sent() - before) / seconds
+	if limit := int64(len(machines)*len(machines)) * maxIdleTraffic; rate > limit {
+		return fmt.Errorf("%d members without clients send %d bytes per second", len(machines), rate)
+	}
+	for _, m := range machines {
+		if size := dataSize(m.disk); size > maxDiskUse {
+			return fmt.Errorf("the data directory of %s has %d bytes", m.name, size)
+		}
+	}
+	return nil
 }

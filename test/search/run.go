@@ -69,7 +69,8 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	}
 	defer logFile.Close()
 	log := newLogger(logFile)
-	r, h := newReport(log), newHistory()
+	r := newReport(log)
+	var histories []*history
 
 	var ticks atomic.Int64
 	stopWatchdog := startWatchdog(&ticks, freezeLimit, func() { abortFrozen(dir) })
@@ -78,20 +79,25 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 		c := newCluster(s, log, r)
 		defer dialhook.Replace(c.dialServer)()
 		defer c.shutDown()
-		if err := runRounds(c, h, s.rounds); err != nil {
+		if err := runRounds(c, s.rounds); err != nil {
 			r.fail("%w", err)
 		}
+		histories = c.histories
 	})
 	stopWatchdog()
 
-	if err := h.check(); err != nil {
-		r.fail("history of the clients: %w", err)
+	for _, h := range histories {
+		if err := h.check(); err != nil {
+			r.fail("history of the clients: %w", err)
+		}
 	}
 	if r.err() == nil {
 		return r, nil
 	}
 	var text bytes.Buffer
-	h.writeTo(&text)
+	for _, h := range histories {
+		h.writeTo(&text)
+	}
 	return r, os.WriteFile(filepath.Join(dir, "history.txt"), text.Bytes(), 0o600)
 }
 
@@ -105,17 +111,25 @@ func newLogger(w io.Writer) *slog.Logger {
 	}}))
 }
 
-func runRounds(c *cluster, h *history, rounds []round) error {
+func runRounds(c *cluster, rounds []round) error {
 	voters, err := c.form()
 	if err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
-	w := newWorkload(c, h)
+	w := newWorkload(c, 1)
 	for i, r := range rounds {
 		c.log.Info("ROUND begins", "number", i+1, "voters", voters)
 		stopClients := w.start(i+1, r)
 		c.runSteps(r, voters)
 		c.log.Info("ROUND has no more faults", "number", i+1)
+		rebuild := c.rebuild.Swap(nil)
+		if rebuild != nil {
+			stopClients()
+			if w, err = c.surviveDisaster(*rebuild); err != nil {
+				return fmt.Errorf("after a disaster: %w", err)
+			}
+			stopClients = w.start(i+1, round{pause: r.pause})
+		}
 		voters, err = c.recover()
 		if err == nil {
 			err = w.finishRound()
@@ -125,7 +139,18 @@ func runRounds(c *cluster, h *history, rounds []round) error {
 			return err
 		}
 	}
-	return nil
+	return c.checkBounds()
+}
+
+func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
+	first, err := c.startNewHistory(r)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.recover(); err != nil {
+		return nil, err
+	}
+	return newWorkload(c, first), nil
 }
 
 // form starts the cluster without faults, and returns the number of its voters.
@@ -146,6 +171,7 @@ func (c *cluster) form() (voters int, err error) {
 		s.DeadAfter = c.deadAfter
 		s.RemoveAfter = c.removeAfter
 		s.LeaderReads = c.leaderReads
+		s.LeaderZone = c.leaderZone
 	})
 	if err == nil && c.auth {
 		err = c.enableAuth(ctx, node)

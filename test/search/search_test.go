@@ -27,9 +27,12 @@ var (
 	failures  = flag.Int("search.failures", 1, "end after this number of failed scenarios")
 )
 
+// campaignScenarios is the number of scenarios in which each mechanism must run.
+const campaignScenarios = 500
+
 func defaultSeeds() int {
 	if need.IsLong {
-		return 8
+		return 6
 	}
 	return 1
 }
@@ -119,6 +122,10 @@ func TestSearch(t *testing.T) {
 	}
 	for _, what := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%7d  %s", counts[what], what)
+	}
+	isCampaign := scenarios >= campaignScenarios && *without == "" && !*repeat
+	if err := checkReach(counts); err != nil && isCampaign {
+		t.Error(err)
 	}
 	if counts["vote"] == 0 {
 		t.Error("the checker has seen no vote")

@@ -3,7 +3,10 @@ package search
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
+	"runtime"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +23,7 @@ const (
 	dataDir = "/simulated-disk/data"
 	// restartDelay is RestartSec in deploy/systemd/concord.service.
 	restartDelay = 3 * time.Second
+	memoryLimit  = 2 << 30
 )
 
 // process is one run of a member, from Open to Close. It has one member ID.
@@ -31,13 +35,17 @@ type process struct {
 	// ended is closed when the process uses the disk no more.
 	ended chan struct{}
 
-	node atomic.Pointer[member.Node] // nil until Open has succeeded
+	node  atomic.Pointer[member.Node] // nil until Open has succeeded
+	hooks testhooks.MemberHooks       // set before node
 	// After a crash, the goroutines of the member run until it is closed, but reach neither the disk nor the network.
 	crashed, lostPower atomic.Bool
 	sawFullDisk        atomic.Bool
 	diskChanges        atomic.Int64
 	applied            atomic.Uint64
-	restores           atomic.Int64 // the number of snapshots that the member has loaded
+	pausedUntil        atomic.Int64  // on the clock of the member
+	leaderTerm         atomic.Uint64 // the last term in which the member has led
+	differs            atomic.Bool   // the member has skipped a command, and has loaded no snapshot since then
+	restores           atomic.Int64  // the number of snapshots that the member has loaded
 }
 
 func (p *process) id() kv.MemberID {
@@ -70,7 +78,7 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 		change()
 	}
 	m.beforeStart = nil
-	if m.holds > 0 || m.parked || m.retired {
+	if m.holds > 0 || m.parked || m.retired || m.destroyed {
 		return nil, nil
 	}
 	p := &process{machine: m, ended: make(chan struct{})}
@@ -86,6 +94,7 @@ func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted boo
 	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
 	awaitServer := func() {}
 	if err == nil {
+		p.hooks = env.Member
 		p.node.Store(node)
 		awaitServer = c.serve(p, node)
 		m.update(func(s *machineState) { s.rejoin, s.refusals = false, 0 })
@@ -123,8 +132,21 @@ func (c *cluster) environment(p *process) *testhooks.Environment {
 	return &testhooks.Environment{
 		Files: processDisk{Mem: p.machine.disk, process: p},
 		Dial:  func(ctx context.Context, addr string) (net.Conn, error) { return c.net.Dial(ctx, p.machine.addr, addr) },
-		Now:   func() int64 { return int64(time.Since(c.start)) },
+		Now: func() int64 {
+			pause := time.Duration(p.pausedUntil.Load()) - time.Since(c.start)
+			if pause > 0 && isReplicaLoop() {
+				c.report.count(pausedReplica)
+				sleep(p.ctx, pause)
+			}
+			return int64(time.Since(c.start))
+		},
 	}
+}
+
+// isReplicaLoop reports whether the loop of the replica has called the clock. Other callers can hold a mutex.
+func isReplicaLoop() bool {
+	pc, _, _, _ := runtime.Caller(2)
+	return strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".runCore")
 }
 
 func (c *cluster) config(p *process, listener net.Listener) member.Config {
@@ -134,11 +156,13 @@ func (c *cluster) config(p *process, listener net.Listener) member.Config {
 		peers[other.name] = other.addr
 	}
 	return member.Config{
-		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener, Logger: c.log.With("member", m.name),
+		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener,
+		Logger: slog.New(observedLog{Handler: c.log.With("member", m.name).Handler(), process: p, report: c.report}),
+		Zone:   c.zoneOf(m), MemoryLimit: memoryLimit,
 		Heal: true, ServeConflict: true, Rejoin: m.state().rejoin,
 		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
 		Hooks: member.Hooks{
-			Heap: func() int64 { return 0 }, // all members share the real heap
+			Heap: m.heap.Load, // all members share the real heap
 			WrapMachine: func(inner replica.Machine) replica.Machine {
 				return observedMachine{Machine: inner, process: p, raft: c.raft}
 			},
@@ -183,6 +207,8 @@ func (c *cluster) isExcused(p *process, err error) bool {
 		return true
 	case err == nil:
 		return s.removing
+	case errors.Is(err, member.ErrLostEntries) && p.node.Load() != nil:
+		return s.oldCopy // the start must detect all other damage, because the member could vote before a leader tells it
 	case errors.Is(err, member.ErrRemoved):
 		return s.removing || s.damaged || c.level < state.Level3 // lower levels do not store who has removed a member
 	}
@@ -219,6 +245,13 @@ func (c *cluster) crash(m *machine, lostPower bool) {
 func (m *machine) hold() (release func()) {
 	m.update(func(s *machineState) { s.holds++ })
 	return func() { m.update(func(s *machineState) { s.holds-- }) }
+}
+
+// whileStopped calls f between a clean stop and the next start.
+func (m *machine) whileStopped(f func() error) error {
+	defer m.hold()()
+	<-m.terminate()
+	return f()
 }
 
 // terminate begins a clean stop, like SIGTERM. The result is closed when the process has ended.

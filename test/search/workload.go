@@ -30,7 +30,6 @@ const (
 type workload struct {
 	*cluster
 	history *history
-	values  atomic.Int64 // makes each written value unique
 	// keys contains the keys of all rounds so far.
 	keys []string
 	// nextRevisions contains the first revision that each watcher has not received.
@@ -43,10 +42,12 @@ type workload struct {
 	finishing atomic.Bool
 }
 
-func newWorkload(c *cluster, h *history) *workload {
-	w := &workload{cluster: c, history: h}
+// newWorkload returns the clients of a history that begins with the given revision.
+func newWorkload(c *cluster, first kv.Revision) *workload {
+	w := &workload{cluster: c, history: newHistory()}
+	c.histories = append(c.histories, w.history)
 	for i := range w.nextRevisions {
-		w.nextRevisions[i].Store(2) // a new store has revision 1
+		w.nextRevisions[i].Store(int64(first) + 1)
 	}
 	return w
 }
@@ -110,7 +111,7 @@ type request func(*client, context.Context, connection) error
 
 // start runs the clients of a round until stop is called. Each round has its own keys.
 func (w *workload) start(number int, r round) (stop func()) {
-	w.prefix = fmt.Sprintf("round%d/", number)
+	w.prefix = fmt.Sprintf("round%d.%d/", number, len(w.histories))
 	w.machineNumbers = w.expectedNumbers(r)
 	w.finishing.Store(false)
 	var keys []string

@@ -28,6 +28,18 @@ search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME
 search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (10m)
 	$(SEARCH) -search.start=$(SEED) -search.repeat
 
+search-coverage: START = 1
+search-coverage: ## like 'make search' from seed START (1), and print the share of the statements of replica, storage and member that it has run
+	mkdir -p bin
+	$(SEARCH) -search.start=$(START) -coverprofile=bin/search.cover -coverpkg=./internal/replica/...,./internal/storage/...,./internal/member/...
+	awk 'NR > 1 { split($$1, path, "/"); all[path[5]] += $$2; if ($$3 > 0) run[path[5]] += $$2 } \
+		END { for (p in all) printf "%-8s %5.1f %% of %d statements\n", p, 100 * run[p] / all[p], all[p] }' bin/search.cover | sort
+
+REMOVALS ?= .
+search-removals: ## remove the corrections of known faults one at a time, and print how many scenarios find each; REMOVALS selects some
+	go test ./test/search -run '^TestRemovals$$' -count=1 -v -timeout 0 -search.removals='$(REMOVALS)' \
+		-search.start=$(START) -search.seeds=$(SEEDS) -search.time=$(TIME)
+
 FORMS ?= 1000
 
 lasting: ## check progress, the status and planned changes in SEEDS (1000) simulated clusters whose failures never end

@@ -25,9 +25,10 @@ type link struct {
 // conn is one end of a link and implements net.Conn. The mutex of the link guards the
 // fields.
 type conn struct {
-	link *link
-	peer *conn
-	at   address
+	link     *link
+	peer     *conn
+	at       address
+	incoming *wire
 
 	inbox        []byte   // data from the peer that has not been read
 	delayed      []packet // the end of inbox that has not arrived yet, oldest first
@@ -42,11 +43,12 @@ type packet struct {
 	arrival time.Time
 }
 
+// newLink needs n.mu.
 func newLink(n *Network, from, to string) *link {
 	l := &link{net: n}
 	l.changed.L = &l.mu
-	l.ends[0] = conn{link: l, at: address(from), peer: &l.ends[1]}
-	l.ends[1] = conn{link: l, at: address(to), peer: &l.ends[0]}
+	l.ends[0] = conn{link: l, at: address(from), peer: &l.ends[1], incoming: n.wire(to, from)}
+	l.ends[1] = conn{link: l, at: address(to), peer: &l.ends[0], incoming: n.wire(from, to)}
 	return l
 }
 
@@ -79,7 +81,7 @@ func (d *deadline) set(at time.Time, wake func()) {
 // receive appends data to the inbox. Data never overtakes earlier data, even if the delay has decreased.
 func (e *conn) receive(b []byte) {
 	e.inbox = append(e.inbox, b...)
-	delay := e.link.route.Delay
+	delay := e.incoming.send(len(b)) + e.link.route.Delay
 	if delay == 0 && len(e.delayed) == 0 {
 		e.link.changed.Broadcast()
 		return
@@ -96,6 +98,12 @@ func (e *conn) arrived() int {
 		e.delayed = e.delayed[1:]
 	}
 	return len(e.inbox) - e.delayedBytes
+}
+
+// room returns the number of bytes that the peer may send now.
+func (e *conn) room() int {
+	onWire := len(e.inbox) - e.arrived()
+	return min(receiveWindow-len(e.inbox), e.incoming.window(e.link.route.Delay)-onWire)
 }
 
 func (e *conn) Read(b []byte) (int, error) {
@@ -130,7 +138,7 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		room := receiveWindow - len(e.peer.inbox)
+		room := e.peer.room()
 		switch {
 		case e.closed:
 			return sent, e.fail("write", net.ErrClosed)

@@ -21,6 +21,7 @@ type Network struct {
 	routes    map[[2]string]Route  // by the addresses of the dialing and the listening side
 	changed   chan struct{}        // closed when the groups or the routes change
 	links     map[*link]struct{}
+	wires     map[[2]string]*wire // by the addresses of the sender and the receiver
 }
 
 // Route describes the connections that one address opens to another. The zero Route has no fault and no latency.
@@ -35,7 +36,7 @@ type Route struct {
 func New() *Network {
 	return &Network{
 		listeners: map[string]*listener{}, stopped: map[string]bool{}, routes: map[[2]string]Route{},
-		changed: make(chan struct{}), links: map[*link]struct{}{},
+		changed: make(chan struct{}), links: map[*link]struct{}{}, wires: map[[2]string]*wire{},
 	}
 }
 

@@ -41,6 +41,8 @@ type MemberHooks interface {
 	// Settled reports whether this member is the leader and no membership change is in progress.
 	// During such a change, decisions need a majority of both the old and the new members.
 	Settled(ctx context.Context) bool
+	// CutLog takes a snapshot, and removes the older snapshots and entries, as a member does when its disk is full.
+	CutLog(ctx context.Context) error
 }
 
 type key struct{}

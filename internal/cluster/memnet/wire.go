@@ -1,0 +1,70 @@
+package memnet
+
+import (
+	"sync"
+	"time"
+)
+
+// wire carries the data of all connections from one address to another.
+type wire struct {
+	mu   sync.Mutex
+	rate int64     // in bytes per second; 0 means no limit
+	idle time.Time // when the wire has sent all data so far
+	sent int64
+}
+
+// wire needs n.mu.
+func (n *Network) wire(from, to string) *wire {
+	key := [2]string{from, to}
+	if n.wires[key] == nil {
+		n.wires[key] = new(wire)
+	}
+	return n.wires[key]
+}
+
+// SetBandwidth limits the bytes per second that all connections together carry from one address to another. 0 means no limit.
+func (n *Network) SetBandwidth(from, to string, rate int64) {
+	n.mu.Lock()
+	w := n.wire(from, to)
+	n.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.rate = rate
+}
+
+// Sent returns the number of bytes that all connections have sent.
+func (n *Network) Sent() (bytes int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, w := range n.wires {
+		w.mu.Lock()
+		bytes += w.sent
+		w.mu.Unlock()
+	}
+	return bytes
+}
+
+// window returns the number of bytes that one connection may have on the wire. Like the congestion window of TCP, it
+// keeps a large transfer from delaying the other connections for long.
+func (w *wire) window(latency time.Duration) int {
+	const queueTime, packetBytes = 50 * time.Millisecond, 1500
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.rate == 0 {
+		return receiveWindow
+	}
+	return packetBytes + int(float64(w.rate)*(latency+queueTime).Seconds())
+}
+
+// send returns the time until the last of the bytes has left the sender.
+func (w *wire) send(bytes int) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sent += int64(bytes)
+	if w.rate == 0 {
+		return 0
+	}
+	wait := max(0, time.Until(w.idle)) + time.Duration(int64(bytes)*int64(time.Second)/w.rate)
+	w.idle = time.Now().Add(wait)
+	return wait
+}

@@ -1,0 +1,299 @@
+package search
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup"
+	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/kv"
+)
+
+// A disaster ends the history of a cluster. After the other faults of its round, the clients stop, and the operator starts a
+// new history on one machine. The other machines join it with empty disks, and the scenario continues with new checkers.
+
+// rebuild creates a new history in the data directory of a stopped machine, and returns the status of that history.
+type rebuild func() (*machine, kv.Status, error)
+
+// destroy stops all machines until the operator rebuilds the cluster.
+func (a *action) destroy(r rebuild) {
+	for _, m := range a.planned() {
+		m.update(func(s *machineState) { s.destroyed = true })
+		a.crash(m, true)
+	}
+	a.rebuild.Store(&r)
+}
+
+// startNewHistory returns the first revision of the new history.
+func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
+	c.stopAll()
+	founder, status, err := r()
+	if err != nil {
+		return 0, err
+	}
+	c.stopAll()
+	c.log.Info("OPERATOR starts a new history", "member", founder.name, "revision", status.Revision)
+	c.raft.reset()
+	c.locks.reset()
+	for _, m := range c.planned() {
+		if m != founder {
+			err = errors.Join(err, wipe(m.disk))
+		}
+		m.update(func(s *machineState) { *s = machineState{rejoin: m != founder} })
+	}
+	return status.Revision, err
+}
+
+func (c *cluster) stopAll() {
+	for _, m := range c.planned() {
+		m.update(func(s *machineState) { s.destroyed = true })
+		c.crash(m, false)
+		<-m.terminate()
+	}
+}
+
+func wipe(disk *vfs.Mem) error {
+	if _, err := disk.ReadDir(dataDir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return removeDurably(disk, dataDir)
+}
+
+// onRealDisk runs a command of package backup, which uses the real file system, on a copy of the data directory of m. If
+// the command succeeds, the copy replaces the directory.
+func onRealDisk(m *machine, command func(dir string) error) error {
+	root, err := os.MkdirTemp("", "concord-search-disk-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(root)
+	dir := filepath.Join(root, "data")
+	files, dirs := walk(m.disk, dataDir)
+	for _, name := range append(dirs, dataDir) {
+		err = errors.Join(err, os.MkdirAll(dir+strings.TrimPrefix(name, dataDir), 0o700))
+	}
+	for _, name := range files {
+		data, readErr := m.disk.ReadFile(name)
+		err = errors.Join(err, readErr, os.WriteFile(dir+strings.TrimPrefix(name, dataDir), data, 0o600))
+	}
+	if err != nil {
+		return err
+	}
+	if err := command(dir); err != nil {
+		return err
+	}
+	if err := wipe(m.disk); err != nil {
+		return err
+	}
+	return fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return errors.Join(err, m.disk.MkdirAll(path.Join(dataDir, name)))
+		}
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		return errors.Join(err, m.disk.WriteFile(path.Join(dataDir, name), data))
+	})
+}
+
+// recoverFromOne loses all disks but that of the target, and runs 'concord cluster recover'. If the target is no member
+// with data, the operator finds another disk.
+func recoverFromOne(a *action) {
+	a.destroy(func() (m *machine, status kv.Status, err error) {
+		for _, m = range slices.Concat([]*machine{a.target}, a.others()) {
+			if m.state().retired || !m.hasData() {
+				continue
+			}
+			err = onRealDisk(m, func(dir string) (err error) {
+				status, err = a.recoverDirectory(m, dir)
+				return err
+			})
+			if kv.CodeOf(err) != kv.FailedPrecondition {
+				break
+			}
+		}
+		if err == nil && status.Revision == 0 {
+			err = errors.New("no disk has data")
+		}
+		return m, status, err
+	})
+}
+
+func (m *machine) hasData() bool {
+	names, _ := m.disk.ReadDir(path.Join(dataDir, "snap"))
+	return slices.ContainsFunc(names, func(name string) bool { return snapshotIndex(name) > 0 })
+}
+
+func (a *action) recoverDirectory(m *machine, dir string) (kv.Status, error) {
+	preview, err := backup.Inspect(dir)
+	if err != nil {
+		return kv.Status{}, err
+	}
+	if len(preview.Damage) > 0 {
+		if !m.state().damaged {
+			a.report.fail("the recovery reports damage on the intact disk of %s: %v", m.name, preview.Damage)
+		}
+		a.initialSize = 1
+		salvaged, err := backup.Salvage(dir)
+		return salvaged.Status, err
+	}
+	recovered, err := backup.Recover(dir, time.Now())
+	if err != nil {
+		return kv.Status{}, err
+	}
+	a.report.count("successful recovery")
+	if err := checkRecovery(preview.Status, recovered.Status); err != nil {
+		a.report.fail("%s: %v", m.name, err)
+	}
+	return recovered.Status, nil
+}
+
+func checkRecovery(preview, recovered kv.Status) error {
+	if recovered.Keys != preview.Keys || recovered.LiveBytes != preview.LiveBytes || recovered.Applied < preview.Applied {
+		return fmt.Errorf("the recovery has kept %d keys up to entry %d, but its preview has shown %d keys up to entry %d",
+			recovered.Keys, recovered.Applied, preview.Keys, preview.Applied)
+	}
+	return nil
+}
+
+// takeBackup tries all members. It returns nil if none succeeds.
+func (a *action) takeBackup() rebuild {
+	for _, p := range a.running() {
+		ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
+		var file bytes.Buffer
+		written, err := kv.Put(ctx, p.node.Load(), "backup", "begins")
+		if err == nil {
+			err = p.node.Load().Backup(ctx, &file)
+		}
+		cancel()
+		if err == nil {
+			return func() (*machine, kv.Status, error) { return a.restore(file.Bytes(), written.Revision) }
+		}
+	}
+	return nil
+}
+
+// restore runs 'concord restore' with a backup that has begun after a write at the given revision.
+func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
+	m := pick(a.rng, a.planned()...)
+	if err := wipe(m.disk); err != nil {
+		return nil, kv.Status{}, err
+	}
+	var restored backup.Restored
+	err := onRealDisk(m, func(dir string) error {
+		state, err := backup.Load(bytes.NewReader(file))
+		if err != nil {
+			return err
+		}
+		if err := checkBackup(state.Status(), written); err != nil {
+			a.report.fail("%v", err)
+		}
+		plan := backup.Plan{Members: []kv.Member{{Name: m.name, PeerAddrs: []string{m.addr}}}, Now: time.Now()}
+		restored, err = backup.RestoreState(dir, func() (*backup.State, error) { return state, nil }, plan)
+		return err
+	})
+	a.report.count("restore")
+	a.initialSize = 1
+	return m, restored.Status, err
+}
+
+func checkBackup(s kv.Status, written kv.Revision) error {
+	if s.Revision < written {
+		return fmt.Errorf("a backup ends at revision %d, but revision %d was acknowledged before its start", s.Revision, written)
+	}
+	return nil
+}
+
+// restoreBackup takes a backup, and later loses all disks.
+func restoreBackup(a *action) {
+	a.later(func() {
+		if restore := a.takeBackup(); restore != nil {
+			time.Sleep(a.lasts)
+			a.destroy(restore)
+		}
+	})
+}
+
+// restoreOldCopies puts old copies back on all machines but the target. That loses acknowledged writes, so the only
+// remaining promise is that the target, which has these writes, stops serving. The operator then restores a backup.
+func restoreOldCopies(a *action) {
+	a.later(func() {
+		restore := a.takeBackup()
+		if restore == nil {
+			return
+		}
+		copies := map[*machine]*vfs.Mem{}
+		for _, m := range a.others() {
+			copies[m] = new(vfs.Mem)
+			if err := m.whileStopped(func() error { return copyData(m.disk, copies[m]) }); err != nil {
+				a.report.fail("old copy of %s: %v", m.name, err)
+			}
+		}
+		a.destroy(func() (*machine, kv.Status, error) {
+			if err := a.splitHistory(copies); err != nil {
+				return nil, kv.Status{}, err
+			}
+			a.stopAll()
+			return restore()
+		})
+	})
+}
+
+// splitHistory lets the cluster write a key, and then lets the old copies write another value.
+func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
+	const key = "split"
+	a.raft.suspend()
+	write := func(machines []*machine, value string) error {
+		for _, m := range machines {
+			m.update(func(s *machineState) { s.destroyed, s.damaged, s.oldCopy = false, true, true })
+		}
+		return await(20*time.Second, func() error { return a.putOnAll(machines, key, value) })
+	}
+	if write(a.planned(), "lost") != nil {
+		return nil // a copy has restarted its member, which may need the operator
+	}
+	a.stopAll()
+	for m, old := range copies {
+		if err := errors.Join(wipe(m.disk), copyData(old, m.disk)); err != nil {
+			return err
+		}
+	}
+	if write(a.others(), "kept") != nil {
+		return nil // the old copies have no majority
+	}
+	a.target.update(func(s *machineState) { s.destroyed = false })
+	time.Sleep(detectionLimit)
+	p := a.target.running()
+	if p == nil {
+		return nil
+	}
+	a.report.count("a member has met a leader that lacks its writes")
+	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
+	defer cancel()
+	if k, err := p.node.Load().Get(ctx, key, kv.Eventual); err == nil && string(k.Value) == "lost" {
+		a.report.fail("%s still serves writes that the other members have lost, after %v", a.target.name, detectionLimit)
+	}
+	return nil
+}
+
+func (c *cluster) putOnAll(machines []*machine, key, value string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	for _, m := range machines {
+		p := m.running()
+		if p == nil {
+			return fmt.Errorf("%s does not run; its last exit was: %v", m.name, m.state().exit)
+		}
+		if _, err := kv.Put(ctx, p.node.Load(), key, value); err != nil {
+			return fmt.Errorf("write through %s: %w", m.name, err)
+		}
+	}
+	return nil
+}

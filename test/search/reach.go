@@ -1,0 +1,113 @@
+package search
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+)
+
+// mechanism is something that a member does by itself. A text in its log shows that it has run.
+type mechanism struct {
+	name string
+	// evidence is a part of the message, or of the attribute "reason".
+	evidence string
+}
+
+var mechanisms = []mechanism{
+	{"election after a timeout", "no leader was heard within the election timeout"},
+	{"election after a closed connection", "the connection to the previous leader was closed"},
+	{"resignation", "leadership given up"},
+	{"transfer because of links", "cannot reach all voters"},
+	{"transfer because of a stalled disk", "disk stalled"},
+	{"transfer because of a slow disk", "disk too slow"},
+	{"transfer to the leader zone", "the leader is not in zone"},
+
+	{"formation", "cluster formed"},
+	{"join", "joined the cluster as a learner"},
+	{"promotion", "caught up: promoted"},
+	{"vote for a member that has rejoined", "has rejoined without its data and has caught up"},
+	{"handover of a vote at a stop", "takes its vote"},
+	{"replacement of a dead voter", "replaces it"},
+	{"demotion of extra voters", "the vote, because the cluster has"},
+	{"move of a vote between zones", "to spread the voters over the zones"},
+	{"removal of a dead learner", "and is not a voter: removed"},
+
+	{"transfer of a snapshot", "receiving a snapshot from the leader"},
+	{"installation of a snapshot at the start", "installing a snapshot that was received before the last stop"},
+	{"rejoin after an absence", "the cluster removed this member while it was absent"},
+	{"healing", "the data is damaged; joining with a new member ID"},
+	{"discard with --rejoin", "the data directory cannot be used; renaming it"},
+	{"repair of the log or a snapshot", "the damaged data was replaced"},
+	{"repair of member.json", "writing the damaged or missing file"},
+	{"rejection of writes on a full disk", "the disk of the data directory is full"},
+	{"rejection of writes at the memory limit", "memory limit reached"},
+	{"quarantine", "the data of this member differs from the data of a majority"},
+	{"quarantine after lost writes", "acknowledged writes were lost"},
+}
+
+func (m mechanism) counter() string { return "mechanism: " + m.name }
+
+const pausedReplica = "a replica was paused"
+
+// states must also occur in a campaign. Otherwise a client or a fault has silently stopped working.
+var states = []string{
+	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", "a token was revoked",
+	"a lease has expired", "a progress request was answered", "a compaction has ended a watch", "successful recovery", "restore",
+	"fault at a " + string(receivedSnapshot), "fault at a " + string(wonElection), "fault at a " + string(membershipChange),
+}
+
+// checkReach returns an error unless each mechanism has run, and each state has occurred.
+func checkReach(counts map[string]int) error {
+	var missing []string
+	for _, m := range mechanisms {
+		if counts[m.counter()] == 0 {
+			missing = append(missing, m.name)
+		}
+	}
+	for _, state := range states {
+		if counts[state] == 0 {
+			missing = append(missing, state)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("the campaign has never reached: %s", strings.Join(missing, "; "))
+	}
+	return nil
+}
+
+// quarantineEnded is in the log of a member that serves again. The time until its next quarantine can be too short for a
+// client to notice.
+const quarantineEnded = "the data mismatch has ended"
+
+// observedLog reads the log of a process.
+type observedLog struct {
+	slog.Handler
+	process *process
+	report  *report
+}
+
+func (o observedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	o.Handler = o.Handler.WithAttrs(attrs)
+	return o
+}
+
+func (o observedLog) Handle(ctx context.Context, r slog.Record) error {
+	text := r.Message
+	r.Attrs(func(a slog.Attr) bool {
+		isResult := a.Key == "reason" && r.Level == slog.LevelInfo // a warning has the reason for a change that has failed
+		if isResult {
+			text += " " + a.Value.String()
+		}
+		return true
+	})
+	for _, m := range mechanisms {
+		if strings.Contains(text, m.evidence) {
+			o.report.count(m.counter())
+		}
+	}
+	if strings.Contains(text, quarantineEnded) && o.process.differs.Load() {
+		o.report.fail("%s serves again, although its data still differs", o.process.machine.name)
+	}
+	return o.Handler.Handle(ctx, r)
+}
