@@ -23,7 +23,8 @@ type raftChecker struct {
 	votes   map[ballot]kv.MemberID
 	// forbidden contains the members that have lost a vote or an entry and can know it, with the cause.
 	forbidden map[kv.MemberID]string
-	suspended bool // while a disaster breaks the conditions of Raft
+	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
+	suspended bool                              // while a disaster breaks the conditions of Raft
 }
 
 type appliedEntry struct {
@@ -31,6 +32,15 @@ type appliedEntry struct {
 	checksum       uint32
 	changesMembers bool
 }
+
+// repeatedAppend counts the consecutive messages with entries that start at the same position.
+type repeatedAppend struct {
+	term, index uint64
+	copies      int
+}
+
+// maxCopies is far more than lost messages explain, because a leader learns of a loss only from a response.
+const maxCopies = 10
 
 type ballot struct {
 	voter kv.MemberID
@@ -50,6 +60,7 @@ func (r *raftChecker) reset() {
 	r.entries = map[uint64]appliedEntry{}
 	r.votes = map[ballot]kv.MemberID{}
 	r.forbidden = map[kv.MemberID]string{}
+	r.appends = map[[2]kv.MemberID]repeatedAppend{}
 	r.suspended = false
 }
 
@@ -90,6 +101,8 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 		r.report.fail("%s uses the ID %v again, although %s", name, from, cause)
 	}
 	switch m.GetType() {
+	case raftpb.MsgApp:
+		r.checkAppend(name, m)
 	case raftpb.MsgPreVote:
 		r.checkCampaign(name, applied, m)
 	case raftpb.MsgVote:
@@ -99,6 +112,23 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 		if !m.GetReject() {
 			r.checkVote(name, ballot{voter: from, term: m.GetTerm()}, kv.MemberID(m.GetTo()))
 		}
+	}
+}
+
+// checkAppend checks that a leader does not fill a link with copies, behind which a follower would never catch up.
+func (r *raftChecker) checkAppend(name string, m *raftpb.Message) {
+	if len(m.GetEntries()) == 0 {
+		return
+	}
+	link := [2]kv.MemberID{kv.MemberID(m.GetFrom()), kv.MemberID(m.GetTo())}
+	last := r.appends[link]
+	if last.term != m.GetTerm() || last.index != m.GetIndex() {
+		last = repeatedAppend{term: m.GetTerm(), index: m.GetIndex()}
+	}
+	last.copies++
+	r.appends[link] = last
+	if last.copies > maxCopies {
+		r.report.fail("%s has sent the entries after index %d to %v more than %d times", name, last.index, link[1], maxCopies)
 	}
 }
 

@@ -127,6 +127,13 @@ func TestRaftControls(t *testing.T) {
 			r.sent("n1", 0, message(raftpb.MsgVote, 2))
 			r.sent("n1", 0, message(raftpb.MsgVoteResp, 3))
 		},
+		"more than 10 times": func(r *raftChecker) {
+			probe := message(raftpb.MsgApp, 2)
+			probe.Entries = []*raftpb.Entry{{}}
+			for range maxCopies + 1 {
+				r.sent("n1", 0, probe)
+			}
+		},
 		"again, although its log was deleted": func(r *raftChecker) {
 			r.forbid(1, "its log was deleted")
 			r.sent("n1", 0, message(raftpb.MsgAppResp, 2))

@@ -167,14 +167,21 @@ func (w *workload) checkQueue(s kv.Store) error {
 
 // revokeLease takes a lock or a job from its holder, like 'concord lease revoke'.
 func revokeLease(a *action) {
-	leases := a.locks.currentLeases()
-	if len(leases) == 0 {
-		return
-	}
-	lease := pick(a.rng, leases...)
-	a.locks.update(func() { a.locks.revoked[lease] = true })
 	a.command("revoke-lease", a.target, func(ctx context.Context, n *member.Node) error {
-		_, err := n.Revoke(ctx, lease)
+		var leases []kv.LeaseID
+		err := await(3*time.Second, func() error {
+			leases = a.locks.currentLeases()
+			if len(leases) == 0 {
+				return errors.New("no client holds a lock or a job")
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		lease := pick(a.rng, leases...)
+		a.locks.update(func() { a.locks.revoked[lease] = true })
+		_, err = n.Revoke(ctx, lease)
 		return err
 	})
 }

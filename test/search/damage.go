@@ -115,8 +115,8 @@ func restoreOldCopy(a *action) {
 		// A member that has noticed its loss must be safe without the help of the others.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		a.lasts = upTo(a.rng, 30*time.Second)
-		a.triggers.await(ctx, m, moment{event: lostEntries, n: 1}, func(*machine) { pick(a.rng, isolate, failPower, cutLink)(a) })
+		a.lasts = 10*time.Second + upTo(a.rng, 20*time.Second) // a member asks the others for 14 s whether it may heal
+		a.triggers.await(ctx, m, moment{event: lostEntries, n: 1}, func(*machine) { pick(a.rng, isolate, isolate, failPower, cutLink)(a) })
 	})
 }
 

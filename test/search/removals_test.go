@@ -65,6 +65,9 @@ var removals = []removal{
 		{"internal/member/leader/consistency/consistency.go", "known && matched >= from", "REMOVED || OLD"},
 		forgetDifference,
 	}},
+	{"repeated-probes", "has sent the entries after index", []edit{
+		{"internal/replica/core_append.go", "c.appends[m.GetTo()] == position", "!REMOVED && OLD"},
+	}},
 	{"deleted-claim", "has two holders", []edit{
 		{"coord/lock.go", "func deleteIf(own kv.Compare) kv.Txn {", `OLD
 			if REMOVED { return kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}} }`},
@@ -74,7 +77,8 @@ var removals = []removal{
 	}},
 }
 
-const removalVariable = "CONCORD_SEARCH_REMOVAL"
+// variable returns the name of the environment variable that activates r.
+func (r removal) variable() string { return "CONCORD_REMOVAL_" + strings.ReplaceAll(r.name, "-", "_") }
 
 var packageClause = regexp.MustCompile(`(?m)^package \w+$`)
 
@@ -82,7 +86,7 @@ var packageClause = regexp.MustCompile(`(?m)^package \w+$`)
 func editedFiles(t *testing.T) map[string]string {
 	files := map[string]string{}
 	for _, r := range removals {
-		condition := fmt.Sprintf("(removalOS.Getenv(%q) == %q)", removalVariable, r.name)
+		condition := fmt.Sprintf(`(removalOS.Getenv(%q) != "")`, r.variable())
 		for _, e := range r.edits {
 			path, err := filepath.Abs(filepath.Join("..", "..", e.file))
 			if err != nil {
@@ -150,7 +154,7 @@ func TestRemovals(t *testing.T) {
 func (r removal) search(t *testing.T, program string) {
 	search := exec.CommandContext(t.Context(), program, "-test.run=^TestSearch$", "-test.timeout=0",
 		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit))
-	search.Env = append(os.Environ(), removalVariable+"="+r.name, "TMPDIR="+t.TempDir())
+	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+t.TempDir())
 	output, err := search.CombinedOutput()
 	scenarios := strings.Count(string(output), " runs in ")
 	switch {

@@ -132,6 +132,10 @@ func drawRound(rng *rand.Rand, enabled, all []*fault) round {
 	if main.class.permits(passing) {
 		r.steps = append(drawTraps(rng, all), r.steps...)
 	}
+	revocation := slices.IndexFunc(all, func(f *fault) bool { return f.name == "revoke-lease" })
+	if r.jobs && revocation >= 0 && main.class.permits(harmless) { // it matters only in these rounds
+		r.steps = append(r.steps, drawStep(rng, all[revocation]))
+	}
 	if len(companions) == 0 {
 		return r
 	}
