@@ -69,7 +69,8 @@ func (h limitedHistory) Retention() (age time.Duration, bytes int64) {
 	age, bytes = h.Machine.Retention()
 	s, room := h.Status(), h.replica.Status().PausedRoom
 	liveShare := float64(s.LiveBytes) / float64(max(s.LiveBytes+s.HistoryBytes, 1))
-	if s.MemoryBytes > room && liveShare*float64(s.MemoryBytes) < float64(room) { // only old revisions keep a paused voter from returning
+	blocksPausedVoter := room > 0 && s.MemoryBytes > room && liveShare*float64(s.MemoryBytes) < float64(room)
+	if blocksPausedVoter { // it could return without the old revisions
 		return age, 0
 	}
 	return age, h.memory.MaxHistory(bytes, s.HistoryBytes)

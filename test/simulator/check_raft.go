@@ -34,6 +34,7 @@ func (m *member) checkOutput(out *replica.Output) {
 		m.checkCommit(max(old.Commit, m.expectedLog.issued.first), s.Commit)
 	}
 	m.checkComplete(s.Complete)
+	m.checkPause(out)
 	m.expectedLog.outputConf = m.expectedLog.conf
 }
 

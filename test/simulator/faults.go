@@ -44,6 +44,9 @@ func drawFaults(r random, names []string) []fault {
 	if slices.Contains(names, "slow-disk") { // only if requested by name
 		kinds = append(kinds, fault{name: "slow-disk", inject: (*simulation).faultSlowDisk})
 	}
+	if slices.Contains(names, "memory") {
+		kinds = append(kinds, fault{name: "memory", inject: (*simulation).faultMemory})
+	}
 	var out []fault
 	for _, f := range kinds {
 		f.interval = r.logUniform(500*time.Millisecond, time.Minute)

@@ -46,6 +46,8 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
+	// PausedResets counts the snapshots that have replaced the log of a paused member, and PausedSkips those within its log.
+	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string
 	// Settings contains the settings that the seed has selected, as text.

@@ -26,6 +26,7 @@ type simulation struct {
 	stats      runStats
 	membership membershipState
 	journal    journalState
+	memory     memoryState
 
 	// faultsEnded is set when the faults end. clientsStopped is set when the clients send no more
 	// requests.
@@ -52,6 +53,7 @@ type observations struct {
 // runStats counts events that show how much a run has tested.
 type runStats struct {
 	starts, cleanStops, timedCrashes, failedProcesses, detectedLosses, refusals, discards              int
+	pausedResets, pausedSkips                                                                          int
 	elections, confChanges, autopilotChanges                                                           int
 	snapshots, receivedSnapshots, acknowledged, reads, watchEvents, canceledWatches, expired, rejected int
 }
@@ -175,7 +177,7 @@ func (s *simulation) result() Result {
 	return Result{
 		Seed: s.options.Seed, Hash: s.trace.hash, Events: s.loop.executed, Virtual: time.Duration(s.loop.now),
 		Committed: int(s.raft.lastCommitted()), Acknowledged: s.stats.acknowledged, Starts: s.stats.starts, Elections: s.stats.elections,
-		FirstLevel: s.settings.level, LastLevel: s.model.level,
+		FirstLevel: s.settings.level, LastLevel: s.model.level, PausedResets: s.stats.pausedResets, PausedSkips: s.stats.pausedSkips,
 		CheckedOps: s.workload.checkedOps, Settings: s.summary(), Stats: fmt.Sprintf("%+v %+v", s.stats, s.network.stats),
 	}
 }

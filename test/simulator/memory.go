@@ -1,0 +1,108 @@
+package simulator
+
+import (
+	"slices"
+
+	"github.com/concord-kv/concord/internal/replica"
+)
+
+// This file simulates members at their memory limit. The sizes are invented, and far above those of the real state.
+const (
+	smallData, largeData   = 1 << 30, 4 << 30
+	smallLimit, largeLimit = 3 << 30, 8 << 30
+)
+
+// memoryState is the state of the fault "memory".
+type memoryState struct {
+	started, dataIsLarge bool
+	members              [maxMembers]memberMemory
+}
+
+type memberMemory struct {
+	small     bool  // its limit is too low for largeData
+	fullUntil int64 // the rest of its process uses all memory
+	// size is the size of the data when the member last applied an entry, which was the one at applied.
+	size    int64
+	applied uint64
+}
+
+// faultMemory changes the size of the data, the limit of a member, or its other memory.
+func (s *simulation) faultMemory() {
+	m := s.faultTarget()
+	own := &s.memory.members[m.number]
+	switch kind := s.faultRand.IntN(8); {
+	case kind == 0 || !s.memory.started:
+		own.small = !own.small
+		s.memory.dataIsLarge = true
+	case kind < 3:
+		own.fullUntil = s.loop.now + 4*int64(s.faultDuration())
+	case kind < 6 && s.memory.dataIsLarge:
+		s.shrinkWhileNeeded()
+	default:
+		s.memory.dataIsLarge = !s.memory.dataIsLarge
+	}
+	s.logf("large data: %v; memory of %s: %+v", s.memory.dataIsLarge, m, *own)
+	if !s.memory.started {
+		s.memory.started = true
+		s.measureMemory()
+	}
+}
+
+// shrinkWhileNeeded kills followers, so that the paused voters must store the log, and then shrinks the data.
+func (s *simulation) shrinkWhileNeeded() {
+	kills := s.settings.members / 2
+	for _, m := range s.members {
+		if kills > 0 && m.running() && !m.isLeader() && !m.state.Paused {
+			kills--
+			m.crash(crashKill)
+			s.loop.after(5*s.settings.election, m.start)
+		}
+	}
+	s.loop.after(s.faultRand.between(0, 5*s.settings.election), func() { s.memory.dataIsLarge = false })
+}
+
+// measureMemory regularly reports the memory to each replica. After the faults, the data fits into all members.
+func (s *simulation) measureMemory() {
+	for _, m := range s.members {
+		if !m.running() || m.paused {
+			continue
+		}
+		own := &s.memory.members[m.number]
+		if !m.state.Paused || m.state.Applied != own.applied {
+			own.size, own.applied = smallData, m.state.Applied
+			if s.memory.dataIsLarge && !s.faultsEnded {
+				own.size = largeData
+			}
+		}
+		use := replica.Memory{Size: own.size, Limit: largeLimit}
+		if own.small {
+			use.Limit = smallLimit
+		}
+		if s.faultsEnded || s.loop.now >= own.fullUntil {
+			use.Room = use.Limit * 3 / 4
+		}
+		use.Full, use.Scarce, use.MaxSize = use.Size > use.Room, use.Size > use.Room, use.Room
+		m.deliver(m.generation, func() { m.process.step(replica.Input{Kind: replica.InputMemory, Memory: &use}) })
+	}
+	s.loop.after(s.settings.election/4, s.measureMemory)
+}
+
+// checkPause reports a violation if a paused member applies entries, and counts the snapshots with which it returns.
+func (m *member) checkPause(out *replica.Output) {
+	if !out.State.Paused {
+		return
+	}
+	for _, t := range out.Tasks {
+		if len(t.Entries) > 0 {
+			violate("%s is paused, but applies entry %d", m, t.Entries[0].GetIndex())
+		}
+	}
+	for _, w := range out.Writes {
+		installs := func(t replica.Task) bool { return t.Install.Index != 0 && t.Install.Index == w.Batch.Snapshot.Index }
+		if w.Batch.Reset {
+			m.sim.stats.pausedResets++
+		} else if slices.ContainsFunc(out.Tasks, installs) {
+			m.sim.stats.pausedSkips++
+		}
+	}
+}
