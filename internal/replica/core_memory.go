@@ -72,10 +72,21 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
+// room returns the largest state that this member can install. The snapshot frees the entries that wait.
+func (c *Core) room() int64 {
+	room := c.memory.Room
+	for _, task := range c.tasks.waiting {
+		for _, e := range task.Entries {
+			room += int64(len(e.GetData()))
+		}
+	}
+	return room
+}
+
 // announcedMemory returns the size for the notice of this member.
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
-		return uint64(max(c.memory.Room, 0))
+		return uint64(max(c.room(), 0))
 	}
 	return uint64(max(c.memory.Size, 1))
 }
@@ -137,6 +148,9 @@ func (c *Core) checkPause() {
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
 	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)
 	c.state.Paused = dispensable || outgrown || logTooLarge
+	if c.state.Paused && !c.isLeader() { // nothing reads the cache, and its memory could prevent the return
+		c.storage.emptyCache()
+	}
 }
 
 // isPaused reports whether another member has announced a pause.
@@ -215,7 +229,7 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	inLog := err == nil && term == s.Term
 	_ = c.node.Step(m)
 	c.observeRaft()
-	fits := m.GetIndex() == s.Index && s.Size <= c.memory.Room
+	fits := m.GetIndex() == s.Index && s.Size <= c.room()
 	replacesLog := !inLog && commit < s.Index && c.state.Commit == s.Index
 	follows := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
 	switch {
