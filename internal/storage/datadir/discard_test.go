@@ -2,16 +2,14 @@ package datadir
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 )
 
 func must(t *testing.T, err error) {
@@ -21,125 +19,94 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func writeFiles(t *testing.T, dir string, names ...string) {
+func writeFiles(t *testing.T, fsys vfs.FS, dir string, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		must(t, os.MkdirAll(filepath.Dir(path), 0o700))
-		must(t, os.WriteFile(path, []byte(name), 0o600))
+		must(t, fsys.MkdirAll(filepath.Dir(path)))
+		must(t, vfs.ReplaceFile(fsys, path, []byte(name)))
 	}
 }
 
-func checkFiles(t *testing.T, dir string, names ...string) {
+func checkFiles(t *testing.T, fsys vfs.FS, dir string, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		if got, err := os.ReadFile(filepath.Join(dir, name)); string(got) != name {
+		if got, err := vfs.ReadFile(fsys, filepath.Join(dir, name)); string(got) != name {
 			t.Fatalf("%s in %s: %q, %v", name, dir, got, err)
 		}
 	}
 }
 
-// failingFS fails the change with the number at. After a crash, all later changes fail too.
-type failingFS struct {
-	vfs.FS
-	changes, at int
-	crash       bool
-	mount       string // a directory that files cannot leave
-}
-
-func (f *failingFS) change(do func() error) error {
-	f.changes++
-	if f.changes == f.at || f.crash && f.changes > f.at {
-		return syscall.ENOSPC
-	}
-	return do()
-}
-
-func (f *failingFS) MkdirAll(dir string) error {
-	return f.change(func() error { return os.MkdirAll(dir, 0o700) })
-}
-
-func (f *failingFS) Remove(name string) error {
-	return f.change(func() error { return f.FS.Remove(name) })
-}
-
-func (f *failingFS) SyncDir(string) error { return f.change(func() error { return nil }) }
-
-func (f *failingFS) Rename(from, to string) error {
-	if f.mount != "" && !strings.HasPrefix(to, f.mount+"/") {
-		return syscall.EXDEV
-	}
-	return f.change(func() error { return f.FS.Rename(from, to) })
-}
-
-func (f *failingFS) OpenFile(name string, flag int) (file vfs.File, err error) {
-	err = f.change(func() error {
-		file, err = f.FS.OpenFile(name, flag)
-		return err
-	})
-	return file, err
-}
-
 func TestInterruptedDiscard(t *testing.T) {
-	for _, crash := range []bool{false, true} {
-		for _, mounted := range []bool{false, true} {
-			t.Run(fmt.Sprintf("crash %v, mount point %v", crash, mounted), func(t *testing.T) {
-				at := 1
-				for interruptDiscard(t, &failingFS{FS: vfs.OS(), at: at, crash: crash}, mounted) {
-					at++
-				}
-				if at < 15 {
-					t.Errorf("the discard has only %d steps", at)
-				}
+	for name, mountPoint := range map[string]string{"directory": "", "mount point": "/d"} {
+		t.Run(name, func(t *testing.T) {
+			crashpoint.Each(t, 30, func(t *testing.T, disk *crashpoint.Disk) {
+				disk.MountPoint = mountPoint
+				interruptDiscard(t, disk, "/d")
 			})
-		}
+		})
 	}
 }
 
-func interruptDiscard(t *testing.T, fsys *failingFS, mounted bool) (interrupted bool) {
+func interruptDiscard(t *testing.T, disk *crashpoint.Disk, dir string) {
 	own, foreign := []string{"wal/1.wal", "snap/1.snap", "history/1.seg", "branches.json"}, []string{"app.db", "uploads/a.jpg"}
-	dir := filepath.Join(t.TempDir(), "d")
-	if mounted {
-		fsys.mount = dir
-	}
-	writeFiles(t, dir, slices.Concat(own, foreign)...)
-	must(t, memberfile.Save(vfs.OS(), dir, memberfile.File{ID: 1, ClusterID: 7}))
+	writeFiles(t, disk, dir, slices.Concat(own, foreign)...)
+	must(t, memberfile.Save(disk, dir, memberfile.File{ID: 1, ClusterID: 7}))
 	next := memberfile.File{ID: 2, JoinOnly: true}
-	_, discardErr := Discard(fsys, dir, next)
+	var discardErr error
+	disk.Interrupt(func() { _, discardErr = Discard(disk, dir, next) })
 
-	_, err := FinishReplace(vfs.OS(), dir)
+	_, err := FinishReplace(disk, dir)
 	must(t, err)
-	id, err := memberfile.Load(vfs.OS(), dir)
+	id, err := memberfile.Load(disk, dir)
 	must(t, err)
 	if id.ID == 1 && discardErr != nil {
-		checkFiles(t, dir, own...)
-		_, err = Discard(vfs.OS(), dir, next)
+		checkFiles(t, disk, dir, own...)
+		_, err = Discard(disk, dir, next)
 		must(t, err)
-		id, err = memberfile.Load(vfs.OS(), dir)
+		id, err = memberfile.Load(disk, dir)
 	}
-	data, _ := DataNames(vfs.OS(), dir)
-	copies := copiesOf(vfs.OS(), dir)
+	data, _ := DataNames(disk, dir)
+	copies := copiesOf(disk, dir)
 	if err != nil || id.ID != 2 || !id.JoinOnly || slices.Contains(data, "wal") || len(copies) != 1 {
-		t.Fatalf("step %d: identity %+v (%v), data %q, copies %q", fsys.at, id, err, data, copies)
+		t.Fatalf("identity %+v (%v), data %q, copies %q", id, err, data, copies)
 	}
-	checkFiles(t, copies[0], own...)
-	checkFiles(t, dir, foreign...)
-	return fsys.changes >= fsys.at
+	checkFiles(t, disk, copies[0], own...)
+	checkFiles(t, disk, dir, foreign...)
+}
+
+// The next start must be able to continue the deletion.
+func TestInterruptedRemoveCopy(t *testing.T) {
+	const cluster, member, dir, older, newest = 7, 3, "/d", "/d.aside-1", "/d.aside-2"
+	crashpoint.Each(t, 8, func(t *testing.T, disk *crashpoint.Disk) {
+		for aside, successor := range map[string]uint64{older: member - 1, newest: member} {
+			writeFiles(t, disk, aside, "wal/1.wal", "snap/1.snap", memberfile.Name)
+			must(t, MarkAutomatic(disk, aside, cluster, successor))
+		}
+		disk.Interrupt(func() { _ = RemoveCopy(disk, older) })
+		for _, aside := range OlderCopies(disk, dir, cluster, member) {
+			must(t, RemoveCopy(disk, aside))
+		}
+		if left, _ := disk.ReadDir(older); len(left) > 0 {
+			t.Errorf("%q remain", left)
+		}
+		checkFiles(t, disk, newest, "wal/1.wal", "snap/1.snap", memberfile.Name)
+	})
 }
 
 func TestFinishRecoveryKeepsForeignFiles(t *testing.T) {
 	dir := t.TempDir()
 	foreign := []string{"recover/last-night.backup", "recover/upload.tmp"}
-	writeFiles(t, dir, foreign...)
+	writeFiles(t, vfs.OS(), dir, foreign...)
 	must(t, FinishRecovery(vfs.OS(), dir))
-	checkFiles(t, dir, foreign...)
+	checkFiles(t, vfs.OS(), dir, foreign...)
 }
 
 func TestOlderCopies(t *testing.T) {
 	const cluster, member = 7, 3
 	fsys, dir := vfs.OS(), filepath.Join(t.TempDir(), "d")
 	copyWith := func(path string, cluster, successor uint64, names ...string) string {
-		writeFiles(t, path, append(names, "wal/1.wal")...)
+		writeFiles(t, fsys, path, append(names, "wal/1.wal")...)
 		if successor != 0 {
 			must(t, MarkAutomatic(fsys, path, cluster, successor))
 		}
@@ -169,8 +136,8 @@ func TestOlderCopies(t *testing.T) {
 	if _, err := os.Stat(older[0]); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%s remains: %v", older[0], err)
 	}
-	checkFiles(t, older[1], "notes.txt")
+	checkFiles(t, fsys, older[1], "notes.txt")
 	for _, path := range staying {
-		checkFiles(t, path, "wal/1.wal")
+		checkFiles(t, fsys, path, "wal/1.wal")
 	}
 }

@@ -97,13 +97,7 @@ func SaveBranches(fsys vfs.FS, dir string, b Branches) error {
 	path := filepath.Join(dir, BranchesName)
 	data, err := json.MarshalIndent(b, "", "  ")
 	if err == nil {
-		err = write(fsys, path+".tmp", append(data, '\n'))
-	}
-	if err == nil {
-		err = fsys.Rename(path+".tmp", path)
-	}
-	if err == nil {
-		err = fsys.SyncDir(dir)
+		err = vfs.ReplaceFile(fsys, path, append(data, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("save %s: %w", path, err)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"reflect"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 )
 
 var sample = File{ID: 0xfedcba9876543210, Name: "n1", ClusterID: 1 << 63, StartCount: 3, Bootstrap: json.RawMessage(`{"phase":"founded","seq":2}`)}
@@ -130,41 +130,23 @@ func TestCheckCluster(t *testing.T) {
 	}
 }
 
-// TestCrashDuringSave simulates a power failure at each operation of Save.
 func TestCrashDuringSave(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
-	power := errors.New("power failure")
-	for at := 0; ; at++ {
-		mem := new(vfs.Mem)
-		if err := mem.MkdirAll("/d"); err != nil {
-			t.Fatal(err)
-		}
-		if err := Save(mem, "/d", File{ID: 1, StartCount: 1}); err != nil {
-			t.Fatal(err)
-		}
-		n := 0
-		mem.Hook = func(vfs.Op) error {
-			n++
-			if n > at {
-				return power
+	for _, canExchange := range []bool{false, true} {
+		crashpoint.Each(t, 10, func(t *testing.T, disk *crashpoint.Disk) {
+			disk.CanExchange = canExchange
+			if err := errors.Join(disk.MkdirAll("/d"), Save(disk, "/d", File{ID: 1, StartCount: 1})); err != nil {
+				t.Fatal(err)
 			}
-			return nil
-		}
-		err := Save(mem, "/d", File{ID: 1, StartCount: 2})
-		mem.Hook = nil
-		mem.Crash(rng)
-		f, lerr := Load(mem, "/d")
-		saved := f.StartCount == 2
-		unchanged := f.StartCount == 1 && err != nil
-		if lerr != nil || !saved && !unchanged {
-			t.Fatalf("power failure at operation %d: file %+v, Load error %v, Save error %v", at, f, lerr, err)
-		}
-		if err == nil {
-			if at < 5 {
-				t.Errorf("Save has only %d operations, want at least 5", at)
+			saved := uint64(1)
+			disk.Interrupt(func() {
+				for saved < 3 && Save(disk, "/d", File{ID: 1, StartCount: saved + 1}) == nil {
+					saved++
+				}
+			})
+			if f, err := Load(disk, "/d"); err != nil || f.StartCount < saved || f.StartCount > saved+1 {
+				t.Fatalf("got %+v and %v after version %d was saved", f, err, saved)
 			}
-			return
-		}
+		})
 	}
 }
 

@@ -12,12 +12,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"go.uber.org/goleak"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -263,57 +263,37 @@ func TestRetain(t *testing.T) {
 	}
 }
 
-// TestErrorAtEachOperation injects an error into each operation in turn, followed by a
-// power failure. The last snapshots that Create returned must exist, all listed
+// TestErrorAtEachOperation ends each run with a power failure. The last snapshots that Create returned must exist, all listed
 // snapshots must be valid, and no temporary files may remain.
 func TestErrorAtEachOperation(t *testing.T) {
-	for _, fault := range []error{syscall.EIO, syscall.ENOSPC, &vfs.ShortWrite{N: 100, Err: syscall.ENOSPC}} {
-		for at := 1; ; at++ {
-			rng := rand.New(rand.NewPCG(uint64(at), 1))
-			n, hit := 0, false
-			fs := &vfs.Mem{}
-			fs.Hook = func(op vfs.Op) error {
-				n++
-				if n == at {
-					hit = true
-					return fault
-				}
-				return nil
-			}
-			var done []uint64
-			s, err := Open(fs, "snap", Options{ChunkSize: 200})
+	crashpoint.Each(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
+		var done []uint64
+		disk.Interrupt(func() {
+			s, err := Open(disk, "snap", Options{ChunkSize: 200})
 			for i := uint64(1); i <= 4 && err == nil; i++ {
 				if _, err = s.Create(sampleMeta(i), writeInPieces(randomState(i, 700))); err == nil {
 					done = append(done, i)
 					err = s.Retain(2)
 				}
 			}
-			if hit != (err != nil) {
-				t.Fatalf("error injected at operation %d: %v, but the returned error is %v", at, hit, err)
+			if !errors.Is(err, disk.Injected()) {
+				t.Fatalf("got the error %v, want %v", err, disk.Injected())
 			}
-			if hit && !errors.Is(err, fault) && !errors.Is(err, syscall.ENOSPC) {
-				t.Fatalf("operation %d: error %v does not wrap %v", at, err, fault)
-			}
-			fs.Hook = nil
-			fs.Crash(rng)
-			s = mustOpen(t, fs, "snap", 0)
-			for _, i := range done[max(0, len(done)-2):] {
-				checkSnapshot(t, s, i, randomState(i, 700))
-			}
-			for _, m := range s.List() {
-				checkSnapshot(t, s, m.Index, randomState(m.Index, 700))
-			}
-			names, err := fs.ReadDir("snap")
-			must(t, err)
-			if len(s.Damaged()) != 0 || len(names) != len(s.List()) {
-				t.Fatalf("operation %d: files %v, List %v, damaged %v", at, names, s.List(), s.Damaged())
-			}
-			if !hit {
-				t.Logf("%v injected into each of %d operations", fault, at-1)
-				break
-			}
+		})
+		disk.Crash(disk.Rand)
+		s := mustOpen(t, disk, "snap", 0)
+		for _, i := range done[max(0, len(done)-2):] {
+			checkSnapshot(t, s, i, randomState(i, 700))
 		}
-	}
+		for _, m := range s.List() {
+			checkSnapshot(t, s, m.Index, randomState(m.Index, 700))
+		}
+		names, err := disk.ReadDir("snap")
+		must(t, err)
+		if len(s.Damaged()) != 0 || len(names) != len(s.List()) {
+			t.Fatalf("files %v, List %v, damaged %v", names, s.List(), s.Damaged())
+		}
+	})
 }
 
 // TestCrashAtRandomOperation simulates a power failure at a random operation.

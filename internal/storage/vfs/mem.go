@@ -189,16 +189,22 @@ func (m *Mem) Kill() {
 // changes of file names are lost. If one is lost, all later changes of the same name are
 // lost too. A rename is lost or retained as a whole, also between two directories. rng
 // decides what is lost.
-func (m *Mem) Crash(rng *rand.Rand) {
+func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survivalRate(rng) }) }
+
+// LoseUnsynced is the [Mem.Crash] that no unsynced change survives.
+func (m *Mem) LoseUnsynced() { m.crash(rand.New(rand.NewPCG(0, 0)), func() float64 { return 0 }) }
+
+// crash calls nextRate for the survival rate of each directory and each file.
+func (m *Mem) crash(rng *rand.Rand, nextRate func() float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.generation++
-	m.crashNames(rng)
+	m.crashNames(rng, nextRate)
 	m.allocatedPages = 0
 	for _, d := range m.allDirs() {
 		for _, name := range d.names() {
 			if n := d.current[name].file; n != nil {
-				n.crash(rng)
+				n.crash(rng, nextRate())
 				n.unlinked = false
 				m.allocatedPages += n.allocated()
 			}

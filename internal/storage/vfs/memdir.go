@@ -159,7 +159,7 @@ func (m *Mem) syncNames(selected func(nameChange) bool) {
 }
 
 // crashNames loses some unsynced changes of names. Each directory has its own rate of losses.
-func (m *Mem) crashNames(rng *rand.Rand) {
+func (m *Mem) crashNames(rng *rand.Rand, nextRate func() float64) {
 	lost := make([]bool, len(m.unsynced))
 	needsLost := func(i int) bool {
 		for j, earlier := range m.unsynced[:i] {
@@ -176,7 +176,7 @@ func (m *Mem) crashNames(rng *rand.Rand) {
 		}
 	}
 	for _, d := range dirs {
-		keep := survivalRate(rng)
+		keep := nextRate()
 		for i, c := range m.unsynced {
 			if c.bindings[0].at.dir == d {
 				lost[i] = needsLost(i) || rng.Float64() >= keep

@@ -168,9 +168,8 @@ func (u undo) slice(lo, hi int64) undo {
 }
 
 // crash reverts unsynced writes, starting with the newest. rng decides how many writes
-// of each sector are reverted.
-func (n *inode) crash(rng *rand.Rand) {
-	keep := survivalRate(rng)
+// of each sector are reverted. keep is the probability that a write survives.
+func (n *inode) crash(rng *rand.Rand, keep float64) {
 	kept := make(map[int64]bool)
 	for _, u := range slices.Backward(n.undo) {
 		for lo := u.off; lo < u.off+u.n; {

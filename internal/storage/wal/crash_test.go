@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
@@ -178,80 +179,57 @@ func runCrashes(seed uint64) error {
 	return s.restart(fs, o)
 }
 
-// TestErrorAtEachOperation injects one error into each file system operation in turn.
-// The log must either report that nothing was written, or accept no more writes. After
+// TestErrorAtEachOperation checks that the log either reports that nothing was written, or accepts no more writes. After
 // a power failure, all acknowledged writes must exist.
 func TestErrorAtEachOperation(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	for _, fault := range []error{syscall.EIO, syscall.ENOSPC} {
-		at := 1
-		for ; ; at++ {
-			hit, err := failOperation(at, fault)
-			if err != nil {
-				t.Fatalf("%v at operation %d: %v", fault, at, err)
+	o := Options{SegmentSize: 4096, Synchronous: true}
+	crashpoint.Each(t, 300, func(t *testing.T, disk *crashpoint.Disk) {
+		disk.FullFor = 20 // randomCalls repeats a call until there is space
+		s := &randomCalls{rng: rand.New(rand.NewPCG(9, 9))}
+		disk.Interrupt(func() {
+			err := s.restart(disk, o)
+			for i := 0; i < 45 && err == nil; i++ {
+				err = s.step()
 			}
-			if !hit {
-				break
+			if err == nil {
+				err = s.log.Prepare() // returns errors of the background work after the last call
 			}
+			checkFailedLog(t, s.log, err, disk.Injected())
+		})
+		if disk.Rand.IntN(2) == 0 { // first restart only the process, which then reads the page cache
+			must(t, s.restart(disk, o))
 		}
-		if at < 300 {
-			t.Errorf("the test covers only %d operations, want at least 300", at)
-		}
-	}
+		disk.Crash(disk.Rand)
+		must(t, s.restart(disk, o))
+	})
 }
 
-func failOperation(at int, fault error) (hit bool, err error) {
-	o := Options{SegmentSize: 4096, Synchronous: true}
-	n := 0
-	fs := &vfs.Mem{}
-	var kind vfs.OpKind
-	fs.Hook = func(op vfs.Op) error {
-		n++
-		if n == at {
-			hit, kind = true, op.Kind
-			return fault
-		}
-		return nil
+// checkFailedLog checks a log whose last call has returned err, after the file system has returned cause.
+func checkFailedLog(t *testing.T, l *Log, err, cause error) {
+	t.Helper()
+	usable := err == nil || errors.Is(err, ErrNoSpace)
+	if usable && vfs.IsNoSpace(cause) {
+		return
 	}
-	rng := rand.New(rand.NewPCG(9, 9))
-	s := &randomCalls{rng: rng}
-	err = s.restart(fs, o)
-	for i := 0; i < 45 && err == nil; i++ {
-		err = s.step()
+	if !errors.Is(err, cause) {
+		t.Fatalf("got the error %v, want %v", err, cause)
 	}
-	if err == nil {
-		err = s.log.Prepare() // returns errors of the background work after the last call
+	if err == nil || l == nil {
+		return
 	}
-	switch {
-	case err != nil && !hit:
-		return hit, err
-	case err != nil && !errors.Is(err, fault):
-		return hit, fmt.Errorf("the error does not wrap its cause: %w", err)
-	case err == nil && hit && fault == syscall.EIO:
-		return hit, fmt.Errorf("the log did not report a failed %v operation", kind)
-	case err != nil && s.log != nil:
-		if !errors.Is(err, ErrFailed) {
-			return hit, err
-		}
-		for range 3 {
-			if err := s.log.Append(Batch{State: State{1 << 40, 1, 1}}); !errors.Is(err, ErrFailed) || !errors.Is(err, fault) {
-				return hit, fmt.Errorf("Append after a failure returned %w, want ErrFailed and the cause", err)
-			}
-		}
-		if err := s.log.Prepare(); !errors.Is(err, ErrFailed) {
-			return hit, fmt.Errorf("Prepare after a failure returned %w, want ErrFailed", err)
+	if !errors.Is(err, ErrFailed) {
+		t.Fatalf("got the error %v, want ErrFailed", err)
+	}
+	for range 3 {
+		if err := l.Append(Batch{State: State{1 << 40, 1, 1}}); !errors.Is(err, ErrFailed) || !errors.Is(err, cause) {
+			t.Fatalf("Append after a failure returned %v, want ErrFailed and the cause", err)
 		}
 	}
-	fs.Hook = nil
-	if at%2 == 0 { // first restart only the process, which then reads the page cache
-		fs.Kill()
-		if err := s.restart(fs, o); err != nil {
-			return hit, err
-		}
+	if err := l.Prepare(); !errors.Is(err, ErrFailed) {
+		t.Fatalf("Prepare after a failure returned %v, want ErrFailed", err)
 	}
-	fs.Crash(rng)
-	return hit, s.restart(fs, o)
 }
 
 // TestFullDisk fills the disk. The log must report it early, use the prepared space,

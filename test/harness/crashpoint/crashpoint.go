@@ -1,0 +1,243 @@
+// Package crashpoint interrupts an operation at each of its calls of the file system, with a crash and with an error.
+package crashpoint
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// Fault is what happens at one call.
+type Fault string
+
+// After the three kinds of crashes, all further calls fail too.
+const (
+	Kill             Fault = "kill"               // unsynced changes remain
+	PowerLoss        Fault = "power loss"         // all unsynced changes are lost
+	PartialPowerLoss Fault = "partial power loss" // a write is torn, and a random part of the unsynced changes is lost
+	IOError          Fault = "I/O error"          // one call fails
+	NoSpace          Fault = "no space"           // one call fails, a write in its middle
+	FullDisk         Fault = "full disk"          // like NoSpace, and all further calls that may need space fail too
+)
+
+// ErrCrash is the error of all calls after a crash.
+var ErrCrash = errors.New("simulated crash")
+
+func (f Fault) isCrash() bool { return f == Kill || f == PowerLoss || f == PartialPowerLoss }
+
+func (f Fault) err() error {
+	switch {
+	case f.isCrash():
+		return ErrCrash
+	case f == IOError:
+		return syscall.EIO
+	}
+	return syscall.ENOSPC
+}
+
+// faultsAt returns the faults for a kind of call. A crash at a read would equal one at the next call.
+func faultsAt(kind vfs.OpKind) []Fault {
+	switch {
+	case kind == vfs.OpRead, kind == vfs.OpReadDir:
+		return []Fault{IOError}
+	case mayNeedSpace(kind):
+		return []Fault{PowerLoss, Kill, IOError, PartialPowerLoss, NoSpace, FullDisk}
+	}
+	return []Fault{PowerLoss, Kill, IOError, PartialPowerLoss, NoSpace}
+}
+
+func mayNeedSpace(kind vfs.OpKind) bool {
+	return slices.Contains([]vfs.OpKind{vfs.OpWrite, vfs.OpAllocate, vfs.OpSync, vfs.OpSyncDir, vfs.OpMkdir, vfs.OpRename}, kind)
+}
+
+// call identifies a call in a way that does not depend on the order of goroutines that use different files.
+type call struct {
+	kind    vfs.OpKind
+	name    string
+	earlier int // calls with the same kind and name
+}
+
+// randomID matches an ID after a prefix in a file name. It differs between runs.
+var randomID = regexp.MustCompile(`-[0-9a-f]{16}`)
+
+var all = flag.Bool("crashpoints.all", false, "inject every fault at every call also in the tests that need much time")
+
+// Each runs test without a fault, and then once for each fault at each call that this run has made in [Disk.Interrupt]. There
+// must be at least minCalls. Each run has a new disk and virtual time. The first failure ends the test.
+func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
+	t.Helper()
+	each(t, minCalls, test, true)
+}
+
+// EachOnce is [Each] for tests that need much time. Without the flag -crashpoints.all, it injects only one fault at each
+// call, and the faults take turns.
+func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
+	t.Helper()
+	each(t, minCalls, test, *all)
+}
+
+func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bool) {
+	t.Helper()
+	calls := run(t, test, "", call{}, 0).calls
+	if len(calls) < minCalls {
+		t.Fatalf("the operation makes only %d calls, want at least %d", len(calls), minCalls)
+	}
+	runs, reached := 0, 0
+	turns := map[vfs.OpKind]int{}
+	for i, at := range calls {
+		faults := faultsAt(at.kind)
+		if !allFaults {
+			faults = []Fault{faults[turns[at.kind]%len(faults)]}
+			turns[at.kind]++
+		}
+		for _, fault := range faults {
+			runs++
+			if run(t, test, fault, at, uint64(i)).Injected() != nil {
+				reached++
+			}
+		}
+	}
+	// The number of calls of a member depends a little on the order of its goroutines.
+	if reached < runs*3/4 {
+		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
+	}
+	t.Logf("%d faults at %d calls; %d runs have not reached their call", reached, len(calls), runs-reached)
+}
+
+func run(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed uint64) *Disk {
+	t.Helper()
+	d := &Disk{Mem: new(vfs.Mem), Rand: rand.New(rand.NewPCG(seed, 0)), FullFor: math.MaxInt, fault: fault, at: at, counts: map[call]int{}}
+	d.Hook = d.before
+	defer func() {
+		if t.Failed() {
+			t.Logf("the failed run had %v", d)
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) { test(t, d) })
+	return d
+}
+
+// Disk is the file system of one run. Its field Hook must not be changed.
+type Disk struct {
+	*vfs.Mem
+	// Rand has a seed that differs between the calls.
+	Rand *rand.Rand
+	// MountPoint is a directory that files cannot leave, or empty.
+	MountPoint string
+	// FullFor is the number of further calls that fail after the fault [FullDisk]. The default has no limit.
+	FullFor int
+	// OnCrash is called at the moment of a crash, unless it is nil. The goroutines of the operation continue, so it should
+	// end their other effects.
+	OnCrash func()
+
+	fault Fault // empty in the first run
+	at    call
+
+	mu           sync.Mutex
+	interrupting bool
+	injected     bool
+	calls        []call
+	counts       map[call]int // the field earlier of the keys is 0
+}
+
+// String describes the fault.
+func (d *Disk) String() string {
+	if d.fault == "" {
+		return "no fault"
+	}
+	return fmt.Sprintf("the fault %q at %v number %d of %s", d.fault, d.at.kind, d.at.earlier+1, d.at.name)
+}
+
+// Rename fails if the file would leave the mount point.
+func (d *Disk) Rename(from, to string) error {
+	if d.MountPoint != "" && !strings.HasPrefix(to, d.MountPoint+"/") {
+		return syscall.EXDEV
+	}
+	return d.Mem.Rename(from, to)
+}
+
+// Interrupt injects the fault into operation, and then ends the process: its files and locks become invalid.
+// Afterwards, the disk works.
+func (d *Disk) Interrupt(operation func()) {
+	d.setInterrupting(true)
+	operation()
+	d.setInterrupting(false)
+	switch d.fault {
+	case PowerLoss:
+		d.LoseUnsynced()
+	case PartialPowerLoss:
+		d.Crash(d.Rand)
+	default:
+		d.Kill()
+	}
+}
+
+func (d *Disk) setInterrupting(on bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.interrupting = on
+}
+
+// Injected returns the error of the fault, or nil if the operation has not reached it.
+func (d *Disk) Injected() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.injected {
+		return nil
+	}
+	return d.fault.err()
+}
+
+func (d *Disk) before(op vfs.Op) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.interrupting {
+		return nil
+	}
+	if d.injected {
+		return d.afterFault(op)
+	}
+	name := randomID.ReplaceAllString(op.Name, "-ID")
+	first := call{kind: op.Kind, name: name}
+	current := call{kind: op.Kind, name: name, earlier: d.counts[first]}
+	d.counts[first]++
+	d.calls = append(d.calls, current)
+	if d.fault == "" || current != d.at {
+		return nil
+	}
+	return d.inject(op)
+}
+
+func (d *Disk) afterFault(op vfs.Op) error {
+	if d.fault.isCrash() {
+		return ErrCrash
+	}
+	if d.fault == FullDisk && d.FullFor > 0 && mayNeedSpace(op.Kind) {
+		d.FullFor--
+		return syscall.ENOSPC
+	}
+	return nil
+}
+
+func (d *Disk) inject(op vfs.Op) error {
+	d.injected = true
+	if d.fault.isCrash() && d.OnCrash != nil {
+		d.OnCrash()
+	}
+	tears := d.fault == PartialPowerLoss || d.fault == NoSpace || d.fault == FullDisk
+	if tears && op.Kind == vfs.OpWrite {
+		return &vfs.ShortWrite{N: int(op.Len / 2), Err: d.fault.err()}
+	}
+	return d.fault.err()
+}
