@@ -208,15 +208,19 @@ func loadPair(cert, key string) (*tls.Certificate, error) {
 	if cert == "" {
 		return nil, nil
 	}
-	certPEM, err := readPEM(cert)
+	return readPair(os.ReadFile, cert, key)
+}
+
+func readPair(read func(path string) ([]byte, error), cert, key string) (*tls.Certificate, error) {
+	certPEM, err := read(cert)
 	if err != nil {
 		return nil, fmt.Errorf("load certificate: %w", err)
 	}
-	keyPEM, err := readPEM(key)
+	keyPEM, err := read(key)
 	if err != nil {
 		return nil, fmt.Errorf("load the key of certificate %s: %w", cert, err)
 	}
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	pair, err := tls.X509KeyPair([]byte(textfile.Decode(certPEM)), []byte(textfile.Decode(keyPEM)))
 	if err != nil {
 		return nil, fmt.Errorf("load certificate %s with key %s: %w", cert, key, err)
 	}

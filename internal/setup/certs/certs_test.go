@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 	"go.uber.org/goleak"
 )
 
@@ -492,6 +493,22 @@ func TestSelfSigned(t *testing.T) {
 	if _, _, err := SelfSigned(dir, nil, time.Hour); err == nil {
 		t.Error("an invalid file was replaced")
 	}
+}
+
+func TestInterruptedRenewalOfSelfSigned(t *testing.T) {
+	crashpoint.Each(t, 10, func(t *testing.T, disk *crashpoint.Disk) {
+		if _, _, err := selfSigned(disk, "/d", nil, -time.Second); err != nil {
+			t.Fatal(err)
+		}
+		disk.Interrupt(func() { _, _, _ = selfSigned(disk, "/d", nil, time.Hour) })
+		cert, key, err := selfSigned(disk, "/d", nil, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if pair, err := readPair(disk.ReadFile, cert, key); err != nil || pair.Leaf.NotAfter.Before(time.Now()) {
+			t.Errorf("the next start has no valid certificate: %v", err)
+		}
+	})
 }
 
 // FuzzRevoked checks that arbitrary revocation lists cause no panic.

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
@@ -21,8 +22,12 @@ import (
 // the given hosts if they are missing or expired. Clients cannot verify such a certificate: it
 // provides encryption, but no authentication.
 func SelfSigned(dir string, hosts []string, validity time.Duration) (cert, key string, err error) {
+	return selfSigned(vfs.OS(), dir, hosts, validity)
+}
+
+func selfSigned(disk vfs.FS, dir string, hosts []string, validity time.Duration) (cert, key string, err error) {
 	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	pair, err := loadPair(cert, key)
+	pair, err := readPair(func(path string) ([]byte, error) { return vfs.ReadFile(disk, path) }, cert, key)
 	switch {
 	case err == nil && time.Now().Before(pair.Leaf.NotAfter):
 		return cert, key, nil
@@ -60,15 +65,26 @@ func SelfSigned(dir string, hosts []string, validity time.Duration) (cert, key s
 	if err != nil {
 		return "", "", fmt.Errorf("encode the private key: %w", err)
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", "", err
+	return cert, key, replacePair(disk, cert, key, der, secret)
+}
+
+// replacePair removes the certificate first and writes it last. Otherwise a crash could leave the old certificate with the
+// new key, and every later start would fail.
+func replacePair(disk vfs.FS, cert, key string, der, secret []byte) error {
+	dir := filepath.Dir(cert)
+	if err := disk.MkdirAll(dir); err != nil {
+		return err
 	}
-	// The certificate is written after the key, so if it exists, both files are complete.
-	err = writePEM(key, "PRIVATE KEY", secret)
-	if err == nil {
-		err = writePEM(cert, "CERTIFICATE", der)
+	if err := disk.Remove(cert); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
-	return cert, key, err
+	if err := disk.SyncDir(dir); err != nil {
+		return err
+	}
+	if err := vfs.ReplaceFile(disk, key, []byte(encodePEM("PRIVATE KEY", secret))); err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(disk, cert, []byte(encodePEM("CERTIFICATE", der)))
 }
 
 func writePEM(path, kind string, der []byte) error {
