@@ -15,7 +15,6 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 	"github.com/concord-kv/concord/internal/setup/profile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
-	"github.com/concord-kv/concord/internal/sys/atomicfile"
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
@@ -28,15 +27,18 @@ const (
 // Files contains the keys of a machine. The service cannot write the directory of its setup, so the first rotation
 // moves the keys to a second directory. There, state.json is the original, and the other files are derived from it.
 type Files struct {
+	disk           vfs.FS // of the second directory
 	first, rotated string
 	state          atomic.Pointer[state] // nil before the first rotation
 }
 
 // OpenFiles returns the keys of the machine whose setup has written the directory keysDir.
-func OpenFiles(keysDir string) (*Files, error) {
-	f := &Files{first: keysDir, rotated: profile.RotatedKeysDir(filepath.Dir(keysDir))}
+func OpenFiles(keysDir string) (*Files, error) { return openFiles(vfs.OS(), keysDir) }
+
+func openFiles(disk vfs.FS, keysDir string) (*Files, error) {
+	f := &Files{disk: disk, first: keysDir, rotated: profile.RotatedKeysDir(filepath.Dir(keysDir))}
 	path := filepath.Join(f.rotated, stateFile)
-	data, err := os.ReadFile(path)
+	data, err := vfs.ReadFile(disk, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
@@ -90,7 +92,7 @@ func (f *Files) save(s state) error {
 	if err != nil {
 		return err
 	}
-	if err := vfs.OS().MkdirAll(f.rotated); err != nil {
+	if err := f.disk.MkdirAll(f.rotated); err != nil {
 		return err
 	}
 	if err := f.write(stateFile, string(data)); err != nil {
@@ -105,6 +107,11 @@ func (f *Files) save(s state) error {
 
 // derive writes the files that the member and the profiles of root read.
 func (f *Files) derive(s *state) error {
+	// After an interrupted change, state.json can be only in the page cache. The member would report a phase, and return to
+	// the previous one after a power failure, when the other members may already reject its secret.
+	if err := f.disk.SyncDir(f.rotated); err != nil {
+		return err
+	}
 	login, err := json.Marshal(profile.Replacement{Authorities: s.Authority.Authorities, Token: s.Token, Replaces: s.Replaced})
 	if err != nil {
 		return err
@@ -124,10 +131,10 @@ func (f *Files) derive(s *state) error {
 // write leaves an equal file alone, so that a member can start with a full disk.
 func (f *Files) write(name, text string) error {
 	path := filepath.Join(f.rotated, name)
-	if old, err := os.ReadFile(path); err == nil && string(old) == text {
+	if old, err := vfs.ReadFile(f.disk, path); err == nil && string(old) == text {
 		return nil
 	}
-	return atomicfile.Write(path, atomicfile.Options{Suffix: ".tmp"}, atomicfile.Bytes([]byte(text)))
+	return vfs.ReplaceFile(f.disk, path, []byte(text))
 }
 
 func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
