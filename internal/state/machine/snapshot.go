@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 
@@ -263,7 +264,12 @@ func (m *Machine) lockKeys() {
 
 func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	s := sectionReader{r: r}
-	if magic := s.take(uint64(len(snapshotMagic))); s.err != nil || string(magic) != snapshotMagic {
+	magic := s.take(uint64(len(snapshotMagic)))
+	tooShort := errors.Is(s.err, io.EOF) || errors.Is(s.err, io.ErrUnexpectedEOF)
+	if s.err != nil && !tooShort { // the operator needs the cause, such as an error of the disk
+		return nil, kv.Errorf(kv.DataLoss, "%w", fmt.Errorf("%w: %w", s.err, kv.ErrCorrupt))
+	}
+	if string(magic) != snapshotMagic {
 		return nil, kv.Errorf(kv.DataLoss, "the data is not a Concord snapshot: %w", kv.ErrCorrupt)
 	}
 	if s.version = s.byte(); s.err == nil && (s.version < oldestSnapshot || s.version > snapshotVersion) {
