@@ -2,85 +2,140 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
+	node "github.com/concord-kv/concord/internal/member"
+	"github.com/concord-kv/concord/internal/member/backups"
+	"github.com/concord-kv/concord/internal/replica"
+	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
+	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
+	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/test/harness/crashpoint"
 	"github.com/concord-kv/concord/test/harness/need"
 )
 
-// TestInterruptedSalvage interrupts Salvage after each step. The old files are never lost, and the next
-// call completes the work. On a mount point, the old files stay inside the data directory.
+// memDir must not exist on the real machine, because a member asks the operating system for its free space.
+const memDir = "/simulated-disk/data"
+
+// writeTree writes a result of [relative] to memDir.
+func writeTree(t *testing.T, disk *crashpoint.Disk, files map[string]string) {
+	t.Helper()
+	for name, content := range files {
+		path := filepath.Join(memDir, name)
+		must(t, disk.MkdirAll(filepath.Dir(path)))
+		must(t, disk.WriteFile(path, []byte(content)))
+	}
+}
+
+// startAndRead starts a complete member, and returns its keys and values, or the error of the start.
+func startAndRead(t *testing.T, disk vfs.FS, dir string) (map[string]string, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	cfg := node.Config{Dir: dir}
+	cfg.Hooks.Files = disk
+	cfg.Hooks.SegmentSize = 64 << 10
+	cfg.Hooks.Heap = func() int64 { return 0 }
+	n, err := node.Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { must(t, n.Close()) }()
+	must(t, n.Ready(ctx))
+	result, err := n.Range(ctx, kv.Range{Key: []byte("a"), End: []byte("z")})
+	must(t, err)
+	values := map[string]string{}
+	for _, k := range result.KVs {
+		values[string(k.Key)] = string(k.Value)
+	}
+	return values, nil
+}
+
+// checkStart requires the values after a start, and again after a power loss: the first start can have relied on changes
+// that are only in the page cache.
+func checkStart(t *testing.T, disk *crashpoint.Disk, want map[string]string) {
+	t.Helper()
+	for round := range 2 {
+		if got, err := startAndRead(t, disk, memDir); err != nil || !maps.Equal(got, want) {
+			t.Fatalf("start %d: got %v and %v, want %v", round+1, got, err, want)
+		}
+		disk.LoseUnsynced()
+	}
+}
+
+// twoKeys are the values of newDirWithTwoKeys.
+var twoKeys = map[string]string{"a": "1", "b": "2"}
+
+// The old files are never lost. The member refuses them, or starts with the salvaged data.
 func TestInterruptedSalvage(t *testing.T) {
 	need.Long(t)
 	master, _ := newUsedDir(t)
 	flipBit(t, firstMatch(t, master, "wal/*.wal"), 3)
-	for name, mounted := range map[string]bool{"directory": false, "mount point": true} {
+	old := relative(readTree(t, master), master)
+	uninterrupted := copyOf(t, master)
+	_, err := Salvage(uninterrupted)
+	must(t, err)
+	want, err := startAndRead(t, vfs.OS(), uninterrupted)
+	must(t, err)
+	for name, mountPoint := range map[string]string{"directory": "", "mount point": memDir} {
 		t.Run(name, func(t *testing.T) {
-			for steps := int64(0); ; steps++ {
-				dir := filepath.Join(t.TempDir(), "d")
-				if err := os.CopyFS(dir, os.DirFS(master)); err != nil {
-					t.Fatal(err)
-				}
-				old := relative(readTree(t, dir), dir)
-				_, err := salvageWithCrash(dir, steps, mounted)
-				if err != nil && !errors.Is(err, errCrash) {
-					t.Fatalf("step %d: %v", steps, err)
-				}
-				checkAfterCrash(t, dir, old, mounted)
-				if t.Failed() {
-					t.Fatalf("failed after step %d", steps)
-				}
-				if err == nil {
-					if steps < 20 {
-						t.Errorf("the test ended after only %d steps", steps)
-					}
-					return
-				}
-			}
+			t.Parallel()
+			crashpoint.EachOnce(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
+				disk.MountPoint = mountPoint
+				interruptSalvage(t, disk, maps.Clone(old), want)
+			})
 		})
 	}
 }
 
-// salvageWithCrash runs Salvage in a process that ends after some steps.
-func salvageWithCrash(dir string, steps int64, mounted bool) (Salvaged, error) {
-	m := crashingFS{vfs.OS(), new(atomic.Int64), ""}
-	if mounted {
-		m.mounted = dir
+func interruptSalvage(t *testing.T, disk *crashpoint.Disk, old, want map[string]string) {
+	writeTree(t, disk, old)
+	var found Salvaged
+	var salvageErr error
+	disk.Interrupt(func() { found, salvageErr = (&salvage{fs: disk, dir: memDir}).run(true) })
+	values, err := startAndRead(t, disk, memDir)
+	reportsUnreadableFile := salvageErr == nil && errors.Is(errors.Join(found.Damage...), syscall.EIO)
+	switch {
+	case reportsUnreadableFile: // the result lacks its content, as with any other damage
+		want = values
+	case salvageErr != nil && kv.CodeOf(err) == kv.DataLoss:
+		delete(old, memberfile.Name) // the refused start has counted itself there
+		_, err = (&salvage{fs: disk, dir: memDir}).run(true)
+		must(t, err)
 	}
-	m.steps.Store(steps)
-	s := salvage{fs: m, dir: dir}
-	return s.run(true)
+	checkStart(t, disk, want)
+	checkAside(t, disk, old)
 }
 
-// checkAfterCrash completes the recovery and checks that the old files are unchanged.
-func checkAfterCrash(t *testing.T, dir string, old map[string]string, mounted bool) {
+// checkAside checks that the old files are unchanged, and that no temporary directory remains.
+func checkAside(t *testing.T, disk *crashpoint.Disk, old map[string]string) {
 	t.Helper()
-	found, err := salvageWithCrash(dir, noCrash, mounted)
-	if err != nil {
-		t.Fatal(err)
+	aside := memDir + ".aside-1"
+	if _, err := disk.ReadDir(aside); err != nil { // a mount point or the fault has prevented this name
+		aside = memDir + "/aside-1"
 	}
-	if _, err := Check(dir); err != nil {
-		t.Error(err)
+	for name, want := range old {
+		if got, err := disk.ReadFile(filepath.Join(aside, name)); err != nil || string(got) != want {
+			t.Errorf("%s in %s has changed: %v", name, aside, err)
+		}
 	}
-	aside := dir + ".aside-1"
-	if mounted {
-		aside = filepath.Join(dir, "aside-1")
-	}
-	if got := relative(readTree(t, aside), aside); !maps.Equal(got, old) {
-		t.Errorf("%s contains %v instead of the old files", aside, slices.Sorted(maps.Keys(got)))
-	}
-	if left, err := filepath.Glob(dir + "/new.*"); err != nil || len(left) > 0 {
-		t.Errorf("temporary directories remain after %+v: %v, %v", found, left, err)
+	names, err := disk.ReadDir(memDir)
+	must(t, err)
+	if slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "new.") }) {
+		t.Errorf("a temporary directory remains: %q", names)
 	}
 }
 
@@ -95,33 +150,123 @@ func relative(all map[string]string, dir string) map[string]string {
 	return out
 }
 
-// TestInterruptedRestore interrupts Restore after each step. No member can start without the data.
+// No member can start with a part of the data, or without data after the restore has begun to write it.
 func TestInterruptedRestore(t *testing.T) {
-	good := emptyBackup(t)
-	for steps := int64(0); ; steps++ {
-		dir := filepath.Join(t.TempDir(), "d")
-		fsys := crashingFS{vfs.OS(), new(atomic.Int64), ""}
-		fsys.steps.Store(steps)
-		_, err := restoreState(fsys, dir, loader(good), Plan{})
-		if err == nil {
-			return
+	need.Long(t)
+	t.Parallel()
+	var good bytes.Buffer
+	n := startMember(t, newDirWithTwoKeys(t))
+	n.put(t, "b", "2", 0) // the member has then applied its whole log
+	_, err := backups.Create(t.Context(), &good, n)
+	must(t, err)
+	n.stop()
+	crashpoint.EachOnce(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
+		var restoreErr error
+		disk.Interrupt(func() { _, restoreErr = restoreState(disk, memDir, loader(good.Bytes()), Plan{}) })
+		names, _ := disk.ReadDir(memDir)
+		untouched := len(names) == 0 || slices.Equal(names, []string{"LOCK"})
+		building := slices.Contains(names, datadir.BuildingDir)
+		if building {
+			_, err := startAndRead(t, disk, memDir)
+			if kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "backup restore") {
+				t.Fatalf("the start has returned %v", err)
+			}
 		}
-		if !errors.Is(err, errCrash) {
-			t.Fatalf("step %d: %v", steps, err)
+		if restoreErr != nil && (untouched || building) {
+			_, err := restoreState(disk, memDir, loader(good.Bytes()), Plan{})
+			must(t, err)
 		}
-		if _, err := os.Stat(filepath.Join(dir, datadir.BuildingDir)); err != nil {
-			continue // no new data, or FinishReplace completes the work
+		checkStart(t, disk, twoKeys)
+	})
+}
+
+// The member starts as before or as a recovered member, and a second recovery completes the work.
+func TestInterruptedRecover(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	master := newDirWithTwoKeys(t)
+	files := relative(readTree(t, master), master)
+	crashpoint.EachOnce(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
+		writeTree(t, disk, files)
+		disk.Interrupt(func() { _, _ = recoverFrom(disk, memDir, time.Time{}) })
+		log, err := wal.Verify(disk, filepath.Join(memDir, "wal"))
+		must(t, err)
+		reset := log.Snapshot.Index == log.Last
+		if names, _ := disk.ReadDir(filepath.Join(memDir, "snap")); !reset && len(names) > 1 {
+			t.Errorf("the member can load the snapshots %v too early", names)
 		}
-		if _, err := datadir.FinishReplace(vfs.OS(), dir); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "backup restore") {
-			t.Errorf("step %d: FinishReplace = %v", steps, err)
+		checkStart(t, disk, twoKeys)
+		r, err := recoverFrom(disk, memDir, time.Time{})
+		if err != nil || r.Status.Revision != 3 || r.Status.Keys != 2 {
+			t.Fatalf("second recovery: %+v, %v", r.Status, err)
 		}
-		if _, err := Restore(dir, bytes.NewReader(good), Plan{}); err != nil {
-			t.Errorf("step %d: %v", steps, err)
+	})
+}
+
+func TestRecoveryIsAtomic(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	master := newDirOfRemovedMember(t)
+	files := relative(readTree(t, master), master)
+	outcomes := map[bool]int{}
+	crashpoint.EachOnce(t, 50, func(t *testing.T, disk *crashpoint.Disk) {
+		writeTree(t, disk, files)
+		var err error
+		disk.Interrupt(func() { _, err = recoverFrom(disk, memDir, time.Time{}) })
+		recovered := checkOldOrNew(t, disk, memDir)
+		if err == nil && !recovered {
+			t.Fatal("the recovery has succeeded without an effect")
 		}
-		if _, err := Check(dir); err != nil {
-			t.Errorf("step %d: %v", steps, err)
+		if recovered {
+			disk.LoseUnsynced()
+			checkStart(t, disk, twoKeys)
+		}
+		outcomes[recovered]++
+	})
+	if outcomes[false] < 10 || outcomes[true] < 10 {
+		t.Errorf("too few faults before or after the recovery has taken effect: %v", outcomes)
+	}
+}
+
+// checkOldOrNew checks the directory of newDirOfRemovedMember after an attempt to recover it. The preview, Check and the start
+// must all find the old state, or all the new one.
+func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
+	t.Helper()
+	preview := salvage{fs: disk, dir: dir}
+	found, err := preview.run(false)
+	must(t, err)
+	recovered = len(found.Others) == 0
+	o := newOverlay(disk)
+	c := checker{fs: o, dir: dir, report: new(Report)}
+	must(t, errors.Join(c.run(), o.close()))
+	must(t, errors.Join(append(found.Damage, c.report.Damage...)...))
+
+	values, err := startAndRead(t, disk, dir)
+	if recovered && !maps.Equal(values, twoKeys) || !recovered && !errors.Is(err, node.ErrRemoved) {
+		t.Fatalf("recovered: %v, but the start has returned %v and %v", recovered, values, err)
+	}
+	if _, err := disk.ReadDir(filepath.Join(dir, datadir.RecoveryDir)); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("the temporary directory remains: %v", err)
+	}
+	id, err := memberfile.Load(disk, dir)
+	must(t, err)
+	log, err := wal.Open(disk, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
+	must(t, err)
+	snaps, err := snapshot.Open(disk, filepath.Join(dir, "snap"), snapshot.Options{})
+	must(t, err)
+	m := machine.New(machine.Options{})
+	defer m.Close()
+	info, err := replica.RestoreState(replica.Config{ID: id.ID, Cluster: id.ClusterID, Machine: m, Log: log, Snapshots: snapshots{snaps}})
+	must(t, errors.Join(err, log.Close()))
+	if found.Status.Keys != 2 || info.Index != found.Snapshot || c.report.From != found.Snapshot || m.Removed(8) != recovered {
+		t.Fatalf("the start loads snapshot %d and Check %d, but the preview shows %+v", info.Index, c.report.From, found)
+	}
+	for _, f := range []memberfile.File{id, found.Member, c.report.Member} {
+		if slices.Contains([]bool{f.Left, len(f.RejoinAt) > 0, f.DataMismatch}, recovered) {
+			t.Fatalf("recovered: %v, but member.json is %+v", recovered, f)
 		}
 	}
+	return recovered
 }
 
 // TestStagesAreDurable checks that the name of the subdirectory with the new data is durable before files
@@ -160,71 +305,6 @@ func (f *stageFS) SyncDir(dir string) error {
 	}
 	return f.FS.SyncDir(dir)
 }
-
-var errCrash = errors.New("simulated crash")
-
-// noCrash is larger than the number of steps.
-const noCrash = 1 << 30
-
-// crashingFS simulates a process that ends after some steps. Its earlier changes remain, so it does
-// not need to sync.
-type crashingFS struct {
-	vfs.FS
-	steps   *atomic.Int64
-	mounted string // a directory that files cannot leave
-}
-
-func (m crashingFS) step(do func() error) error {
-	if m.steps.Add(-1) < 0 {
-		return errCrash
-	}
-	return do()
-}
-
-func (m crashingFS) OpenFile(name string, flag int) (vfs.File, error) {
-	if flag&os.O_CREATE != 0 {
-		if err := m.step(func() error { return nil }); err != nil {
-			return nil, err
-		}
-	}
-	f, err := m.FS.OpenFile(name, flag)
-	if err != nil {
-		return nil, err
-	}
-	return crashingFile{f, m}, nil
-}
-
-func (m crashingFS) MkdirAll(dir string) error {
-	return m.step(func() error { return os.MkdirAll(dir, 0o700) })
-}
-
-func (m crashingFS) Rename(from, to string) error {
-	return m.step(func() error {
-		if m.mounted != "" && !strings.HasPrefix(to, m.mounted+"/") {
-			return syscall.EXDEV
-		}
-		return m.FS.Rename(from, to)
-	})
-}
-
-func (m crashingFS) Remove(name string) error {
-	return m.step(func() error { return m.FS.Remove(name) })
-}
-
-func (m crashingFS) SyncDir(string) error { return m.step(func() error { return nil }) }
-
-// crashingFile is a file of a crashingFS.
-type crashingFile struct {
-	vfs.File
-	fs crashingFS
-}
-
-func (f crashingFile) WriteAt(b []byte, off int64) (n int, err error) {
-	err = f.fs.step(func() error { n, err = f.File.WriteAt(b, off); return err })
-	return n, err
-}
-
-func (f crashingFile) Sync() error { return f.fs.SyncDir("") }
 
 func loader(backup []byte) func() (*State, error) {
 	return func() (*State, error) { return Load(bytes.NewReader(backup)) }

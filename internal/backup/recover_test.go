@@ -4,25 +4,21 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/test/harness/need"
 )
 
 // newDirWithUncommittedEntry returns a data directory whose last log entry is not known to be
@@ -142,87 +138,6 @@ func createMemberDir(t testing.TB, dir string, self uint64, members []kv.Member)
 	if err := memberfile.Save(vfs.OS(), dir, memberfile.File{ID: self, Name: "x", ClusterID: 0xc1}); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// TestInterruptedRecover simulates power failures at many points. The member is then either
-// unchanged, or a second recovery completes the work.
-func TestInterruptedRecover(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
-	one := startMember(t, dir)
-	one.put(t, "a", "1", 0)
-	one.put(t, "b", "2", 0)
-	last := one.Replica.Status().LastIndex
-	one.stop()
-	rng := rand.New(rand.NewPCG(1, 2))
-	untouched, went := 0, 0
-	for at := 1; ; at += 1 + rng.IntN(at/8+1) { // test fewer points in the later part
-		disk := copyToMemory(t, dir)
-		var n atomic.Int64 // reads and writes are concurrent
-		disk.Hook = func(vfs.Op) error {
-			if n.Add(1) >= int64(at) {
-				return errors.New("simulated power failure")
-			}
-			return nil
-		}
-		_, err := recoverFrom(disk, "data", time.Time{})
-		disk.Hook = nil
-		if err == nil {
-			break
-		}
-		disk.Crash(rng)
-		log, err := wal.Open(disk, "data/wal", wal.Options{Synchronous: true, Reserve: -1})
-		if err != nil {
-			t.Fatalf("operation %d: %v", at, err)
-		}
-		reset := log.LastIndex() > last
-		if err := log.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if names, _ := disk.ReadDir("data/snap"); !reset {
-			untouched++
-			if len(names) > 2 {
-				t.Errorf("operation %d: the member can load snapshots %v too early", at, names)
-			}
-		}
-		r, err := recoverFrom(disk, "data", time.Time{})
-		if err != nil || r.Status.Revision != 3 || r.Status.Keys != 2 {
-			t.Fatalf("operation %d, second recovery: %+v, %v", at, r.Status, err)
-		}
-		went++
-	}
-	t.Logf("%d interruptions, %d before the recovery was committed", went, untouched)
-	if untouched < 10 || went == untouched {
-		t.Error("too few interruptions, or all on the same side of the commit")
-	}
-}
-
-// copyToMemory copies dir to the directory "data" in a file system in memory.
-func copyToMemory(t testing.TB, dir string) *vfs.Mem {
-	t.Helper()
-	disk := new(vfs.Mem)
-	for _, sub := range []string{"", "wal", "snap"} {
-		entries, err := os.ReadDir(filepath.Join(dir, sub))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := disk.MkdirAll(filepath.Join("data", sub)); err != nil {
-			t.Fatal(err)
-		}
-		for _, e := range entries {
-			if e.IsDir() {
-				continue
-			}
-			data, err := os.ReadFile(filepath.Join(dir, sub, e.Name()))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := disk.WriteFile(filepath.Join("data", sub, e.Name()), data); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	return disk
 }
 
 // The removed members may have given out higher revisions as fencing tokens.
@@ -415,8 +330,8 @@ func changeMemberFile(t testing.TB, dir string, change func(*memberfile.File)) {
 	must(t, memberfile.Save(vfs.OS(), dir, f))
 }
 
-// newDirOfRemovedMember returns the directory of a member with two keys that has learned of its removal.
-func newDirOfRemovedMember(t testing.TB) string {
+// newDirWithTwoKeys returns the directory of the only voter of a cluster with a learner.
+func newDirWithTwoKeys(t testing.TB) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
 	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "a"}, {ID: 8, Name: "b", Learner: true}})
@@ -424,93 +339,17 @@ func newDirOfRemovedMember(t testing.TB) string {
 	n.put(t, "a", "1", 0)
 	n.put(t, "b", "2", 0)
 	n.stop()
+	return dir
+}
+
+// newDirOfRemovedMember is like newDirWithTwoKeys, but the member has learned of its removal.
+func newDirOfRemovedMember(t testing.TB) string {
+	t.Helper()
+	dir := newDirWithTwoKeys(t)
 	changeMemberFile(t, dir, func(f *memberfile.File) {
 		f.Left, f.RejoinAt, f.DataMismatch = true, []string{"127.0.0.1:1"}, true
 	})
 	return dir
-}
-
-// checkOldOrNew checks the directory of newDirOfRemovedMember after an attempt to recover it. The preview, Check and the start
-// must all find the old state, or all the new one.
-func checkOldOrNew(t *testing.T, disk vfs.FS, dir string) (recovered bool) {
-	t.Helper()
-	preview := salvage{fs: disk, dir: dir}
-	found, err := preview.run(false)
-	must(t, err)
-	recovered = len(found.Others) == 0
-	o := newOverlay(disk)
-	c := checker{fs: o, dir: dir, report: new(Report)}
-	must(t, errors.Join(c.run(), o.close()))
-	must(t, errors.Join(append(found.Damage, c.report.Damage...)...))
-
-	must(t, datadir.FinishRecovery(disk, dir))
-	id, err := memberfile.Load(disk, dir)
-	must(t, err)
-	log, err := wal.Open(disk, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
-	must(t, err)
-	snaps, err := snapshot.Open(disk, filepath.Join(dir, "snap"), snapshot.Options{})
-	must(t, err)
-	m := machine.New(machine.Options{})
-	defer m.Close()
-	info, err := replica.RestoreState(replica.Config{ID: id.ID, Cluster: id.ClusterID, Machine: m, Log: log, Snapshots: snapshots{snaps}})
-	must(t, errors.Join(err, log.Close()))
-	if found.Status.Keys != 2 || info.Index != found.Snapshot || c.report.From != found.Snapshot || m.Removed(8) != recovered {
-		t.Fatalf("the start loads snapshot %d and Check %d, but the preview shows %+v", info.Index, c.report.From, found)
-	}
-	for _, f := range []memberfile.File{id, found.Member, c.report.Member} {
-		if slices.Contains([]bool{f.Left, len(f.RejoinAt) > 0, f.DataMismatch}, recovered) {
-			t.Fatalf("recovered: %v, but member.json is %+v", recovered, f)
-		}
-	}
-	return recovered
-}
-
-// TestRecoveryIsAtomic fails each operation of a recovery in turn.
-func TestRecoveryIsAtomic(t *testing.T) {
-	need.Long(t)
-	master := newDirOfRemovedMember(t)
-	for name, c := range map[string]struct {
-		err             error
-		lasting, reboot bool
-	}{
-		"power failure":       {err: errCrash, lasting: true, reboot: true},
-		"full disk":           {err: syscall.ENOSPC, lasting: true},
-		"one error, no space": {err: syscall.ENOSPC},
-	} {
-		t.Run(name, func(t *testing.T) {
-			rng := rand.New(rand.NewPCG(1, 2))
-			failures := map[bool]int{} // by the state afterwards
-			for at := int64(1); ; at++ {
-				disk := copyToMemory(t, master)
-				var n atomic.Int64
-				disk.Hook = func(op vfs.Op) error {
-					if op.Kind == vfs.OpRead { // changes nothing
-						return nil
-					}
-					if i := n.Add(1); i == at || c.lasting && i > at {
-						return c.err
-					}
-					return nil
-				}
-				_, err := recoverFrom(disk, "data", time.Time{})
-				disk.Hook = nil
-				if c.reboot {
-					disk.Crash(rng)
-				}
-				recovered := checkOldOrNew(t, disk, "data")
-				if err == nil && !recovered {
-					t.Fatalf("operation %d: the recovery has succeeded without an effect", at)
-				}
-				if n.Load() < at {
-					break
-				}
-				failures[recovered]++
-			}
-			if failures[false] < 10 || failures[true] < 10 {
-				t.Errorf("too few failures before or after the recovery has taken effect: %v", failures)
-			}
-		})
-	}
 }
 
 // separateDirs moves no file to another directory, as if each directory were a file system.
@@ -529,27 +368,6 @@ func TestRecoverWithSnapshotsOnAnotherDisk(t *testing.T) {
 	must(t, err)
 	if !checkOldOrNew(t, vfs.OS(), dir) {
 		t.Error("the recovery had no effect")
-	}
-}
-
-func TestRecoveryIsAtomicOnDisk(t *testing.T) {
-	need.Long(t)
-	master := newDirOfRemovedMember(t)
-	for steps := int64(0); ; steps++ {
-		dir := copyOf(t, master)
-		fsys := crashingFS{vfs.OS(), new(atomic.Int64), ""}
-		fsys.steps.Store(steps)
-		_, err := recoverFrom(fsys, dir, time.Time{})
-		if recovered := checkOldOrNew(t, vfs.OS(), dir); err == nil && !recovered {
-			t.Fatalf("step %d: the recovery has succeeded without an effect", steps)
-		}
-		if _, err := os.Stat(filepath.Join(dir, datadir.RecoveryDir)); err == nil {
-			t.Fatalf("step %d: the temporary directory remains", steps)
-		}
-		must(t, os.RemoveAll(dir))
-		if err == nil {
-			return
-		}
 	}
 }
 

@@ -80,7 +80,7 @@ type Restored struct {
 // continues from the backup, so leases and TTLs retain their remaining time.
 //
 // dir must be empty or must not exist. It may be a mount point or a symbolic link. After an error or a
-// crash, dir contains either all data, or no data and a member that is started there returns an error.
+// crash, dir contains either all data or none. If the restore has left incomplete files, a member that is started there returns an error.
 func Restore(dir string, backup io.Reader, p Plan) (Restored, error) {
 	return RestoreState(dir, func() (*State, error) { return Load(backup) }, p)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/snapshot"
-	"github.com/concord-kv/concord/internal/storage/wal"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -150,7 +149,7 @@ func (n *Node) writeInitialState(p *bootstrap.Proposal) error {
 			return err
 		}
 	}
-	log, err := wal.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal"), wal.Options{})
+	log, err := n.openLog()
 	if err != nil {
 		return err
 	}

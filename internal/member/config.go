@@ -107,6 +107,8 @@ type Hooks struct {
 	WrapMachine func(replica.Machine) replica.Machine
 	// WrapTransport lets a test observe the messages that the replica sends.
 	WrapTransport func(replica.Transport) replica.Transport
+	// SegmentSize, if not 0, replaces the maximum size in bytes of a file of the log.
+	SegmentSize int64
 	// SecretPoll and SecretGrace replace the constants secretPoll and secretGrace in tests.
 	SecretPoll, SecretGrace time.Duration
 }

@@ -38,7 +38,7 @@ func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 // saveJoined saves the identity of a member that a cluster has admitted. It first creates the log, so that a later start
 // can tell a lost log from one that was never written.
 func (n *Node) saveJoined(id memberfile.File) error {
-	log, err := wal.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal"), wal.Options{})
+	log, err := n.openLog()
 	if err == nil {
 		err = log.Close()
 	}
@@ -100,4 +100,8 @@ func (n *Node) savedMemberFile() memberfile.File {
 	n.memberFile.mu.Lock()
 	defer n.memberFile.mu.Unlock()
 	return n.memberFile.file
+}
+
+func (n *Node) openLog() (*wal.Log, error) {
+	return wal.Open(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal"), wal.Options{SegmentSize: n.cfg.Hooks.SegmentSize})
 }

@@ -46,7 +46,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.snapshots, err = snapshot.Open(files, filepath.Join(dir, "snap"), snapshot.Options{}); err != nil {
 		return fmt.Errorf("open snapshots: %w", err)
 	}
-	if n.wal, err = wal.Open(files, filepath.Join(dir, "wal"), wal.Options{}); err != nil {
+	if n.wal, err = n.openLog(); err != nil {
 		return n.corruptionError(fmt.Errorf("open log: %w", err))
 	}
 	n.onClose("log", n.wal.Close)
