@@ -72,3 +72,12 @@ compat-patroni: ## run Debian's Patroni with three PostgreSQL servers on the sam
 
 compat-collector: ## send traces and metrics of three members to OpenTelemetry's Collector (the first build takes long)
 	go -C test/compat test ./otlp -count=1 -v -timeout 30m
+
+ROBUSTNESS = $(CURDIR)/bin/robustness
+robustness: ## run the traffic, the faults and the validator of etcd's robustness tests on concord etcd, or only the tests RUN (needs unshare and iproute2)
+	go build -o "$(ROBUSTNESS)/concord/etcd" ./cmd/concord
+	go -C test/compat build -o "$(ROBUSTNESS)/etcd" go.etcd.io/etcd/server/v3
+	go -C test/compat mod download go.etcd.io/etcd/tests/v3
+	go -C test/compat test ./robustness -exec ./isolate -run '$(RUN)' -count=1 -timeout 60m -args \
+		-bin-dir "$(ROBUSTNESS)/concord" -etcd "$(ROBUSTNESS)/etcd" \
+		-cert-dir "$$(go -C test/compat list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures"
