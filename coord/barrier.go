@@ -28,8 +28,12 @@ func (b *Barrier) Hold(ctx context.Context) error {
 // Release opens the barrier. All waiting processes continue.
 func (b *Barrier) Release(ctx context.Context) error {
 	key := []byte(b.key)
-	_, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
-	return err
+	for { // only a deletion wakes the waiting processes
+		res, err := retry.DeleteCurrent(ctx, b.store, key, []kv.Op{{Kind: kv.OpDelete, Key: key}})
+		if err != nil || res.Succeeded {
+			return err
+		}
+	}
 }
 
 // Wait returns when the barrier is open, or has been open since Wait was called.

@@ -278,7 +278,8 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 		return err
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
-	if err == nil && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
+	// If the instance has registered during the call, that registration counts as the later one.
+	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
 	return err
