@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
+	"runtime/pprof"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/internal/server/limits"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
@@ -177,4 +180,37 @@ func TestListsReserveMemory(t *testing.T) {
 			t.Errorf("GET %s: status %d, want %d", path, resp.StatusCode, want)
 		}
 	}
+}
+
+func TestIdleWorkersHoldNoMemory(t *testing.T) {
+	const workers = 3
+	ctx := t.Context()
+	node, err := concord.Open(ctx, t.TempDir())
+	must(t, err)
+	t.Cleanup(func() { must(t, node.Close()) })
+	q := coord.NewQueue(node, "q", coord.RetryDelay(time.Hour, time.Hour))
+	for range 70 { // the list of these delayed jobs needs a reservation
+		_, err := q.Add(ctx, []byte("x"))
+		must(t, err)
+		j, err := q.Next(ctx)
+		must(t, err)
+		must(t, j.Fail(ctx, "no"))
+	}
+	coord.CloseIdleLeases(ctx, node)
+	lease, err := node.Grant(ctx, kv.Grant{TTL: time.Hour})
+	must(t, err)
+	s, _ := serveWithResults(t, node, node, 8<<20)
+	for range workers {
+		conn, err := net.Dial("tcp", s.Addrs()[0].String())
+		must(t, err)
+		defer conn.Close()
+		_, err = fmt.Fprintf(conn, "POST /v1/queue-claims/q?wait=5m&lease=%v HTTP/1.1\r\nHost: localhost\r\n\r\n", lease.ID)
+		must(t, err)
+	}
+	poll.Until(t, "the workers wait without a reservation", func() bool {
+		var stacks strings.Builder
+		must(t, pprof.Lookup("goroutine").WriteTo(&stacks, 2))
+		waiting := strings.Count(stacks.String(), "(*idleWorkers).waitForJob(") >= workers && strings.Contains(stacks.String(), "waitChange(")
+		return waiting && s.limits.Results.Used() == 0
+	})
 }

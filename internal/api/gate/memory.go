@@ -73,10 +73,11 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 			return res, err
 		}
 		// The next read can return more.
-		m.reserved = m.needed + m.needed/64
-		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, m.reserved, !m.holdsOther); err != nil {
+		size := m.needed + m.needed/64
+		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, size, !m.holdsOther); err != nil {
 			return res, err
 		}
+		m.reserved = size
 	}
 }
 

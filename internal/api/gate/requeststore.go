@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"sync"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -15,6 +17,7 @@ type RequestStore struct {
 	kv.Store // with the caller and the quota
 	gate     *Gate
 	memory   ResultMemory
+	memoryMu sync.Mutex // keeps a watch from releasing memory during another call
 
 	collected int64 // bytes that Reserve has reserved
 	releases  []func()
@@ -37,6 +40,8 @@ func (s *RequestStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, e
 	} else {
 		r.Reserve = func(bytes int64) error { return cmp.Or(own(bytes), s.memory.Reserve(bytes)) }
 	}
+	s.memoryMu.Lock()
+	defer s.memoryMu.Unlock()
 	return Read(&s.memory, func() (kv.RangeResult, error) { return s.Store.Range(ctx, r) })
 }
 
@@ -51,7 +56,21 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	}
 	defer s.gate.EndWrite(int(size))
 	t.Reserve = s.memory.Reserve
+	s.memoryMu.Lock()
+	defer s.memoryMu.Unlock()
 	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
+}
+
+// Watch releases the memory for the result of the last call. A request can wait for minutes, and others would wait with it.
+func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	s.releaseLastResult()
+	return s.Store.Watch(ctx, w)
+}
+
+func (s *RequestStore) releaseLastResult() {
+	s.memoryMu.Lock()
+	defer s.memoryMu.Unlock()
+	s.memory.Release()
 }
 
 // Feed implements [kv.CallbackWatcher]. ctx must contain the caller.
@@ -84,7 +103,7 @@ func (s *RequestStore) Reserve(bytes int64) error {
 
 // Release releases the memory that is reserved for results.
 func (s *RequestStore) Release() {
-	s.memory.Release()
+	s.releaseLastResult()
 	for _, release := range s.releases {
 		release()
 	}

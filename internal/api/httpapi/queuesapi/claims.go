@@ -55,7 +55,9 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	}
 	defer done()
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
-	if worker.Wait = wait; j == nil && err == nil && wait > 0 {
+	worker.Wait = wait
+	if j == nil && err == nil && wait > 0 {
+		r.Store.Release() // the request that has the turn may need this memory
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
 	if err != nil {
