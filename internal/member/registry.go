@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -14,6 +15,9 @@ type RegistryHost struct{ *Node }
 
 // Logger returns the logger of the member.
 func (h RegistryHost) Logger() *slog.Logger { return h.log }
+
+// Attempts returns the record of the tasks that fail.
+func (h RegistryHost) Attempts() *attempts.Tracker { return h.attempts }
 
 // Serves reports whether the member accepts requests.
 func (h RegistryHost) Serves() bool { return h.checkServing() == nil }

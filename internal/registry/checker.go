@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/probe"
 	"github.com/concord-kv/concord/internal/registry/target"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/internal/sys/resources"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -53,6 +54,12 @@ func newChecker(m Member, mirror *mirror, excluded []string, noChecks bool) *che
 	}
 }
 
+// The names of the tasks in the findings of the doctor.
+const (
+	startTask = "the start of health checks"
+	voteTask  = "the storage of the results of health checks"
+)
+
 // run runs checks until ctx ends.
 func (c *checker) run(ctx context.Context) {
 	for {
@@ -60,12 +67,13 @@ func (c *checker) run(ctx context.Context) {
 		idle := c.mirror.checkCount == 0
 		c.mirror.mu.RUnlock()
 		if !idle {
-			c.runWithLease(ctx)
+			attempts.Record(ctx, startTask, c.runWithLease(ctx))
 			if !retry.Sleep(ctx, retryPause) {
 				return
 			}
 			continue
 		}
+		attempts.Record(ctx, startTask, nil)
 		select {
 		case <-ctx.Done():
 			return
@@ -76,16 +84,17 @@ func (c *checker) run(ctx context.Context) {
 
 // runWithLease grants a lease and runs this member's health checks. It returns when no health check
 // exists, the lease is lost, or ctx ends.
-func (c *checker) runWithLease(ctx context.Context) {
+func (c *checker) runWithLease(ctx context.Context) error {
 	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
 	if err != nil {
-		return
+		return err
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retryPause) // the member may be stopping
 		defer cancel()
 		_, _ = c.member.Revoke(ctx, lease.ID) // if this fails, the lease expires
 	}()
+	defer attempts.Record(ctx, voteTask, nil)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -96,15 +105,16 @@ func (c *checker) runWithLease(ctx context.Context) {
 	})
 	host, _ := json.Marshal(c.ownHost()) // never fails for this type
 	if _, err := kv.Put(ctx, c.member, servicekey.Checkers+c.id, host, kv.WithLease(lease.ID)); err != nil {
-		return
+		return err
 	}
+	attempts.Record(ctx, startTask, nil)
 	c.setActive(true)
 	defer c.setActive(false)
 	running, listed := map[servicekey.Ref]runningCheck{}, false
 	for {
 		start, checks, isListed := c.update(running)
 		if checks == 0 || listed && !isListed { // a client can delete the key of this checker
-			return
+			return nil
 		}
 		listed = isListed
 		for ref, k := range start { // the order has no effect
@@ -114,7 +124,7 @@ func (c *checker) runWithLease(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			return
+			return nil
 		case <-c.mirror.wakeChecker:
 		}
 	}
@@ -247,7 +257,8 @@ func (c *checker) writeVote(ctx context.Context, ref servicekey.Ref, v vote, lea
 	value, _ := json.Marshal(v) // never fails for this type
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	_, _ = kv.Put(ctx, c.member, ref.VoteKey(c.id), value, kv.WithLease(lease))
+	_, err := kv.Put(ctx, c.member, ref.VoteKey(c.id), value, kv.WithLease(lease))
+	attempts.Record(ctx, voteTask, err)
 }
 
 func (c *checker) ownHost() target.Host {

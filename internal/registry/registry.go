@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -36,6 +37,7 @@ type Member interface {
 	Serves() bool
 	Name() string
 	Logger() *slog.Logger
+	Attempts() *attempts.Tracker
 	Limits() kv.Limits
 	// LocalMembers returns the member list without a request to other members.
 	LocalMembers() []kv.Member
@@ -109,7 +111,7 @@ func Start(m Member, cfg Config) (_ *Registry, err error) {
 			r.log.Info("serving DNS", "address", r.DNSAddr())
 		}
 	}
-	ctx, stop := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(attempts.NewContext(context.Background(), m.Attempts()))
 	r.stop = stop
 	r.running.Go(func() {
 		defer stop()
@@ -194,6 +196,7 @@ func (r *Registry) follow(ctx context.Context) {
 	for logged := false; ; logged = true {
 		first := true
 		for view, err := range keymirror.Views(ctx, r.member, servicekey.Root, keys) {
+			attempts.Record(ctx, "the reading of the service registry", err)
 			if err == nil {
 				r.mirror.apply(view, first)
 				first = false

@@ -18,10 +18,12 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 	"github.com/concord-kv/concord/test/harness/need"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -226,6 +228,27 @@ func TestDNSOfQuarantinedMember(t *testing.T) {
 	_, err := n.SetAlarm(t.Context(), kv.Alarm{Member: n.Status().Member, Type: kv.AlarmDataMismatch}, true)
 	must(t, err)
 	eventually(t, "SERVFAIL[]", resolve(t, n, "web.service.concord.", dns.TypeA))
+}
+
+func TestUnstoredResultsAreFinding(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	e, n := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	put(t, n, e.instance, 0)
+	eventually(t, "[up]", states(t, n))
+	hasFinding := func() bool {
+		d, err := wiring.Find(n, n).Doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})
+		must(t, err)
+		return slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Kind == "task" && strings.Contains(f.Subject, "health checks") })
+	}
+	alarm := kv.Alarm{Member: 9, Type: kv.AlarmCorrupt} // it rejects all writes
+	_, err := n.SetAlarm(t.Context(), alarm, true)
+	must(t, err)
+	e.status.Store(http.StatusServiceUnavailable)
+	poll.Until(t, "the doctor names the task", hasFinding)
+	_, err = n.SetAlarm(t.Context(), alarm, false)
+	must(t, err)
+	poll.Until(t, "the finding has ended", func() bool { return !hasFinding() })
 }
 
 // TestMassFailureOfChecks checks that DNS returns the last healthy instances when all checks of a service fail.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/internal/sys/attempts"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
@@ -55,6 +56,7 @@ func (s *supervisor) run(ctx context.Context) {
 		case <-s.mirror.wakeSupervisor:
 		}
 		err := s.step(ctx)
+		attempts.Record(ctx, "the update of service instances", err)
 		if err != nil && !failing && ctx.Err() == nil && kv.CodeOf(err) != kv.Unavailable {
 			s.log.Warn("cannot update the state of service instances; retrying", "error", err)
 		}

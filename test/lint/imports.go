@@ -43,7 +43,7 @@ var mayImport = map[string]string{
 	// Above kv: features for any store.
 	"internal/keys":           anyStore,
 	"internal/config":         anyStore + "service internal/config/... internal/storage/vfs",
-	"internal/registry":       anyStore + "service internal/registry/... internal/api/dnsapi",
+	"internal/registry":       anyStore + "service internal/registry/... internal/api/dnsapi internal/sys/attempts",
 	"internal/backup/migrate": anyStore + "internal/backup/migrate/...",
 	"config":                  anyStore + "internal/config/lastgood",
 	"coord":                   anyStore,
