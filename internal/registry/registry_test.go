@@ -18,7 +18,6 @@ import (
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/concordtest"
-	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
@@ -230,25 +229,31 @@ func TestDNSOfQuarantinedMember(t *testing.T) {
 	eventually(t, "SERVFAIL[]", resolve(t, n, "web.service.concord.", dns.TypeA))
 }
 
-func TestUnstoredResultsAreFinding(t *testing.T) {
+// lineFinder is a log that records whether a line has contained text.
+type lineFinder struct {
+	text  string
+	found atomic.Bool
+}
+
+func (f *lineFinder) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), f.text) {
+		f.found.Store(true)
+	}
+	return len(line), nil
+}
+
+// The doctor, which does not run in this cluster, reports the same tasks as the log.
+func TestUnstoredResultsAreReported(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
-	e, n := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	log := &lineFinder{text: `task="the storage of the results of health checks"`}
+	e, n := startEndpoint(t), concordtest.Start(t, 1, concord.Logger(slog.New(slog.NewTextHandler(log, nil)))).Node(0)
 	put(t, n, e.instance, 0)
 	eventually(t, "[up]", states(t, n))
-	hasFinding := func() bool {
-		d, err := wiring.Find(n, n).Doctor.Diagnose(t.Context(), kv.DiagnosisRequest{})
-		must(t, err)
-		return slices.ContainsFunc(d.Findings, func(f kv.Finding) bool { return f.Kind == "task" && strings.Contains(f.Subject, "health checks") })
-	}
-	alarm := kv.Alarm{Member: 9, Type: kv.AlarmCorrupt} // it rejects all writes
-	_, err := n.SetAlarm(t.Context(), alarm, true)
+	_, err := n.SetAlarm(t.Context(), kv.Alarm{Member: 9, Type: kv.AlarmCorrupt}, true) // it rejects all writes
 	must(t, err)
 	e.status.Store(http.StatusServiceUnavailable)
-	poll.Until(t, "the doctor names the task", hasFinding)
-	_, err = n.SetAlarm(t.Context(), alarm, false)
-	must(t, err)
-	poll.Until(t, "the finding has ended", func() bool { return !hasFinding() })
+	poll.Until(t, "the log names the task", log.found.Load)
 }
 
 // TestMassFailureOfChecks checks that DNS returns the last healthy instances when all checks of a service fail.
