@@ -184,6 +184,8 @@ func (c *Core) Step(in Input) {
 		c.snapshots.requested = true
 	case InputSnapshotCreated:
 		c.snapshotCreated(in.Snapshot, in.Index)
+	case InputSnapshotFailed:
+		c.snapshotFailed()
 	case InputSnapshotsRemoved:
 		c.snapshotsRemoved(in.Index)
 	case InputSnapshotSent:

@@ -13,6 +13,7 @@ import (
 )
 
 type snapshots struct {
+	failed    bool   // the last snapshot could not be stored
 	newBytes  int64  // size of the log since the last snapshot
 	lastSize  int64  // size of the last snapshot
 	oldest    uint64 // index of the oldest snapshot on disk
@@ -54,8 +55,15 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 	}
 	c.storage.snapshot = s
 	c.snapshots.lastSize, c.snapshots.oldest = s.Size, oldest
+	c.snapshots.failed = false
 	c.startWrite(pendingWrite{started: c.now, truncates: true},
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
+}
+
+// snapshotFailed gives up the log that other members need, whose space the next attempt may need.
+func (c *Core) snapshotFailed() {
+	c.snapshots.failed = true
+	c.snapshotsRemoved(c.snapshots.oldest)
 }
 
 // snapshotsRemoved is called after all snapshots before index were deleted. It removes the log
@@ -101,7 +109,8 @@ func (c *Core) neededEntries() (indexes []uint64) {
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
 	damaged := c.health.fault == FaultDamaged
-	if !damaged && c.health.fault != FaultFull {
+	lacksSpace := c.health.fault == FaultFull || c.snapshots.failed
+	if !damaged && !lacksSpace {
 		for _, i := range c.neededEntries() {
 			if i >= c.storage.first && c.storage.bytesFrom(i) <= c.catchUpBytes() {
 				first = min(first, i)

@@ -65,6 +65,8 @@ const (
 	InputFault
 	// InputDeparture: ID is the [Departure] of this member.
 	InputDeparture
+	// InputSnapshotFailed follows InputSnapshotCreated if the snapshot could not be stored.
+	InputSnapshotFailed
 	// InputMemory: Memory is a new measurement.
 	InputMemory
 )

@@ -9,6 +9,8 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -118,6 +120,7 @@ type memSnapshots struct {
 	mu    sync.Mutex
 	metas []SnapshotMeta // newest first
 	data  map[uint64][]byte
+	full  atomic.Bool // Create fails
 }
 
 func newMemSnapshots() *memSnapshots { return &memSnapshots{data: map[uint64][]byte{}} }
@@ -129,6 +132,9 @@ func (s *memSnapshots) List() []SnapshotMeta {
 }
 
 func (s *memSnapshots) Create(m SnapshotMeta, write func(io.Writer) error) (SnapshotMeta, error) {
+	if s.full.Load() {
+		return m, syscall.ENOSPC
+	}
 	var b bytes.Buffer
 	if err := write(&b); err != nil {
 		return m, err

@@ -117,6 +117,9 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 			f(m, time.Since(began), err)
 		}
 		r.inbox.put(Input{Kind: InputSnapshotCreated, Snapshot: info, Index: oldest})
+		if err != nil {
+			r.inbox.put(Input{Kind: InputSnapshotFailed})
+		}
 		for _, w := range waiters {
 			w.respond(m, err)
 		}
@@ -144,9 +147,25 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 // removeOldSnapshots removes the snapshots up to index, except the newest of them. It is called
 // before a new snapshot is written, so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
-	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
+	if err := r.removeOldFiles(index); err != nil {
 		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)
 	}
+}
+
+// removeOldFiles removes the snapshots up to index except the newest of them, and the log that only they need. The next
+// snapshot may not fit on the disk beside that log.
+func (r *Replica) removeOldFiles(index uint64) error {
+	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
+		return err
+	}
+	if left := r.snapshotsUpTo(index); len(left) > 0 {
+		r.inbox.put(Input{Kind: InputSnapshotsRemoved, Index: left[len(left)-1].Index})
+	}
+	return nil
+}
+
+func (r *Replica) snapshotsUpTo(index uint64) []SnapshotMeta {
+	return slices.DeleteFunc(r.cfg.Snapshots.List(), func(m SnapshotMeta) bool { return m.Index > index })
 }
 
 // RemoveOldSnapshots retains only the newest n of the snapshots up to index. It also
@@ -169,21 +188,14 @@ func (r *Replica) FreeDiskSpace(ctx context.Context) error {
 	if index == 0 {
 		return nil // the member has no data yet
 	}
-	isNewer := func(m SnapshotMeta) bool { return m.Index > index }
-	if len(slices.DeleteFunc(r.cfg.Snapshots.List(), isNewer)) < 2 {
+	if len(r.snapshotsUpTo(index)) < 2 {
 		m, err := r.Snapshot(ctx)
 		if err != nil {
 			return err
 		}
 		index = m.Index
 	}
-	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
-		return err
-	}
-	if left := slices.DeleteFunc(r.cfg.Snapshots.List(), isNewer); len(left) > 0 {
-		r.inbox.put(Input{Kind: InputSnapshotsRemoved, Index: left[len(left)-1].Index})
-	}
-	return nil
+	return r.removeOldFiles(index)
 }
 
 type stoppableWriter struct {

@@ -106,6 +106,31 @@ func TestRetainedLogIsLimited(t *testing.T) {
 	}
 }
 
+// The next snapshot does not fit on the disk. Without the space of the old log, no later one would fit either.
+func TestFailedSnapshotFreesTheLog(t *testing.T) {
+	for name, learnerLags := range map[string]bool{"log of the older snapshot": false, "log for a learner": true} {
+		t.Run(name, func(t *testing.T) {
+			virtualTime(t, func(t *testing.T) {
+				c, leader, _ := startHeldTransfer(t)
+				defer c.stop()
+				if !learnerLags {
+					close(leader.release)
+				}
+				c.writeUntilSnapshots(leader.testNode, 2)
+				c.propose(leader.testNode, "x")
+				leader.snaps.full.Store(true)
+				if _, err := leader.Snapshot(t.Context()); err == nil {
+					t.Fatal("the snapshot has succeeded")
+				}
+				time.Sleep(time.Second)
+				if got, want := leader.log.FirstIndex(), leader.snaps.List()[0].Index+1; got != want {
+					t.Errorf("the log starts at entry %d, want %d", got, want)
+				}
+			})
+		})
+	}
+}
+
 // A member that cannot install snapshots must not fill its disk with them.
 func TestUninstalledSnapshotsDoNotAccumulate(t *testing.T) {
 	virtualTime(t, func(t *testing.T) {
