@@ -124,7 +124,11 @@ func (c *memCluster) ready(i int, limit time.Duration) error {
 }
 
 func (c *memCluster) put(i int, key string, size int) error {
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	return c.putWithin(time.Second, i, key, size)
+}
+
+func (c *memCluster) putWithin(limit time.Duration, i int, key string, size int) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), limit)
 	defer cancel()
 	value := strings.Repeat("v", size)
 	if _, err := c.nodes[i].Put(ctx, key, value); err != nil {
@@ -205,7 +209,8 @@ func (c *memCluster) checkStart() {
 				c.t.Fatalf("start %d: the key %q has %d bytes, want %d: %v", round+1, key, len(got.Value), len(want), err)
 			}
 		}
-		c.must(c.put(victim, fmt.Sprint("after start ", round), 1))
+		// After failed transfers of a snapshot, the leader pauses before it sends to this member again.
+		c.must(c.putWithin(time.Minute, victim, fmt.Sprint("after start ", round), 1))
 	}
 }
 
