@@ -12,6 +12,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/concord-kv/concord/concordtest"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
@@ -104,6 +105,18 @@ func TestReadyzAlarms(t *testing.T) {
 			t.Errorf("%v: /health returned %d %q", c.alarm, code, body)
 		}
 		stop()
+	}
+}
+
+// All members reject reads during this alarm. A supervisor must not restart them for that.
+func TestLivezWithoutEqualMajority(t *testing.T) {
+	n := concordtest.Start(t, 1).Node(0)
+	addrs, _ := start(t, n, n, server.Config{})
+	if _, err := n.SetAlarm(t.Context(), kv.Alarm{Type: kv.AlarmCorrupt}, true); err != nil {
+		t.Fatal(err)
+	}
+	if code, body := fetch(t, new(http.Client), "http://"+addrs[0].String()+"/livez"); code != http.StatusOK {
+		t.Errorf("/livez returned %d %q", code, body)
 	}
 }
 

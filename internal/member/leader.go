@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/leader/expiry"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -57,8 +56,7 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 		loops = append(loops, compact.Run)
 	}
 	if n.transport != nil {
-		compare := consistency.New(consistency.Config{Cluster: comparedCluster{n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
-		loops = append(loops, compare.Run)
+		loops = append(loops, n.comparison.Run)
 		if !n.cfg.OperatorManaged {
 			loops = append(loops, n.RunAutopilot)
 		}

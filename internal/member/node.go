@@ -18,6 +18,7 @@ import (
 	"github.com/concord-kv/concord/internal/member/events"
 	"github.com/concord-kv/concord/internal/member/journaling"
 	"github.com/concord-kv/concord/internal/member/keyhost"
+	"github.com/concord-kv/concord/internal/member/leader/consistency"
 	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/member/password"
@@ -67,10 +68,12 @@ type Node struct {
 	record    *doctor.Record
 	attempts  *attempts.Tracker
 	doctor    *doctor.Doctor
-	Backups   *backups.Host
-	Keys      *keyhost.Host
-	memory    *memlimit.Monitor
-	heap      memlimit.Heap
+
+	comparison *consistency.Checker
+	Backups    *backups.Host
+	Keys       *keyhost.Host
+	memory     *memlimit.Monitor
+	heap       memlimit.Heap
 	// memoryScarce signals that the history must be compacted immediately to free memory.
 	memoryScarce chan struct{}
 	events       *events.Events

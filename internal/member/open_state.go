@@ -104,6 +104,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.rules = n.newRulesHost()
 	n.Keys = n.newKeyHost()
 	n.doctor = n.newDoctor()
+	n.comparison = n.newComparison()
 	if err := n.checkSecret(); err != nil {
 		return err
 	}

@@ -118,7 +118,7 @@ func (n *Node) newRulesHost() *rules.Host {
 func (n *Node) newBackupHost() *backups.Host {
 	return &backups.Host{
 		ID: n.id, Dir: n.cfg.Dir, Machine: n.machine, Replica: n.replica, Log: n.wal, Snapshots: n.snapshots, Events: n.events,
-		Authorize: n.CheckRight, Barrier: n.dataBarrier, MapError: mapError, Overview: n.Overview,
+		Authorize: n.CheckRight, Barrier: n.barrier, DataBarrier: n.dataBarrier, MapError: mapError, Overview: n.Overview,
 		Propose: func(ctx context.Context, encode func([]byte) []byte) error {
 			_, err := n.proposeHeader(ctx, nil, encode)
 			return err

@@ -19,6 +19,10 @@ type comparedCluster struct{ *Node }
 
 var _ consistency.Cluster = comparedCluster{}
 
+func (n *Node) newComparison() *consistency.Checker {
+	return consistency.New(consistency.Config{Cluster: comparedCluster{n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
+}
+
 func (c comparedCluster) IsLeader() bool { return c.replica.Leadership().Term != 0 }
 
 func (c comparedCluster) Members() []kv.Member { return c.machine.Members() }
@@ -209,9 +213,11 @@ func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
 
 // isDisputed reports whether the voters have different data, and no majority has decided whose data is wrong.
 func (n *Node) isDisputed() bool {
-	alarms := n.machine.Alarms()
-	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	return slices.Contains(alarms, consistency.NoMajorityAlarm()) && !slices.ContainsFunc(alarms, isMismatch)
+	return slices.Contains(n.machine.Alarms(), consistency.NoMajorityAlarm()) && !n.knowsWrongMember()
+}
+
+func (n *Node) knowsWrongMember() bool {
+	return slices.ContainsFunc(n.machine.Alarms(), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
 }
 
 // checkUndisputed is for requests that return data. Those with which an operator examines the cluster must continue.
@@ -233,7 +239,9 @@ type undisputedWriter struct {
 }
 
 func (w undisputedWriter) Write(p []byte) (int, error) {
-	if w.node.differs() || w.node.isDisputed() {
+	n := w.node
+	disputedWithoutAlarm := n.comparison.FoundNoMajority() && !n.knowsWrongMember()
+	if n.differs() || n.isDisputed() || disputedWithoutAlarm {
 		return 0, errDisputedData
 	}
 	return w.to.Write(p)

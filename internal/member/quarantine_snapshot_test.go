@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"testing"
 
@@ -45,6 +46,22 @@ func TestWrongDataIsNotCopied(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The leader knows of the dispute before its alarm is committed, and after an operator has cleared that.
+func TestDisputedDataIsNotCopiedWithoutAlarm(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	c := openFaulty(t, 2, map[int]string{1: "lost"})
+	c.makeLeader(0)
+	n := c.nodes[0]
+	mustPut(t, n, "lost")
+	poll.Until(t, "the alarm is raised", n.isDisputed)
+	poll.Until(t, "a snapshot is refused without the alarm", func() bool {
+		_, _ = n.SetAlarm(t.Context(), consistency.NoMajorityAlarm(), false) // the condition covers a failure
+		_, err := undisputedWriter{io.Discard, n}.Write(nil)
+		return errors.Is(err, errDisputedData) && !n.isDisputed()
+	})
 }
 
 // A majority has already decided against the faulty member, so the data of the leader is not in dispute.

@@ -250,6 +250,8 @@ func TestNoMajorityWithEqualData(t *testing.T) {
 			break
 		}
 		checkErr(t, "backup", n.Backup(t.Context(), io.Discard), kv.ErrCorrupt)
+		_, err = n.Backups.BackupSchedule(t.Context()) // it names the backups for the repair
+		checkErr(t, "schedule", err, nil)
 		_, err = n.Members(t.Context())
 		checkErr(t, "members", err, nil)
 	}

@@ -276,6 +276,21 @@ func TestDowngrade(t *testing.T) {
 	}
 }
 
+func TestSnapshotWithoutEqualMajority(t *testing.T) {
+	n, _ := openNode(t)
+	m, ctx := pb.NewMaintenanceClient(serveNode(t, n, options{})), t.Context()
+	if _, err := n.SetAlarm(ctx, kv.Alarm{Type: kv.AlarmCorrupt}, true); err != nil {
+		t.Fatal(err)
+	}
+	stream, err := m.Snapshot(ctx, &pb.SnapshotRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if status.Code(err) != codes.DataLoss {
+		t.Errorf("Snapshot: error %v, want DataLoss", err)
+	}
+}
+
 func TestSnapshotOfQuarantinedMember(t *testing.T) {
 	n, _ := openNode(t)
 	m, ctx := pb.NewMaintenanceClient(serveNode(t, n, options{})), t.Context()

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 	"os"
 
@@ -39,9 +40,9 @@ func (s *maintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenanc
 	if s.caps.Image == nil {
 		return rpctypes.ErrGRPCNotCapable
 	}
-	// The image is also available on a quarantined member. The caller needs no right for the key.
+	// A member that serves no reads because its data may be wrong gives no image either. The caller needs no right for the key.
 	_, err = s.store.Range(stream.Context(), kv.Range{Key: []byte{0}, CountOnly: true, Level: kv.Eventual})
-	if kv.CodeOf(err) == kv.Unavailable {
+	if kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrCorrupt) {
 		return toStatus(err)
 	}
 	if st := s.cluster.Status(); st.Leader == 0 && st.Logged > st.Applied {

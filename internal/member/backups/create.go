@@ -30,7 +30,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.Authorize(ctx, kv.TakeBackup); err != nil {
 		return err
 	}
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
 	// Unlike Host.SendTo, this source continues if the disk is full.

@@ -30,9 +30,10 @@ type Host struct {
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	Barrier   func(context.Context, kv.ReadLevel) error
-	Overview  func(context.Context) (kv.Overview, error)
-	Propose   func(ctx context.Context, encode func([]byte) []byte) error
+	// DataBarrier is like Barrier, but also fails while the data may be wrong.
+	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
+	Overview             func(context.Context) (kv.Overview, error)
+	Propose              func(ctx context.Context, encode func([]byte) []byte) error
 	// MapError converts an error of the replica to one of package kv.
 	MapError func(error) error
 	// DiskReserve returns the number of bytes by which the data directory can still grow.
@@ -78,7 +79,7 @@ func (h *Host) Indexes() (applied, newestSnapshot uint64) {
 
 // StateHash returns the index and the hash of a state that contains all acknowledged writes.
 func (h *Host) StateHash(ctx context.Context) (index, hash uint64, err error) {
-	if err := h.Barrier(ctx, kv.Strong); err != nil {
+	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return 0, 0, err
 	}
 	index, hash = h.Machine.Hash()

@@ -2,6 +2,7 @@ package pages
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -80,7 +81,9 @@ func NewReadiness(m Member) *Readiness {
 	r.live = []check{{local.name, func(ctx context.Context) checkResult {
 		err := tryRead(ctx, m.Store, kv.Eventual, checkTimeout)
 		result := resultOf(err)
-		result.warning = kv.CodeOf(err) == kv.Unavailable && copiesData(m) // a restart would start the copy again
+		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m) // a restart would start the copy again
+		isDisputed := errors.Is(err, kv.ErrCorrupt)                    // all members would restart, again and again
+		result.warning = isCopying || isDisputed
 		return result
 	}}}
 	r.ready = []check{

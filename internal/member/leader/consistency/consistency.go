@@ -15,6 +15,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/concord-kv/concord/internal/sys/attempts"
@@ -88,10 +89,11 @@ var errNoHashes = errors.New("no majority of the voters has reported its hash fo
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
+	// noMajority is the number of consecutive comparisons without a majority. Only Run changes it.
+	noMajority atomic.Int64
 
 	// Owned by Run.
 	indexes    []kv.Index  // of the next request
-	noMajority int         // number of consecutive comparisons without a majority
 	failure    error       // of the current round
 	lastLogged string      // last logged difference
 	lastSlow   kv.MemberID // the slow member that was compared last
@@ -123,7 +125,8 @@ func (c *Checker) Run(ctx context.Context) error {
 		if c.cfg.Cluster.IsLeader() {
 			c.check(ctx)
 		} else {
-			c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
+			c.indexes, c.lastLogged = nil, ""
+			c.noMajority.Store(0)
 			clear(c.clearFrom)
 		}
 		attempts.Record(ctx, "the comparison of the members' data", c.failure)
@@ -138,6 +141,7 @@ func (c *Checker) check(ctx context.Context) {
 	responses := requestHashes(ctx, c.cfg.Cluster, members, indexes)
 	c.indexes = indexesUpTo(majorityApplied(members, responses))
 	if len(members) < 2 {
+		c.noMajority.Store(0)
 		return
 	}
 	noMajority, compared := false, false
@@ -147,10 +151,11 @@ func (c *Checker) check(ctx context.Context) {
 			noMajority, compared = result.NoMajority, true
 		}
 	}
-	if !compared {
+	if compared {
+		c.countNoMajority(ctx, noMajority)
+	} else {
 		c.failure = errNoHashes
 	}
-	c.countNoMajority(ctx, noMajority)
 	if len(indexes) > 0 {
 		c.checkSlowMember(ctx, members, responses, slices.Max(indexes))
 	}
@@ -169,13 +174,16 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
+// FoundNoMajority reports whether the last comparison of this leader has found different hashes and no majority. The
+// alarm follows only some rounds later.
+func (c *Checker) FoundNoMajority() bool { return c.noMajority.Load() > 0 }
+
 func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
-		c.noMajority = 0
+		c.noMajority.Store(0)
 		return
 	}
-	c.noMajority++
-	if c.noMajority >= maxNoMajority {
+	if c.noMajority.Add(1) >= maxNoMajority {
 		c.raiseAlarm(ctx, NoMajorityAlarm())
 	}
 }
