@@ -126,7 +126,8 @@ const (
 	AlarmAny AlarmType = iota
 	// AlarmNoSpace: requests that add keys or leases are rejected.
 	AlarmNoSpace
-	// AlarmCorrupt: requests that read or write keys or leases are rejected.
+	// AlarmCorrupt: requests that write keys or leases are rejected. Without a member, the alarm
+	// means that no majority has the same data, and reads are rejected too.
 	AlarmCorrupt
 	// AlarmDataMismatch: the data of a member differs from the data of a majority, so
 	// the member does not serve requests. The other members continue to serve. Clients

@@ -149,7 +149,11 @@ func (o *Overview) dataFindings() (all findings) {
 		if a.Member != 0 {
 			subject = o.label(a.Member)
 		}
-		if a.Type != AlarmDataMismatch {
+		if a == (Alarm{Type: AlarmCorrupt}) {
+			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "start the voters that are down; if the alarm remains, restore a backup, "+
+				"or stop all members and run 'concord cluster recover' for the one whose data you trust",
+				"alarm %v was raised for %s: no majority of the voters has the same data", a.Type, subject)
+		} else if a.Type != AlarmDataMismatch {
 			all.add("alarm", fmt.Sprint(a.Type, " of ", subject), "remove the cause, then clear the alarm with 'concord alarm clear'",
 				"alarm %v was raised for %s", a.Type, subject)
 		} else if !lostWrites {

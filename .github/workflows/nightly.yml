@@ -35,11 +35,10 @@ jobs:
       - uses: ./.github/actions/setup
       - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome .ci/run install
       - run: sudo env "PATH=$PATH" CI=true CHROMIUM=/usr/bin/google-chrome make nightly PARTS=${{ matrix.part }}
-      - if: failure()
-        run: sudo find /tmp -maxdepth 1 -name 'concord-search-*' -exec chmod -R a+rX {} +
-      - if: failure()
+      - if: failure() && matrix.part == 'search'
+        run: sudo tar -c -z "$(dirname "$(mktemp -u)")"/concord-search-* | cat >scenarios.tar.gz
+      - if: failure() && matrix.part == 'search'
         uses: actions/upload-artifact@v4
         with:
-          name: scenarios-${{ matrix.part }}
-          path: /tmp/concord-search-*
-          if-no-files-found: ignore
+          name: scenarios
+          path: scenarios.tar.gz
