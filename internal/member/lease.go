@@ -23,8 +23,15 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 		return kv.LeaseResult{}, err
 	}
 	random := g.ID == 0
-	// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. Unlike most clients, it chooses the ID.
-	if err := n.memory.Admit(ctx, leaseBytes); err != nil && (random || !errors.Is(err, kv.ErrNoMemory) || !n.memory.Borrow(leaseBytes)) {
+	err := n.admit(leaseBytes, func() error {
+		err := n.memory.Admit(ctx, leaseBytes)
+		// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. Unlike most clients, it chooses the ID.
+		if errors.Is(err, kv.ErrNoMemory) && !random && n.memory.Borrow(leaseBytes) {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
 		return kv.LeaseResult{}, err
 	}
 	for {

@@ -316,3 +316,16 @@ func TestFullMajorityRejectsPuts(t *testing.T) {
 		checkErr(t, "memory report of an unknown member", err, kv.ErrMemberNotFound)
 	})
 }
+
+func TestPausedVoterSendsAllWritesElsewhere(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(memlimit.Min)
+		c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
+		for _, id := range []kv.LeaseID{0, 7} {
+			_, err := c.nodes[2].Grant(t.Context(), kv.Grant{ID: id, TTL: time.Minute})
+			checkErr(t, "grant through the paused member", err, kv.ErrNoLeader)
+			succeeds[kv.LeaseResult](t)(c.nodes[0].Grant(t.Context(), kv.Grant{ID: id, TTL: time.Minute}))
+		}
+		checkErr(t, "upload through the paused member", c.nodes[2].beginUpload(t.Context(), 8<<20), kv.ErrNoLeader)
+	})
+}

@@ -21,24 +21,37 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	if !hasPut(t) {
 		return nil
 	}
-	if n.replica.Paused() {
-		return errLacksMemory
-	}
-	if n.wal.DiskFull() {
+	if n.wal.DiskFull() && !n.replica.Paused() {
 		return kv.Errorf(kv.ResourceExhausted, "the disk of this member's data directory is full, so nothing was written; "+
 			"free some disk space: %w", kv.ErrNoSpace)
 	}
-	if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
-		return nil
-	}
-	err := n.memory.Admit(ctx, size)
-	if errors.Is(err, kv.ErrNoMemory) {
-		if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
+	return n.admit(size, func() error {
+		if size > machine.DirectBytes && len(machine.UploadedValues(t, minStagedValue)) > 0 {
 			return nil
 		}
-		if n.replica.Status().OthersHaveRoom && n.memory.FitsOthers(size) {
-			return errLacksMemory
+		err := n.memory.Admit(ctx, size)
+		if errors.Is(err, kv.ErrNoMemory) {
+			if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
+				return nil
+			}
 		}
+		return err
+	})
+}
+
+// admit decides on every write that adds size bytes. reserve asks the memory monitor. Its [kv.ErrNoMemory] is final for
+// clients, so admit replaces that error if another member could accept the write.
+func (n *Node) admit(size int64, reserve func() error) error {
+	if n.replica.Paused() {
+		return errLacksMemory
+	}
+	err := reserve()
+	if !errors.Is(err, kv.ErrNoMemory) {
+		return err
+	}
+	s := n.replica.Status()
+	if s.Paused || s.OthersHaveRoom && n.memory.FitsOthers(size) {
+		return errLacksMemory
 	}
 	return err
 }

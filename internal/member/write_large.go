@@ -89,9 +89,14 @@ const (
 	compactPoll    = 10 * time.Millisecond
 )
 
-// beginUpload reserves memory for large values. If the history of old revisions leaves too little
-// free memory, beginUpload first compacts the history.
+// beginUpload admits large values. After success, the caller must release their memory with EndUpload.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
+	return n.admit(size, func() error { return n.reserveUpload(ctx, size) })
+}
+
+// reserveUpload reserves memory for large values. If the history of old revisions leaves too little
+// free memory, reserveUpload first compacts the history.
+func (n *Node) reserveUpload(ctx context.Context, size int64) error {
 	// A running compaction can free the history just after BeginUpload has counted it as used, so read its size first.
 	retain := n.memory.MinHistory()
 	reclaimable := max(0, n.machine.Status().HistoryBytes-retain) + n.machine.StateStats().Pinned
