@@ -251,22 +251,49 @@ func TestPausedVoterReturnsAfterItWasNeeded(t *testing.T) {
 	})
 }
 
+// outgrowStoppedVoter stops member 2, and leaves the leader with a snapshot that exceeds the limit of that member.
+func (c *memoryCluster) outgrowStoppedVoter() {
+	t := c.t
+	for i := range 2 {
+		c.close(i)
+		c.run(i, MemoryLimit(0))
+		c.waitReady(i)
+	}
+	c.lead(0)
+	c.close(2)
+	c.fill(0, 66)
+	for range 2 { // the leader retains the log after its older snapshot
+		c.waitPut(0, nil)
+		succeeds[replica.SnapshotMeta](t)(c.nodes[0].replica.Snapshot(t.Context()))
+	}
+	checkErr(t, "shorten the log", c.nodes[0].replica.FreeDiskSpace(t.Context()), nil)
+}
+
+// The data has shrunk again, but the last snapshot of the leader is still too large.
+func TestVoterReturnsAfterDataShrank(t *testing.T) {
+	t.Parallel()
+	for name, needed := range map[string]bool{"dispensable": false, "needed": true} {
+		t.Run(name, func(t *testing.T) {
+			inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+				c.outgrowStoppedVoter()
+				c.deleteAll(0)
+				succeeds[kv.Header](t)(c.nodes[0].Compact(t.Context(), c.nodes[0].Status().Revision))
+				time.Sleep(3 * time.Second) // the members free and measure their memory
+				if needed {
+					c.kill(1)
+				}
+				c.run(2)
+				c.watchSize(2)
+				c.checkReturned(2)
+			})
+		})
+	}
+}
+
 // A member that was absent while the data outgrew it loads no snapshot, also not at its next start.
 func TestPausedVoterLoadsNoLargeSnapshot(t *testing.T) {
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
-		for i := range 2 {
-			c.close(i)
-			c.run(i, MemoryLimit(0))
-			c.waitReady(i)
-		}
-		c.lead(0)
-		c.close(2)
-		c.fill(0, 66)
-		for range 2 { // the leader retains the log after its older snapshot
-			c.waitPut(0, nil)
-			succeeds[replica.SnapshotMeta](t)(c.nodes[0].replica.Snapshot(t.Context()))
-		}
-		checkErr(t, "shorten the log", c.nodes[0].replica.FreeDiskSpace(t.Context()), nil)
+		c.outgrowStoppedVoter()
 		c.run(2)
 		c.watchSize(2)
 		c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")

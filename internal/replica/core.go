@@ -200,6 +200,8 @@ func (c *Core) Step(in Input) {
 		c.health.fault, c.health.checkAt = Fault(in.ID), never
 	case InputMemory:
 		c.setMemory(*in.Memory)
+	case InputSnapshotRefused:
+		c.snapshotRefused(in.Snapshot.Size)
 	case InputDeparture:
 		c.health.departure, c.health.checkAt = Departure(in.ID), never
 	case InputAdvanceTime:

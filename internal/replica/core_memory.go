@@ -38,6 +38,7 @@ func (r *Replica) SetMemory(m Memory) {
 func (r *Replica) checkSnapshotSize(size int64) error {
 	s, limit := r.state.Load(), r.memoryLimit.Load()
 	if needed := s.Paused && !s.OthersHaveRoom; limit > 0 && size > limit && !needed {
+		r.inbox.put(Input{Kind: InputSnapshotRefused, Snapshot: SnapshotInfo{Size: size}})
 		return fmt.Errorf("replica: the snapshot of %d MiB exceeds the memory limit of %d MiB", size>>20, limit>>20)
 	}
 	return nil
@@ -70,6 +71,16 @@ func (c *Core) setMemory(m Memory) {
 		c.health.checkAt = never
 	}
 	c.memory.Memory = m
+}
+
+// snapshotRefused pauses this member. The leader would otherwise repeat the same snapshot, even if its state has shrunk.
+func (c *Core) snapshotRefused(size int64) {
+	if c.isLeader() {
+		return
+	}
+	c.memory.peakSize = max(c.memory.peakSize, size)
+	c.state.Paused = true
+	c.health.checkAt = never
 }
 
 // room returns the largest state that this member can install. The snapshot frees the entries that wait.

@@ -69,6 +69,8 @@ const (
 	InputSnapshotFailed
 	// InputMemory: Memory is a new measurement.
 	InputMemory
+	// InputSnapshotRefused: Snapshot.Size is the size of a snapshot of the leader that exceeds the memory limit.
+	InputSnapshotRefused
 )
 
 // Input is an event for a [Core]. Kind determines which other fields are used.
