@@ -324,7 +324,7 @@ func TestFullLearnerStopsOnlyItself(t *testing.T) {
 		}
 		return nil
 	})
-	succeeds[emptyResponse](t)(f.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{learner.id, true, 0}}))
+	succeeds[emptyResponse](t)(f.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{Member: learner.id, Full: true}}))
 	checkErr(t, "admit a write on a voter", f.nodes[0].memory.Admit(t.Context(), 1), nil)
 	eventually(t, func() error {
 		if err := f.nodes[0].PromoteMember(t.Context(), learner.id); err == nil || !strings.Contains(err.Error(), "memory limit") {

@@ -339,7 +339,7 @@ func TestFullMajorityRejectsPuts(t *testing.T) {
 		c.waitPut(0, nil)
 		c.heaps[2].Store(0)
 		c.waitPut(2, nil)
-		_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{12345, true, 0}})
+		_, err := c.nodes[0].setPeerMemory(t.Context(), memoryRequest{memoryReport{Member: 12345, Full: true}})
 		checkErr(t, "memory report of an unknown member", err, kv.ErrMemberNotFound)
 	})
 }
@@ -354,5 +354,38 @@ func TestPausedVoterSendsAllWritesElsewhere(t *testing.T) {
 			succeeds[kv.LeaseResult](t)(c.nodes[0].Grant(t.Context(), kv.Grant{ID: id, TTL: time.Minute}))
 		}
 		checkErr(t, "upload through the paused member", c.nodes[2].beginUpload(t.Context(), 8<<20), kv.ErrNoLeader)
+	})
+}
+
+// At its start, a full voter does not know yet that the others have room.
+func TestRestartOfFullVoterRejectsNoPuts(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.heaps[2].Store(memlimit.Min)
+		c.waitPut(2, kv.ErrNoLeader)
+		c.fill(0, 2)
+		c.fill(0, 2)
+		c.close(2)
+		time.Sleep(2 * time.Second)
+		compacted := c.nodes[0].machine.CompactRevision()
+		var group sync.WaitGroup
+		group.Go(func() {
+			for range 300 {
+				if _, err := c.nodes[0].Put(t.Context(), "a", "b"); err != nil {
+					t.Errorf("put during the restart: %v", err)
+					return
+				}
+				time.Sleep(5 * time.Millisecond)
+			}
+		})
+		c.run(2)
+		group.Wait()
+		if got := c.nodes[0].machine.CompactRevision(); got != compacted {
+			t.Errorf("the history was compacted to revision %d, want %d", got, compacted)
+		}
+
+		olderProgram := memoryRequest{memoryReport{Member: c.nodes[2].id, Full: true}}
+		succeeds[emptyResponse](t)(c.nodes[0].setPeerMemory(t.Context(), olderProgram))
+		_, err := c.nodes[0].Put(t.Context(), "a", "b")
+		checkErr(t, "put after the report of a voter that cannot pause", err, kv.ErrNoMemory)
 	})
 }

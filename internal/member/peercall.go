@@ -77,6 +77,8 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
+		// CanPause means that the member pauses when it learns that a majority has room. Older programs never pause.
+		CanPause bool `json:"can_pause,omitempty"`
 	}
 
 	hashesRequest struct {

@@ -188,7 +188,6 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 // watchMemory regularly measures the memory use. While the cluster needs a voter that is full, watchMemory
 // repeatedly tells the other members to reject puts.
 func (n *Node) watchMemory(ctx context.Context) error {
-	var reported time.Time
 	var last memoryReport
 	for {
 		full, changed := n.memory.Measure(time.Now())
@@ -209,8 +208,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		if next.Full && (next != last || time.Since(reported) >= memlimit.CollectInterval) {
-			reported = time.Now()
+		if next.Full { // after each measurement, because a receiver with outdated news of the others ignores the report
 			n.reportMemory(ctx, next)
 		}
 		last = next
@@ -228,7 +226,7 @@ func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	switch {
 	case full && !s.Paused && !s.OthersHaveRoom && n.Status().Role != kv.LearnerRole: // older programs would also obey a learner
-		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit}
+		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
 	}
@@ -274,13 +272,15 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 }
 
 // setPeerMemory records whether the memory of another member is full, as it or the leader reports. A learner does not count,
-// because it must not stop the writes of the cluster.
+// because it must not stop the writes of the cluster. Nor does a voter that is about to pause: after its start, it does not
+// know yet that the others have room.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
+	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {
 		if m.ID != r.Memory.Member || m.ID == n.id {
 			continue
 		}
-		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner, r.Memory.Limit, time.Now()) {
+		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner && !willPause, r.Memory.Limit, time.Now()) {
 			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
 		}
 		return emptyResponse{}, nil

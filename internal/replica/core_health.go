@@ -104,6 +104,7 @@ func (c *Core) checkHealth() {
 	}
 	h.checkAt = now + int64(c.options.HeartbeatInterval)
 	old := h.own
+	c.checkRoom()
 	c.checkPause()
 	c.checkPausedPeers()
 	h.own.at, h.own.fault, h.own.departure, h.own.hears = now, c.ownFault(), h.departure, nil

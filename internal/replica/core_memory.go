@@ -47,6 +47,21 @@ func (r *Replica) checkSnapshotSize(size int64) error {
 // Paused returns [State.Paused].
 func (r *Replica) Paused() bool { return r.state.Load().Paused }
 
+// HasRoomWithout reports whether this member knows a majority of the voters that has room for more data without member id.
+func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }
+
+func (s *State) hasRoomWithout(id uint64) bool {
+	if s.withRoom == nil {
+		return false
+	}
+	suffices := func(voters []uint64) bool {
+		others := filter(voters, func(voter uint64) bool { return voter != id && slices.Contains(*s.withRoom, voter) })
+		return len(others) > len(voters)/2
+	}
+	outgoing := s.confState.GetVotersOutgoing()
+	return suffices(s.confState.GetVoters()) && (len(outgoing) == 0 || suffices(outgoing))
+}
+
 // fittingPause is the number of election timeouts between two snapshots for the same paused member.
 const fittingPause = 10
 
@@ -142,6 +157,20 @@ func (c *Core) isMajority(selected func(id uint64) bool) bool {
 	return len(votes) > 0 && c.conf.voters.VoteResult(votes) == quorum.VoteWon
 }
 
+// checkRoom publishes which members have room.
+func (c *Core) checkRoom() {
+	withRoom := filter(c.conf.members, func(id uint64) bool {
+		if id == c.id {
+			return c.hasRoom()
+		}
+		r := c.reportOf(id)
+		return r != nil && r.room
+	})
+	if c.state.withRoom == nil || !slices.Equal(*c.state.withRoom, withRoom) {
+		c.state.withRoom = &withRoom
+	}
+}
+
 // checkPause decides whether this member applies entries.
 func (c *Core) checkPause() {
 	m := &c.memory
@@ -151,10 +180,7 @@ func (c *Core) checkPause() {
 	if c.isLeader() && !c.state.Paused {
 		m.leaderSize, m.peakSize = m.Size, m.Size
 	}
-	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool {
-		r := c.reportOf(id)
-		return id != c.id && r != nil && r.room
-	})
+	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
 	dispensable := m.Full && c.state.OthersHaveRoom
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
 	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)

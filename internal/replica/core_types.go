@@ -282,6 +282,7 @@ type State struct {
 	minTime    int64 // greatest cluster time in the log, in milliseconds
 	timeOffset int64 // cluster time minus Input.Now on a leader, in nanoseconds
 	confState  *raftpb.ConfState
+	withRoom   *[]uint64 // the members that have room for more data; a pointer keeps State comparable
 }
 
 // ClusterTime returns the cluster time of a leader in milliseconds. now is the current time
