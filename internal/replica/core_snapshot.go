@@ -257,5 +257,7 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.updateContacts()
 	c.clock.logged = max(c.clock.logged, s.Time)
 	c.tasks.waiting = append(c.tasks.waiting, Task{Install: s})
-	c.snapshots.newBytes, c.snapshots.lastSize, c.snapshots.oldest, c.snapshots.received = 0, s.Size, s.Index, nil
+	c.snapshots.newBytes, c.snapshots.lastSize, c.snapshots.oldest = 0, s.Size, s.Index
+	// A newer snapshot can have arrived during the write for s, and is still offered to raft.
+	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
 }
