@@ -98,6 +98,7 @@ func (c *Core) reportSoon() { c.health.checkAt, c.health.sendAt = never, never }
 
 // checkHealth runs once per heartbeat interval, and after news.
 func (c *Core) checkHealth() {
+	c.followLeaderSize()
 	h, now := &c.health, c.runTime()
 	if now < h.checkAt {
 		return

@@ -69,12 +69,14 @@ type memoryState struct {
 	Memory
 	// leaderSize is the last known size of the leader's state. peakSize is its maximum over the entries that this member lacks.
 	leaderSize, peakSize int64
+	leader               uint64 // the last one that followLeaderSize has seen
 	// fitting is the index of the snapshot that this member may install although it is paused.
 	fitting uint64
 }
 
-// peerMemory describes the memory of another member. Only the leader uses it.
+// peerMemory describes the memory of another member. Followers use only size.
 type peerMemory struct {
+	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
 	// snapshotFrom is the lowest index of a snapshot that fits into room, or 0 if none is being taken.
 	snapshotFrom uint64
@@ -119,22 +121,40 @@ func (c *Core) announcedMemory() uint64 {
 
 // recordMemory processes the size in a notice. Older programs send 0.
 func (c *Core) recordMemory(from uint64, size int64) {
-	p, m := c.peer(from), &c.memory
+	p := c.peer(from)
 	if p.notice.paused {
 		p.memory.room = size
 		return
 	}
-	// The first notices arrive before the leader is known, and its snapshot can arrive before the next ones.
-	mayLead := from == c.state.Leader || c.state.Leader == raft.None
-	if !mayLead || size == 0 {
+	p.memory.size = size
+	if from == c.state.Leader {
+		c.recordLeaderSize()
+	}
+}
+
+// followLeaderSize uses the last notice of a new leader, because its entries can arrive before the next one. The sizes of
+// other members do not count: a paused member does not campaign, so they could prevent every election.
+func (c *Core) followLeaderSize() {
+	leader := c.state.Leader
+	if leader == c.memory.leader {
 		return
 	}
-	hasBacklog := p.applied > c.state.Applied || from != c.state.Leader
+	c.memory.leader = leader
+	if leader != raft.None && leader != c.id {
+		c.recordLeaderSize()
+	}
+}
+
+func (c *Core) recordLeaderSize() {
+	p, m := c.peer(c.state.Leader), &c.memory
+	size := p.memory.size
+	isKnown := size != 0 && !p.notice.paused && c.within(workLimit, p.noticeAt)
+	if !isKnown {
+		return
+	}
+	hasBacklog := p.applied > c.state.Applied
 	if !c.state.Paused || !hasBacklog {
 		m.peakSize = 0
-	}
-	if from != c.state.Leader {
-		size = max(size, m.leaderSize)
 	}
 	m.leaderSize, m.peakSize = size, max(m.peakSize, size)
 	if m.Limit > 0 && size > m.Limit {

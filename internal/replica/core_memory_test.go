@@ -1,6 +1,11 @@
 package replica
 
-import "testing"
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
 
 // A paused member receives a second snapshot while the write for the first one runs.
 func TestSecondSnapshotWhilePaused(t *testing.T) {
@@ -21,5 +26,30 @@ func TestSecondSnapshotWhilePaused(t *testing.T) {
 	finishWrites(t, c)
 	if got := c.storage.snapshot.Index; got != second.Index {
 		t.Errorf("the member continues with snapshot %d, want %d", got, second.Index)
+	}
+}
+
+// A paused member does not campaign, so the size of a member that does not lead must not pause it.
+func TestOnlySizeOfLeaderPauses(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	last, term := lastEntry(t, c), c.state.Term+1
+	newTerm := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(3)), To: new(c.id), Term: new(term)}
+	_ = c.node.Step(newTerm) // a new term without a leader
+	c.Step(Input{Kind: InputMemory, Memory: &Memory{Size: 110, Limit: 100, Full: true, Scarce: true}})
+	c.Take()
+	if c.state.Leader != raft.None {
+		t.Fatalf("the leader is %d, want none", c.state.Leader)
+	}
+	if err := c.receiveHealth(2, peerMessage{kind: wireForward, fields: [5]uint64{1: kindNotice, 3: last.Index + 9, 4: 120}}); err != nil {
+		t.Fatal(err)
+	}
+	c.Take()
+	if c.state.Paused {
+		t.Error("the member has paused without a leader")
+	}
+	deliver(t, c, 2, appendMessage(last, term, []byte{0}))
+	if !c.state.Paused {
+		t.Error("the member has not paused, although it knows the size of its new leader")
 	}
 }
