@@ -127,7 +127,10 @@ func (w *workload) queue(s kv.Store) *coord.Queue {
 }
 
 func (c *client) addJob(ctx context.Context, conn connection) error {
-	if !sleep(ctx, upTo(c.rng, 2*time.Second)) || c.finishing.Load() {
+	sleep(ctx, upTo(c.rng, 2*time.Second))
+	c.adding.Store(true) // before the look at finishing, so that checkQueue misses no job
+	defer c.adding.Store(false)
+	if ctx.Err() != nil || c.finishing.Load() {
 		return nil
 	}
 	ctx, cancel := conn.withTimeout(ctx, requestTimeout)
@@ -157,6 +160,9 @@ func (c *client) work(ctx context.Context, conn connection) error {
 
 // checkQueue returns nil if the workers have finished and deleted all jobs.
 func (w *workload) checkQueue(s kv.Store) error {
+	if w.adding.Load() {
+		return errors.New("the producer still adds a job")
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	if empty, err := w.queue(s).IsEmpty(ctx); !empty {

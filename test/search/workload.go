@@ -40,6 +40,7 @@ type workload struct {
 	machineNumbers []int  // which its network clients know
 	// finishing is true when the producer must add no more jobs.
 	finishing atomic.Bool
+	adding    atomic.Bool // the producer waits for a response
 }
 
 // newWorkload returns the clients of a history that begins with the given revision.
