@@ -256,8 +256,10 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 		}
 		return await(20*time.Second, func() error { return a.putOnAll(machines, key, value) })
 	}
-	if write(a.planned(), "lost") != nil {
-		return nil // a copy has restarted its member, which may need the operator
+	for range 1 + a.rng.IntN(6) {
+		if write(a.planned(), "lost") != nil {
+			return nil // a copy has restarted its member, which may need the operator
+		}
 	}
 	a.stopAll()
 	for m, old := range copies {
@@ -265,8 +267,11 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 			return err
 		}
 	}
-	if write(a.others(), "kept") != nil {
-		return nil // the old copies have no majority
+	for range pick(a.rng, 1, 2, 2) { // after a restart, the two histories also differ in their terms
+		a.stopAll()
+		if write(a.others(), "kept") != nil {
+			return nil // the old copies have no majority
+		}
 	}
 	a.target.update(func(s *machineState) { s.destroyed = false })
 	time.Sleep(detectionLimit)
