@@ -250,6 +250,29 @@ func (s *failingTxn) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(ctx, t)
 }
 
+// Another worker can receive a failed job before its previous worker has the response to the move.
+func TestJobContextEndsBeforeTheJobMoves(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		s := &failingTxn{Store: c.Node(0)}
+		q := NewQueue(s, "mails")
+		if _, err := q.Add(ctx, nil); err != nil {
+			t.Fatal(err)
+		}
+		_ = q.Work(ctx, func(work context.Context, j *Job) error { // it returns the error of ctx
+			s.fail = func(kv.Txn) error {
+				if work.Err() == nil || j.Lock().Context().Err() == nil {
+					t.Error("the job moves while the context of its function or its lock is active")
+				}
+				cancel()
+				return kv.ErrTimeout
+			}
+			return errors.New("the job fails")
+		})
+	})
+}
+
 // The first attempt of Done has an unknown outcome, and the second one finds no job.
 func TestDoneAfterUnknownOutcome(t *testing.T) {
 	for _, want := range []error{nil, ErrLost} {
