@@ -30,6 +30,10 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 	if from == c.election.lostLeader && c.now < c.election.lostUntil && m.GetTerm() <= c.state.Term {
 		return nil
 	}
+	// Also if checkMessage rejects the response: a follower that is ahead of its leader needs entries for checkCommitted.
+	if m.GetType() == raftpb.MsgAppResp {
+		c.appendAnswered(m)
+	}
 	c.observeRaft() // the following checks need the current term
 	if err := c.checkMessage(m); err != nil {
 		return fmt.Errorf("%w: %v: %w", errInvalidMessage, m.GetType(), err)
@@ -56,7 +60,6 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		c.recordAck(m)
 	case raftpb.MsgAppResp:
 		c.recordAck(m)
-		c.appendAnswered(m)
 		if m.GetTerm() == c.state.Term {
 			c.comparison.ackReceived(c.now, m)
 		}
