@@ -111,7 +111,9 @@ func TestLeaderIsIsolated(t *testing.T) {
 			outages = append(outages, time.Since(began))
 			commands = append(commands, cmd)
 			c.setIsolated(leader, false)
-			c.waitFor("the old leader to follow the new one", func() bool { return leader.Status().Leader == follower.Status().Leader })
+			c.waitFor("the old leader to catch up with the new one", func() bool { // with a shorter log, it could not be elected
+				return leader.Status().Leader == follower.Status().Leader && leader.Status().LastIndex >= follower.Status().LastIndex
+			})
 		}
 		c.checkCommands(commands)
 		// A voter that was cut off in an earlier round can still wait for campaignDelay. That must be rare, and within the promised time.
