@@ -23,8 +23,9 @@ func (c *testCluster) put(i int, key string) {
 	})
 }
 
+// The tests of a handover do not run beside others. In a busy process, a round trip takes 10 ms, and the learners then
+// count as too distant for a vote.
 func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
-	t.Parallel()
 	for name, tc := range map[string]struct {
 		voters int
 		level  uint32
@@ -63,7 +64,6 @@ func TestDepartingVotersHandOverTheirVotes(t *testing.T) {
 
 // The only voter stops for good, and its heir crashes at once.
 func TestHeirRestartsAfterHandover(t *testing.T) {
-	t.Parallel()
 	c := newTestCluster(t, 1)
 	c.openAll()
 	c.put(0, "k")

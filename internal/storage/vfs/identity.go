@@ -39,7 +39,6 @@ func (osFS) Identify(name string) (Identity, error) {
 	return Identity{info: info}, err
 }
 
-// Identify implements [Identify].
 func (m *Mem) Identify(name string) (Identity, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
