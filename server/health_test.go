@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest"
 	"github.com/concord-kv/concord/server"
+	"github.com/concord-kv/concord/test/harness/poll"
 )
 
 // conditionCluster is a member with two conditions that a test can set.
@@ -108,15 +109,25 @@ func TestReadyzAlarms(t *testing.T) {
 	}
 }
 
-// All members reject reads during this alarm. A supervisor must not restart them for that.
-func TestLivezWithoutEqualMajority(t *testing.T) {
-	n := concordtest.Start(t, 1).Node(0)
-	addrs, _ := start(t, n, n, server.Config{})
-	if _, err := n.SetAlarm(t.Context(), kv.Alarm{Type: kv.AlarmCorrupt}, true); err != nil {
-		t.Fatal(err)
-	}
-	if code, body := fetch(t, new(http.Client), "http://"+addrs[0].String()+"/livez"); code != http.StatusOK {
-		t.Errorf("/livez returned %d %q", code, body)
+// The member rejects reads during these alarms, also after a restart. A supervisor must not restart it for that.
+func TestLivezWithDifferentData(t *testing.T) {
+	for _, kind := range []kv.AlarmType{kv.AlarmCorrupt, kv.AlarmDataMismatch} {
+		n := concordtest.Start(t, 1).Node(0)
+		addrs, _ := start(t, n, n, server.Config{})
+		alarm := kv.Alarm{Type: kind}
+		if kind == kv.AlarmDataMismatch {
+			alarm.Member = n.Status().Member
+		}
+		if _, err := n.SetAlarm(t.Context(), alarm, true); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, "the member rejects reads", func() bool {
+			_, err := n.Range(t.Context(), kv.Range{Key: []byte("k"), Level: kv.Eventual})
+			return err != nil
+		})
+		if code, body := fetch(t, new(http.Client), "http://"+addrs[0].String()+"/livez"); code != http.StatusOK {
+			t.Errorf("%v: /livez returned %d %q", kind, code, body)
+		}
 	}
 }
 

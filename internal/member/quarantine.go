@@ -159,9 +159,10 @@ func (n *Node) checkServing() error {
 }
 
 // errNotCompared is temporary, unlike [kv.ErrQuarantined]: [Node.Ready] waits for the result of the comparison.
-var errNotCompared = kv.WithNextStep(
-	kv.Errorf(kv.Unavailable, "this member had other data before its start, and has not matched a majority of the voters since then"),
-	"use another member, or start the voters that are down")
+var errNotCompared = kv.WithNextStep(&kv.Error{
+	Code: kv.Unavailable, Err: kv.ErrNoLeader,
+	Message: "this member had other data before its start, and has not matched a majority of the voters since then",
+}, "use another member, or start the voters that are down")
 
 // difference is what a member knows about its own data in addition to the alarms. The cluster may be unable to commit an
 // alarm, and a member that differs may never apply it.

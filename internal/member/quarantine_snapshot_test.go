@@ -64,6 +64,25 @@ func TestDisputedDataIsNotCopiedWithoutAlarm(t *testing.T) {
 	})
 }
 
+// The other voter stops before the alarm is committed. The former leader must still know the dispute when it leads again.
+func TestDisputeOutlastsLeadership(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	c := openFaulty(t, 2, map[int]string{1: "lost"})
+	c.makeLeader(0)
+	n := c.nodes[0]
+	mustPut(t, n, "lost")
+	poll.Until(t, "the leader finds the difference", n.comparison.FoundNoMajority)
+	c.kill(1)
+	poll.Until(t, "the leader steps down", func() bool { return n.Status().Leader == 0 })
+	checkAlways(t, n, func() error {
+		if _, err := (undisputedWriter{io.Discard, n}).Write(nil); err == nil {
+			return errors.New("the member would send a snapshot")
+		}
+		return nil
+	})
+}
+
 // A majority has already decided against the faulty member, so the data of the leader is not in dispute.
 func TestCorrectDataIsCopiedDuringQuarantine(t *testing.T) {
 	need.Long(t)

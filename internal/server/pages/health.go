@@ -82,8 +82,10 @@ func NewReadiness(m Member) *Readiness {
 		err := tryRead(ctx, m.Store, kv.Eventual, checkTimeout)
 		result := resultOf(err)
 		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m) // a restart would start the copy again
-		isDisputed := errors.Is(err, kv.ErrCorrupt)                    // all members would restart, again and again
-		result.warning = isCopying || isDisputed
+		// These states outlast a restart, and the other members may need the vote of this one.
+		mayBeWrong := errors.Is(err, kv.ErrCorrupt) || errors.Is(err, kv.ErrQuarantined)
+		waitsForOthers := errors.Is(err, kv.ErrNoLeader)
+		result.warning = isCopying || mayBeWrong || waitsForOthers
 		return result
 	}}}
 	r.ready = []check{

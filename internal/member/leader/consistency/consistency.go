@@ -89,11 +89,12 @@ var errNoHashes = errors.New("no majority of the voters has reported its hash fo
 // Checker compares the replicated state of all members while this member is the leader.
 type Checker struct {
 	cfg Config
-	// noMajority is the number of consecutive comparisons without a majority. Only Run changes it.
-	noMajority atomic.Int64
+	// disputedAt is the first index at which a comparison has found no majority, or 0. Only Run changes it.
+	disputedAt atomic.Uint64
 
 	// Owned by Run.
 	indexes    []kv.Index  // of the next request
+	noMajority int         // number of consecutive comparisons without a majority
 	failure    error       // of the current round
 	lastLogged string      // last logged difference
 	lastSlow   kv.MemberID // the slow member that was compared last
@@ -125,11 +126,20 @@ func (c *Checker) Run(ctx context.Context) error {
 		if c.cfg.Cluster.IsLeader() {
 			c.check(ctx)
 		} else {
-			c.indexes, c.lastLogged = nil, ""
-			c.noMajority.Store(0)
-			clear(c.clearFrom)
+			c.follow()
 		}
 		attempts.Record(ctx, "the comparison of the members' data", c.failure)
+	}
+}
+
+// follow is a round of a member that does not lead. It remembers a dispute until an alarm records it, because the member
+// can lead again before another leader has seen the difference.
+func (c *Checker) follow() {
+	c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
+	clear(c.clearFrom)
+	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
+	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
+		c.disputedAt.Store(0)
 	}
 }
 
@@ -141,7 +151,7 @@ func (c *Checker) check(ctx context.Context) {
 	responses := requestHashes(ctx, c.cfg.Cluster, members, indexes)
 	c.indexes = indexesUpTo(majorityApplied(members, responses))
 	if len(members) < 2 {
-		c.noMajority.Store(0)
+		c.disputedAt.Store(0)
 		return
 	}
 	noMajority, compared := false, false
@@ -174,16 +184,26 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
-// FoundNoMajority reports whether the last comparison of this leader has found different hashes and no majority. The
-// alarm follows only some rounds later.
-func (c *Checker) FoundNoMajority() bool { return c.noMajority.Load() > 0 }
+// FoundNoMajority reports whether this member has found different hashes and no majority, and has seen no majority at or
+// after that index since. The alarm follows only some rounds later.
+func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
+
+func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
+	switch {
+	case result.NoMajority:
+		c.disputedAt.CompareAndSwap(0, uint64(index))
+	case len(result.Matching) > 0 && uint64(index) >= c.disputedAt.Load():
+		c.disputedAt.Store(0)
+	}
+}
 
 func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
-		c.noMajority.Store(0)
+		c.noMajority = 0
 		return
 	}
-	if c.noMajority.Add(1) >= maxNoMajority {
+	c.noMajority++
+	if c.noMajority >= maxNoMajority {
 		c.raiseAlarm(ctx, NoMajorityAlarm())
 	}
 }
@@ -227,6 +247,7 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 			c.quarantine(ctx, m, index)
 		}
 	}
+	c.trackDispute(index, &result) // after the quarantine, which this member may need to keep its data to itself
 	allRaised := true
 	for _, id := range result.Differing {
 		c.raiseAlarm(ctx, MismatchAlarm(id))
