@@ -157,6 +157,7 @@ func (c *Checker) check(ctx context.Context) {
 	noMajority, compared := false, false
 	for _, index := range indexes {
 		result := c.compareAt(ctx, members, responses, index)
+		c.trackDispute(index, &result)
 		if result.NoMajority || len(result.Matching) > 0 { // the newest result decides
 			noMajority, compared = result.NoMajority, true
 		}
@@ -188,6 +189,8 @@ func (c *Checker) trackAlarms() {
 // after that index since. The alarm follows only some rounds later.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
+// trackDispute must not receive the comparison of a slow member. Few members still have a hash for its index, so it can
+// lack a majority although one matches at a later index.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -247,7 +250,6 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 			c.quarantine(ctx, m, index)
 		}
 	}
-	c.trackDispute(index, &result) // after the quarantine, which this member may need to keep its data to itself
 	allRaised := true
 	for _, id := range result.Differing {
 		c.raiseAlarm(ctx, MismatchAlarm(id))

@@ -90,6 +90,7 @@ type fakeCluster struct {
 	// equalBefore is the first index at which the members have the hashes above. Before it, all have the hash 0.
 	equalBefore kv.Index
 	behind      map[kv.MemberID]kv.Index // the other members have applied fakeLastApplied
+	firstKnown  map[kv.MemberID]kv.Index // a member has no hashes before this index
 	alarms      []kv.Alarm
 	alarmErr    error // result of SetAlarm
 	cleared     []kv.Alarm
@@ -132,7 +133,7 @@ func (c *fakeCluster) Hashes(_ context.Context, m kv.Member, at []kv.Index) (Has
 	h := Hashes{Member: m.ID, LastApplied: cmp.Or(c.behind[m.ID], fakeLastApplied), At: map[kv.Index]uint64{}}
 	for _, i := range at {
 		switch {
-		case i > h.LastApplied:
+		case i > h.LastApplied || i < c.firstKnown[m.ID]:
 		case i < c.equalBefore:
 			h.At[i] = 0
 		default:
@@ -275,5 +276,36 @@ func TestAwaitMatch(t *testing.T) {
 				t.Errorf("%s: got %v, want %v", name, got, test.want)
 			}
 		})
+	}
+}
+
+// Only the leader still has a hash for the index of a slow member. That member needs the snapshot of the majority.
+func TestSlowMemberStartsNoDispute(t *testing.T) {
+	c := New(Config{Cluster: &fakeCluster{
+		members: []kv.Member{voter(1), voter(2), voter(3)}, isLeader: true, hashes: map[kv.MemberID]uint64{1: 7, 2: 7, 3: 8},
+		behind: map[kv.MemberID]kv.Index{3: 300}, firstKnown: map[kv.MemberID]kv.Index{2: 600},
+	}})
+	for round := range 4 {
+		c.check(t.Context())
+		if c.FoundNoMajority() {
+			t.Fatalf("round %d has found a dispute, although a majority matches at a later index", round)
+		}
+	}
+}
+
+func TestEarlierMatchEndsNoDispute(t *testing.T) {
+	f := &fakeCluster{
+		members: []kv.Member{voter(1), voter(2), voter(3)}, isLeader: true, hashes: map[kv.MemberID]uint64{1: 7, 2: 8},
+		equalBefore: 900, behind: map[kv.MemberID]kv.Index{3: 300},
+	}
+	c := New(Config{Cluster: f})
+	c.check(t.Context())
+	c.check(t.Context())
+	f.hashes = map[kv.MemberID]uint64{1: 7, 3: 7}
+	for round := range 4 {
+		c.check(t.Context())
+		if !c.FoundNoMajority() {
+			t.Fatalf("round %d has ended the dispute", round)
+		}
 	}
 }
