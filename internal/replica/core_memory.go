@@ -91,8 +91,10 @@ func (c *Core) setMemory(m Memory) {
 }
 
 // snapshotRefused pauses this member. The leader would otherwise repeat the same snapshot, even if its state has shrunk.
+// An older program, which announces no size, would never send the snapshot that ends the pause.
 func (c *Core) snapshotRefused(size int64) {
-	if c.isLeader() {
+	leader := c.state.Leader
+	if leader == raft.None || leader == c.id || c.peer(leader).memory.size == 0 {
 		return
 	}
 	c.memory.peakSize = max(c.memory.peakSize, size)

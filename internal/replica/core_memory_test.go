@@ -53,3 +53,34 @@ func TestOnlySizeOfLeaderPauses(t *testing.T) {
 		t.Error("the member has not paused, although it knows the size of its new leader")
 	}
 }
+
+// A later leader can have an older snapshot.
+func TestOlderSnapshotWhilePaused(t *testing.T) {
+	t.Parallel()
+	c, _, first := twoSnapshots(t)
+	c.state.Paused = true
+	c.Step(first)
+	writes := c.Take().Writes
+	older := first.Snapshot
+	older.Index--
+	c.Step(receivedSnapshot(c, older.Term, older))
+	c.Take()
+	c.Step(Input{Kind: InputWritten, Seq: writes[0].Seq})
+	finishWrites(t, c)
+	finishWrites(t, c)
+	if got := c.storage.snapshot.Index; got != first.Snapshot.Index {
+		t.Errorf("the member continues with snapshot %d, want %d", got, first.Snapshot.Index)
+	}
+}
+
+// An older program announces no size, and sends no snapshot that would end a pause.
+func TestNoPauseUnderOlderLeader(t *testing.T) {
+	t.Parallel()
+	c := newFollower(t, Options{})
+	c.Step(Input{Kind: InputMemory, Memory: &Memory{Size: 10, Limit: 100, Room: 80, MaxSize: 90}})
+	deliver(t, c, 2, appendMessage(lastEntry(t, c), c.state.Term+1, []byte{0}))
+	c.Step(Input{Kind: InputSnapshotRefused, Snapshot: SnapshotInfo{Size: 120}})
+	if c.Take().State.Paused {
+		t.Error("the member has paused")
+	}
+}

@@ -260,4 +260,7 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.snapshots.newBytes, c.snapshots.lastSize, c.snapshots.oldest = 0, s.Size, s.Index
 	// A newer snapshot can have arrived during the write for s, and is still offered to raft.
 	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
+	if c.snapshots.offered.GetSnapshot().GetMetadata().GetIndex() < s.Index {
+		c.snapshots.offered = nil
+	}
 }
