@@ -91,7 +91,8 @@ const (
 
 // beginUpload admits large values. After success, the caller must release their memory with EndUpload.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
-	return n.admit(size, func() error { return n.reserveUpload(ctx, size) })
+	needed := 2 * size // see memlimit.Monitor.BeginUpload
+	return n.admit(needed, func() error { return n.reserveUpload(ctx, size) })
 }
 
 // reserveUpload reserves memory for large values. If the history of old revisions leaves too little
