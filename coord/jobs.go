@@ -155,12 +155,12 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 		return j.Interrupt(ctx)
 	}
 	err := do(work, j)
-	// Another worker can receive a failed job before this worker has the response to its move.
-	j.lock.cancel(ErrReleased)
-	cancel()
-	ending, cancel := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
-	defer cancel()
+	ending, endGrace := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
+	defer endGrace()
 	if err != nil {
+		// Another worker can receive a failed job before this worker has the response to its move.
+		j.lock.cancel(ErrReleased)
+		cancel()
 		return j.fail(ending, err, ctx.Err() != nil)
 	}
 	if err = j.Done(ending); err != nil && ctx.Err() != nil { // otherwise Work logs the error
