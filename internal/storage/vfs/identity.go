@@ -39,6 +39,7 @@ func (osFS) Identify(name string) (Identity, error) {
 	return Identity{info: info}, err
 }
 
+// Identify distinguishes a file or directory from a later one with the same name.
 func (m *Mem) Identify(name string) (Identity, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
