@@ -87,7 +87,7 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 		}
 		select {
 		case <-ctx.Done():
-			return kv.Errorf(kv.Unavailable, "no other member responded: %w; last error: %w", ctx.Err(), err)
+			return kv.Errorf(kv.Unavailable, "no other member responded: %w; last error: %v", ctx.Err(), err)
 		case <-time.After(n.cfg.ElectionTimeout):
 		}
 	}

@@ -181,3 +181,11 @@ func TestJoinExistingWithoutPeers(t *testing.T) {
 		t.Errorf("open: %v, want code %v", err, kv.InvalidArgument)
 	}
 }
+
+func TestCanceledJoinReturnsTheCause(t *testing.T) {
+	t.Parallel()
+	n := open(t, t.TempDir())
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	checkErr(t, "call", n.callAny(ctx, joinRequest{}, new(membersResponse), nil), context.Canceled)
+}
