@@ -67,7 +67,11 @@ func TestInterruptedRotation(t *testing.T) {
 		disk.Interrupt(func() {
 			for reported < checked && disk.Injected() == nil {
 				next := states[reported+1]
-				if f.save(next) == nil || f.save(next) == nil { // the coordinator repeats a failed step
+				err := f.save(next)
+				if err != nil { // the coordinator repeats a failed step
+					err = f.save(next)
+				}
+				if err == nil {
 					reported++
 				}
 			}
