@@ -43,11 +43,11 @@ func main() {
 	}
 }
 
-func measure() error {
+func measure() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	network, err := cluster.NewNetwork("", 3, 1)
-	defer network.Close()
+	defer func() { err = errors.Join(err, network.Close()) }()
 	if err := errors.Join(err, network.Hub.IP("addr add 10.77.0.1/24 dev br0")); err != nil {
 		return err
 	}
