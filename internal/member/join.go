@@ -52,8 +52,8 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 // errNewID makes Open start again.
 var errNewID = errors.New("the member has a new ID")
 
-// replaceUnusedID lets a member continue whose join was interrupted after its admission, and which the cluster has removed
-// since then. The cluster would reject its ID for good. The member has never run Raft, so it loses nothing with that ID.
+// replaceUnusedID gives this member a new ID, because the cluster has removed the old one before the join was complete.
+// This is safe: the member has never run Raft with the old ID, so it has no vote and no entries.
 func (n *Node) replaceUnusedID(id memberfile.File, cause error) error {
 	n.log.Warn("the cluster has removed this member before its join was complete; joining with a new member ID", "error", cause)
 	id.ID = membership.RandomID()

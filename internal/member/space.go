@@ -50,7 +50,8 @@ func (n *Node) admit(size int64, reserve func() error) error {
 		return err
 	}
 	s := n.replica.Status()
-	if s.Paused || s.OthersHaveRoom && n.memory.FitsOthers(size) {
+	othersCanAccept := s.OthersHaveRoom && n.memory.FitsOthers(size)
+	if s.Paused || othersCanAccept {
 		return errLacksMemory
 	}
 	return err

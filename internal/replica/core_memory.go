@@ -167,7 +167,8 @@ func (c *Core) recordLeaderSize() {
 // hasRoom reports whether this member could store and apply more data. A slow member counts, because it only delays writes.
 func (c *Core) hasRoom() bool {
 	fault := c.health.own.fault
-	return !c.memory.Scarce && c.health.departure != Stopping && (fault == NoFault || fault == FaultApply)
+	storesEntries := fault == NoFault || fault == FaultApply
+	return storesEntries && !c.memory.Scarce && c.health.departure != Stopping
 }
 
 // isMajority reports whether the selected voters are a majority, in both halves of a joint configuration.
@@ -220,7 +221,9 @@ func (c *Core) isPaused(id uint64) bool {
 
 // commitsWithoutPaused reports whether this leader needs no paused follower. A new leader assumes so until it knows better.
 func (c *Core) commitsWithoutPaused() bool {
-	return c.within(1, c.contacts.leaderSince) || c.isMajority(func(id uint64) bool { return !c.isPaused(id) && c.stores(id) })
+	isNewLeader := c.within(1, c.contacts.leaderSince)
+	storesWithoutPause := func(id uint64) bool { return !c.isPaused(id) && c.stores(id) }
+	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
 // withhold drops entries and snapshots for a paused member, and reports whether it has dropped m. Raft repeats them later.
@@ -297,7 +300,8 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	case fits && inLog && s.Index > max(c.state.Applied, c.storage.snapshot.Index) && follows:
 		c.skipTo(s)
 	}
-	if fits && (replacesLog || c.storage.snapshot.Index == s.Index) {
+	isAccepted := replacesLog || c.storage.snapshot.Index == s.Index
+	if fits && isAccepted {
 		c.memory.fitting, c.memory.leaderSize, c.memory.peakSize = s.Index, 0, 0
 	}
 }
@@ -326,5 +330,6 @@ func (c *Core) skipTo(s SnapshotInfo) {
 
 // holds reports whether a task must wait for the end of the pause.
 func (c *Core) holds(t Task) bool {
-	return c.state.Paused && (t.Install.Index == 0 || t.Install.Index != c.memory.fitting)
+	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fitting
+	return c.state.Paused && !installsFittingSnapshot
 }

@@ -225,8 +225,8 @@ func (c *Core) readdressSnapshot() {
 	}
 }
 
-// isInstalling reports whether a received snapshot has not reached the state machine yet. That does not count on a
-// paused member, which may need a smaller snapshot to continue.
+// isInstalling reports whether this member is still installing a snapshot, and so rejects the next one. A paused member
+// accepts the next one once the previous one is in its log, because only a smaller snapshot may fit into its memory.
 func (c *Core) isInstalling() bool {
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine

@@ -106,7 +106,7 @@ func TestRetainedLogIsLimited(t *testing.T) {
 	}
 }
 
-// The next snapshot does not fit on the disk. Without the space of the old log, no later one would fit either.
+// A snapshot fails because the disk is full. The member must then truncate its log, or the next attempt would fail too.
 func TestFailedSnapshotFreesTheLog(t *testing.T) {
 	for name, learnerLags := range map[string]bool{"log of the older snapshot": false, "log for a learner": true} {
 		t.Run(name, func(t *testing.T) {

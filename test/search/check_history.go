@@ -57,7 +57,7 @@ type watchRecord struct {
 	compacted kv.Revision
 }
 
-// keyWatch is what a watch of one key has delivered. Its first batch tells where it starts.
+// keyWatch records the events that a watch of one key has received. Its first batch has the revision at which it starts.
 type keyWatch struct {
 	watchRecord
 	key string

@@ -77,5 +77,8 @@ func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available fun
 		}
 	}
 	isJoint := len(changes) > 1
-	return s.isMajority(voters, available) && (!isJoint || s.isMajority(s.conf.GetVoters(), available))
+	if isJoint && !s.isMajority(s.conf.GetVoters(), available) {
+		return false
+	}
+	return s.isMajority(voters, available)
 }

@@ -153,7 +153,7 @@ func TestQueueLimit(t *testing.T) {
 	}
 }
 
-// After a dropped message, Raft would send its 16 MiB of entries in flight again.
+// Raft has up to 16 MiB of entries in flight. If the queue dropped a message behind them, Raft would send them all again.
 func TestLargestMessageFitsBehindEntriesInFlight(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	q := newSendQueue(cfg.queueBytes(Append), nil)

@@ -154,7 +154,7 @@ func (c *cluster) moveLeader(d *Decision) *Action {
 	return nil
 }
 
-// bestLeader returns the first of these voters in the ranking of the replica, or nil.
+// bestLeader returns the voter that would be the best leader according to [replica.Standing], or nil if there is none.
 func (v *View) bestLeader(voters []*Member) *Member {
 	if len(voters) == 0 {
 		return nil
