@@ -3534,6 +3534,9 @@ components:
         next: {type: string, description: The next step.}
         began_ms: {type: integer, format: int64, description: 'The first measurement, in milliseconds since 1970.'}
         ended_ms: {type: integer, format: int64, description: Missing while the problem lasts.}
+        count: {type: integer, description: How often the problem has begun.}
+        duration_ms: {type: integer, format: int64, description: How long it has lasted in total; missing for events such as crashes.}
+        symptom: {type: boolean, description: Its probable cause is the last finding before it that is no symptom.}
         key: {type: string, description: 'The prefix of a service, queue or quota.'}
     ClusterEvent:
       type: object

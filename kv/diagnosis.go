@@ -16,6 +16,9 @@ type Finding struct {
 	Next     string `json:"next" doc:"The next step."`
 	Began    int64  `json:"began_ms,omitempty" doc:"The first measurement, in milliseconds since 1970."`
 	Ended    int64  `json:"ended_ms,omitempty" doc:"Missing while the problem lasts."`
+	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
+	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
+	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
 	// Key is a key that a caller must be able to read to learn the subject.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
@@ -31,9 +34,9 @@ const (
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
 	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
-	clock certificate client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
+	clock certificate cpu client_port disk_latency slow_link large_reads token_expired refusals throttled watch_lag service queue backups
 	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
-	copy versions token_expiring service_gone info`)
+	empty_start copy versions token_expiring service_gone info`)
 
 // rankOf treats the unknown kinds of a newer member as warnings.
 func rankOf(kind string) int {

@@ -29,7 +29,12 @@ func (o *Overview) Findings() []Finding {
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
 		return MergeFindings(all)
 	case h.Up <= h.Voters/2 && !o.Commits:
-		all.add("no_majority", "", "if they run, check the link of "+asked+"; otherwise "+h.Next, "as seen from %s, %s", asked, h.Summary)
+		next := h.Next
+		hearsOthers := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.ID != o.Asked && (m.Report != nil || m.LostData) })
+		if !hearsOthers {
+			next = "if they run, check the link of " + asked + "; otherwise " + next
+		}
+		all.add("no_majority", "", next, "as seen from %s, %s", asked, h.Summary)
 		return MergeFindings(all)
 	case !h.Serving() || h.Unknown:
 		all.add("leader", "", h.Next, "%s", h.Summary)
@@ -41,7 +46,7 @@ func (o *Overview) Findings() []Finding {
 			continue
 		}
 		kind, evidence := "member_down", " ("+strings.ReplaceAll(m.Err, "\n", "; ")+")"
-		if m.Failure != "" {
+		if m.Failure != "" || m.startedEmpty() {
 			kind, evidence = "member_failed", ""
 		} else if m.Up() {
 			kind, evidence = "member_fault", ""
@@ -97,7 +102,7 @@ func (m *MemberOverview) Findings() []Finding {
 		all.add("certificate_expired", name, "replace the peer certificate of "+name+" or its authority, unless a clock is wrong",
 			"new connections to %s fail: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r == nil && m.Connected && m.Failure == "" && !(m.Learner && strings.Contains(m.Err, "is starting")):
-		all.add("no_report", name, "check its load, its open files, and its link for lost packets",
+		all.add("no_report", name, "check its load, its open files, its link for lost packets, and that its peer port accepts new connections",
 			"%s is connected but does not respond: %s", name, strings.ReplaceAll(m.Err, "\n", "; "))
 	case r != nil && r.Copy != nil:
 		all.add("copy", name, "", "%s is %v", name, r.Copy)

@@ -61,11 +61,7 @@ func (o *Overview) Health() Health {
 	case h.Up < need && !o.Commits:
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
-		h.Next = "start " + join(names(silent), "or") +
-			" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
-		if i := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil }); i >= 0 {
-			h.Next = repairAdvice(silent[i:])
-		}
+		h.Next = majorityAdvice(silent, h.Voters)
 		if slices.ContainsFunc(o.Members, stoppedByConflict) { // more old voters would stop the writes of a recovered cluster
 			h.Next = "select the data to keep before you start further members"
 		}
@@ -124,6 +120,25 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 	return links
 }
 
+// majorityAdvice names the step that gives a cluster its majority back. The start of a voter without data cannot help.
+func majorityAdvice(silent []*MemberOverview, voters int) string {
+	const recovery = "run 'concord cluster recover' for a member that has its data, or restore a backup"
+	mayReturn := slices.DeleteFunc(slices.Clone(silent), func(m *MemberOverview) bool { return m.LostData })
+	lost := len(silent) - len(mayReturn)
+	majorityIsLost := voters-lost <= voters/2
+	running := slices.IndexFunc(silent, func(m *MemberOverview) bool { return m.Report != nil })
+	switch {
+	case running >= 0 && majorityIsLost:
+		return repairAdvice(silent[running:]) + "; if the data of a majority is lost, " + recovery
+	case running >= 0:
+		return repairAdvice(silent[running:])
+	case majorityIsLost:
+		return "the data of a majority is lost: unless you can attach the old disks again, " + recovery
+	}
+	return "start " + join(names(mayReturn), "or") +
+		" again; if the data of a majority is lost, 'concord cluster recover' lists what can be restored"
+}
+
 func repairAdvice(failed []*MemberOverview) string {
 	m := failed[0]
 	isCause := func(c Condition) bool {
@@ -135,6 +150,8 @@ func repairAdvice(failed []*MemberOverview) string {
 		}
 	}
 	switch {
+	case m.startedEmpty():
+		return "check the volume of " + m.Label() + "; it joins as a new member, and copies the data"
 	case m.Failure != "":
 		return "remove the cause of the failure of " + m.Label() + "; its log names the next step"
 	case strings.Contains(m.Fault, "link"):
@@ -265,6 +282,9 @@ func absence(silent []*MemberOverview) string {
 func silence(m *MemberOverview) string {
 	if m.Failure != "" {
 		return "has failed (" + m.Failure + ")"
+	}
+	if m.startedEmpty() {
+		return "has lost its data (it runs with an empty directory)"
 	}
 	if m.Up() {
 		return cmp.Or(m.Fault, "does not acknowledge the log of the leader")

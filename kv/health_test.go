@@ -44,6 +44,26 @@ func TestHealthOfOldMemberAfterRecovery(t *testing.T) {
 	wantPrefix(t, "next step", o.Health().Next, "select the data to keep")
 }
 
+func TestAdviceAfterLostData(t *testing.T) {
+	o := overviewOf("n1", "n2!", "n3!")
+	o.Members[2].LostData = true
+	f := o.Findings()[0]
+	wantPrefix(t, "next step", f.Next, "start n2 again;")
+	if !strings.Contains(f.Problem, "n3 has lost its data") {
+		t.Errorf("got the problem %q, want the loss of n3", f.Problem)
+	}
+	o.Members[1].LostData = true
+	wantPrefix(t, "next step", o.Findings()[0].Next, "the data of a majority is lost")
+
+	o = overviewOf("n1", "n2", "n3")
+	for i := range 2 {
+		o.Members[i].LostData, o.Members[i].Unacknowledged = true, true
+	}
+	if next := o.Findings()[0].Next; strings.Contains(next, "link") || !strings.Contains(next, "cluster recover") {
+		t.Errorf("got the next step %q after two deleted directories, want a recovery", next)
+	}
+}
+
 func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		members       []string
@@ -55,7 +75,7 @@ func TestHealth(t *testing.T) {
 		{[]string{"n1", "n2", "n3"}, 1, "3 of 3 voters, survives 1 failure", "", 1, ""},
 		{[]string{"n1", "n2", "n3", "n4", "n5"}, 1, "5 of 5 voters, survives 2 failures", "", 2, ""},
 		{[]string{"n1", "n2", "n3!"}, 1, "2 of 3 voters, survives 0 failures: n3 has not responded for 2m5s", "start n3 again, or remove it from the cluster with 'concord cluster remove n3'", 0, ""},
-		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond: timeout; check its load, its open files, and its link for lost packets"},
+		{[]string{"n1", "n2", "n3~"}, 1, "3 of 3 voters, survives 1 failure", "", 1, "n3 is connected but does not respond: timeout; check its load, its open files, its link for lost packets, and that its peer port accepts new connections"},
 		{[]string{"n1", "n2!", "n3!"}, 0, "no majority: 1 of 3 voters responds and 2 are needed: n2 has not responded for 2m5s and n3 has not responded for 2m5s", "start n2 or n3 again;", -1, ""},
 		{[]string{"n1", "n2!", "n3!"}, 1, "no majority: 1 of 3", "start n2 or n3 again;", -1, ""},
 		{[]string{"n1", "n2", "n3!"}, 0, "no leader: 2 of 3 voters respond, and an election is under way", "retry in a few seconds", -1, ""},

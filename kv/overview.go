@@ -45,6 +45,8 @@ type MemberOverview struct {
 	Unlinked []MemberID
 	// Failure is the error with which the member has ended, if it could tell another member.
 	Failure string
+	// LostData is true if the data directory of the member is gone, or if its machine asks to join with an empty one.
+	LostData bool
 	// Silent is how long no message from this member has arrived at the members that sent a report.
 	// It is 0 if this member itself sent a report, or if the time is unknown.
 	Silent time.Duration
@@ -69,6 +71,9 @@ func (m *MemberOverview) Up() bool { return m.Report != nil || m.Connected }
 func (m *MemberOverview) votes() bool {
 	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
 }
+
+// startedEmpty reports whether a process without data has taken the place of the member.
+func (m *MemberOverview) startedEmpty() bool { return m.LostData && m.Report == nil }
 
 // Label returns the name of the member, or its ID if it has no name.
 func (m *MemberOverview) Label() string {

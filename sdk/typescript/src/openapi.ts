@@ -3646,6 +3646,15 @@ export interface components {
              * @description Missing while the problem lasts.
              */
             ended_ms?: number;
+            /** @description How often the problem has begun. */
+            count?: number;
+            /**
+             * Format: int64
+             * @description How long it has lasted in total; missing for events such as crashes.
+             */
+            duration_ms?: number;
+            /** @description Its probable cause is the last finding before it that is no symptom. */
+            symptom?: boolean;
             /** @description The prefix of a service, queue or quota. */
             key?: string;
         };
