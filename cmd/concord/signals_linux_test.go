@@ -122,10 +122,10 @@ func TestSignalTablesAreComplete(t *testing.T) {
 }
 
 // jobScript starts three workers: in its own process group, in another group, and as a daemon. It handles
-// the signals in TRAPS.
+// the signals in TRAPS. SLOW is the first command of the first worker.
 const jobScript = `ulimit -c 0
 worker='echo "worker $$."; exec sleep 1000'
-sh -c "$worker" &
+sh -c "$SLOW $worker" &
 timeout 1000 sh -c "$worker" &
 (setsid sh -c "$worker" &)
 for s in $TRAPS; do trap "echo received $s" $s; done
@@ -339,6 +339,7 @@ func programEvents() map[string]func(*invocation, programCommand) {
 		},
 		"suspension":      testSuspension,
 		"handled signals": testHandledSignals,
+		"slow shutdown":   testSlowShutdown,
 	}
 	for _, s := range endSignals {
 		events[unix.SignalName(s)] = func(c *invocation, p programCommand) {
@@ -361,6 +362,19 @@ func programEvents() map[string]func(*invocation, programCommand) {
 		}
 	}
 	return events
+}
+
+// testSlowShutdown checks that the command waits for a process that is still shutting down after the end of its script.
+func testSlowShutdown(c *invocation, p programCommand) {
+	c.cmd.Env = append(c.cmd.Env, "SLOW=trap '' TERM;")
+	c.startJob()
+	c.signal(syscall.SIGTERM)
+	c.awaitOutput("processes that it started are still running")
+	c.wantEnded(false, c.workers...)
+	for _, pid := range c.workers {
+		c.check(syscall.Kill(pid, syscall.SIGKILL))
+	}
+	c.wantEnd(p.codeAfter(syscall.SIGTERM))
 }
 
 // testSuspension checks that the command and its program are suspended and continued together.

@@ -210,8 +210,6 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 		return nil
 	case output.IsBrokenPipe(w.env.Out), output.IsBrokenPipe(w.env.Err):
 		return w.stopWith(childprocess.Status{Code: 128 + int(syscall.SIGPIPE)}, nil)
-	case status.Code > 128:
-		retry.Sleep(w.stopping, signalWait)
 	}
 	stopped := status.Code == 128+int(syscall.SIGINT) || status.Code == 128+int(syscall.SIGTERM) // by a terminal or a service manager
 	finished := withheld.Load() && signals.Load() == 1 && !stopped
@@ -220,10 +218,6 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	}
 	return fmt.Errorf("exit code %d", status.Code)
 }
-
-// signalWait is how long a worker whose program has ended by a signal waits for its own signal. A service manager such as
-// systemd sends SIGTERM to both processes.
-const signalWait = 200 * time.Millisecond
 
 const exitCannotExecute = 126
 

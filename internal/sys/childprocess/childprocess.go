@@ -15,20 +15,22 @@ import (
 
 // Options configures [Run]. The zero value is valid.
 type Options struct {
-	// Grace is the time from SIGTERM to SIGKILL after the context has ended; 0 means 5 seconds.
+	// Grace is the time from SIGTERM to SIGKILL after the context has ended; 0 means 5 seconds. It does not limit a stop
+	// that the user has requested.
 	Grace time.Duration
 	// Deadline, if not nil, returns the latest time for SIGKILL; it has priority over Grace. The
 	// result may increase until the context ends. A guard process enforces the deadline while this
 	// process is suspended, and kills the program and its descendants if this process is killed.
 	Deadline func() time.Time
-	// WholeGroup means that Run returns only after all processes in the process group have ended.
-	// Otherwise, Run returns when the program has ended, and its background processes continue.
+	// WholeGroup means that Run waits for all processes in the process group also after a normal exit of the program.
+	// Otherwise, these background processes continue.
 	WholeGroup bool
 	// CleanAfterFailure ends the descendants of a program that has failed, so that another one can use their ports.
 	CleanAfterFailure bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
 	OnStart func()
-	// OnRemaining, if not nil, is called if the process group still runs one second after the end of the program.
+	// OnRemaining is called if the process group still runs one second after the end of the program. The default writes
+	// a line to the standard error of the program.
 	OnRemaining func()
 	// Interrupted is an optional context that ends when this process receives a signal such as
 	// SIGINT. If this context ends before the program has started, Run does not start the program.
@@ -72,8 +74,11 @@ type Status struct {
 // the user resumes this process, Run resumes the program.
 //
 // When ctx ends, Run sends SIGTERM and then SIGKILL to the program and its descendants, and returns after
-// they have ended. The descendants also end after a program that was asked to stop, for example with
-// SIGTERM. After a normal exit, descendants outside the process group, such as daemons, continue.
+// they have ended. After a normal exit, descendants outside the process group, such as daemons, continue.
+//
+// If the user asks the program to stop, for example with SIGTERM, its whole process group has as much time as it
+// needs: the program is often only a script that has started a server. The other descendants end afterwards. Run
+// reports each use of SIGKILL on the standard error of the program.
 //
 // Only on Linux does Run find descendants outside the process group. On Linux and FreeBSD, the system
 // kills the program if this process ends first, for example after kill -9.

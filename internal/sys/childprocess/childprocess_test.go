@@ -38,12 +38,13 @@ func TestMain(m *testing.M) {
 	}
 	ctx, _ := childprocess.NotifyContext(context.Background())
 	o := childprocess.Options{WholeGroup: os.Getenv("WHOLE_GROUP") != "", Interrupted: ctx}
-	o.OnRemaining = func() {
-		if delay, err := time.ParseDuration(os.Getenv("REPORT_DELAY")); err == nil {
+	o.Grace, _ = time.ParseDuration(os.Getenv("GRACE")) // 0 without the variable
+	if delay, err := time.ParseDuration(os.Getenv("REPORT_DELAY")); err == nil {
+		o.OnRemaining = func() {
 			fmt.Println(os.Getpid())
 			time.Sleep(delay)
+			os.Stderr.WriteString("remaining\n")
 		}
-		os.Stderr.WriteString("remaining\n")
 	}
 	if file := os.Getenv("EXPIRED_IF"); file != "" {
 		o.Deadline = func() time.Time {
@@ -150,6 +151,8 @@ func TestContextEndsGroup(t *testing.T) {
 				}}
 			}
 			cmd, out := command(t, "sh", "-c", stubborn)
+			var report bytes.Buffer
+			cmd.Stderr = &report
 			done := make(chan int)
 			go func() {
 				status, _ := childprocess.Run(ctx, cmd, o)
@@ -159,6 +162,10 @@ func TestContextEndsGroup(t *testing.T) {
 			cancel()
 			if code := <-done; code != 137 {
 				t.Errorf("exit code = %d; want 137", code)
+			}
+			reason := map[string]string{"grace": "they had not ended 50ms after SIGTERM", "deadline": "the lock was about to expire"}[name]
+			if want := "concord: killed the processes of sh, because " + reason + "\n"; !strings.HasSuffix(report.String(), want) {
+				t.Errorf("standard error = %q; want %q", &report, want)
 			}
 			cmd.Stdout.(*os.File).Close()
 			if rest, err := io.ReadAll(out); err != nil || len(rest) > 0 { // ends when no process has the pipe open

@@ -216,6 +216,35 @@ func TestSlowShutdown(t *testing.T) {
 	r.awaitExit(143)
 }
 
+// TestRequestedStopHasNoTimeLimit checks that the server of a script may take longer than Grace, until a further signal.
+func TestRequestedStopHasNoTimeLimit(t *testing.T) {
+	for name, stop := range map[string]func(r *runner, program int){
+		"signal": func(r *runner, _ int) { r.signal(syscall.SIGTERM) },
+		"signal to the program first": func(r *runner, program int) {
+			_ = syscall.Kill(program, syscall.SIGTERM)
+			processtest.AwaitEnd(r.t, program)
+			r.signal(syscall.SIGTERM)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRunner(t, `echo $$; sh -c 'trap "" TERM; eval "$SLEEPER"'; true`, "GRACE=1ms")
+			r.Stderr = r.Stdout
+			r.start()
+			program, server := r.readPID(), r.readPID()
+			stop(r, program)
+			readLine(t, r.out, "concord: sh has ended, but processes that it started are still running; waiting until they end. "+
+				"A further signal kills them")
+			if processtest.Ended(server) {
+				t.Fatal("the server has ended during its shutdown")
+			}
+			r.signal(syscall.SIGTERM)
+			readLine(t, r.out, "concord: killed the processes of sh, because they had not ended 1ms after SIGTERM")
+			r.awaitExit(143)
+		})
+	}
+}
+
 // TestClosedOutput checks that a message to a closed pipe does not end this process, neither before nor
 // after the end of the group.
 func TestClosedOutput(t *testing.T) {

@@ -33,6 +33,8 @@ const (
 	markerVariable = "MARKER"
 	// messageSize is the size of the process group and the deadline. A pipe never splits so short a write.
 	messageSize = 16
+	// guardPrecision is how long before the deadline the guard can act.
+	guardPrecision = time.Millisecond
 )
 
 // guardArgs are the arguments of a guard. The name of the executable is not among them, so that a command
@@ -127,7 +129,7 @@ func awaitDeadline() int {
 		timeout := min(time.Hour, max(0, deadline-systemClock()))
 		n, err := unix.Poll([]unix.PollFd{{Fd: 0, Events: unix.POLLIN}}, int(timeout.Milliseconds()))
 		switch {
-		case errors.Is(err, unix.EINTR), n == 0 && timeout >= time.Millisecond:
+		case errors.Is(err, unix.EINTR), n == 0 && timeout >= guardPrecision:
 			continue
 		case n <= 0:
 			return group

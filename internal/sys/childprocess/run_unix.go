@@ -5,6 +5,7 @@ package childprocess
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -26,6 +27,9 @@ const (
 	outputTime = time.Second
 	// remainingTime is the delay of OnRemaining. Helper processes, as in Python's multiprocessing, end just after their program.
 	remainingTime = time.Second
+	// signalWait is how long Run waits for its own signal after a signal has ended the program. A service manager such as
+	// systemd sends SIGTERM to both processes, and the stop must not look like a crash of the program.
+	signalWait = 200 * time.Millisecond
 )
 
 // process is a running program. Only the goroutine of Run uses it.
@@ -53,8 +57,10 @@ type process struct {
 	sent map[syscall.Signal]bool
 	// finishingSince is when Run received the first SIGINT or SIGTERM and called Finish instead of forwarding it.
 	finishingSince time.Time
-	// stopping is true if the user has asked the program to end.
-	stopping bool
+	// stoppingSince is when the user first asked the program to end, or zero.
+	stoppingSince time.Time
+	// killed is true if Run has sent SIGKILL to a process that was still running.
+	killed bool
 	// halted is true if the program was suspended and this process has not continued it.
 	halted bool
 	// suspending is true if this process has forwarded a signal that suspends the program.
@@ -70,6 +76,12 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 	p := &process{
 		Options: o, family: family{group: noGroup}, cmd: cmd, delay: firstPoll, sent: map[syscall.Signal]bool{},
 		signals: make(chan os.Signal, 32), children: make(chan os.Signal, 1),
+	}
+	if o.OnRemaining == nil {
+		p.OnRemaining = func() {
+			printLine(cmd, "%s has ended, but processes that it started are still running; waiting until they end. "+
+				"A further signal kills them", cmd.Args[0])
+		}
 	}
 	defer p.reports.Wait()
 	p.catchSignals()
@@ -100,9 +112,32 @@ func run(ctx context.Context, cmd *exec.Cmd, o Options) (Status, error) {
 		o.OnStart()
 	}
 	p.wait(ctx)
+	killReason := p.killReason()
 	p.cmd.WaitDelay = outputTime
 	_ = p.cmd.Wait() // only closes the pipes, because collect has read the status
+	if killReason != "" {
+		p.report(func() { printLine(cmd, "killed the processes of %s, because %s", cmd.Args[0], killReason) })
+	}
 	return p.status, nil
+}
+
+func printLine(cmd *exec.Cmd, format string, args ...any) {
+	if cmd.Stderr != nil {
+		fmt.Fprintf(cmd.Stderr, "concord: "+format+"\n", args...)
+	}
+}
+
+// killReason returns why Run or the guard has sent SIGKILL, or "" if all processes have ended without it.
+func (p *process) killReason() string {
+	expired := p.Deadline != nil && time.Until(p.Deadline()) < guardPrecision
+	endedByForce := p.kill != nil || p.status.Code == 128+int(syscall.SIGKILL)
+	switch {
+	case expired && endedByForce:
+		return "the lock was about to expire"
+	case p.killed:
+		return fmt.Sprintf("they had not ended %v after SIGTERM", p.Grace)
+	}
+	return ""
 }
 
 func (p *process) start() error {
@@ -166,6 +201,7 @@ func (p *process) wait(ctx context.Context) {
 			canceled = nil
 			p.terminate()
 		case <-p.kill:
+			p.killed = p.killed || !p.allEnded()
 			p.signalAll(syscall.SIGKILL)
 			p.kill = time.After(maxPoll) // again, for processes that started in between
 		}
@@ -233,15 +269,26 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 	}
 	reported := syscall.Signal(p.status.Code - 128) // a shell reports the signal that ended its child in its own exit code
 	p.status.KeyPressed = p.terminal.isLent() && (reported == syscall.SIGINT || reported == syscall.SIGQUIT)
-	p.stopping = p.stopping || p.sent[reported] || p.status.keyboard != 0
-	p.stopping = p.stopping || p.status.Code != 0 && (p.CleanAfterFailure || p.terminal.isClosed())
+	failed := p.status.Code != 0
+	hungUp := failed && p.terminal.isClosed()
+	if p.sent[reported] || p.status.keyboard != 0 || hungUp {
+		p.setStopping()
+	}
 	p.terminal.reclaim()
 	switch {
-	case !p.stopping:
-	case p.WholeGroup:
+	case p.stopping():
 		p.terminateGroup() // the group may take as long as it needs
-	default:
+	case failed && p.CleanAfterFailure:
 		p.terminate()
+	}
+}
+
+// stopping reports whether the user has asked the program to end.
+func (p *process) stopping() bool { return !p.stoppingSince.IsZero() }
+
+func (p *process) setStopping() {
+	if !p.stopping() {
+		p.stoppingSince = time.Now()
 	}
 }
 
@@ -254,9 +301,12 @@ func (p *process) finished(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		p.terminate()
 	}
-	if p.kill == nil && (!p.WholeGroup || p.groupEnded()) {
-		signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
-		if !p.stopping && (!p.WholeGroup || !signaled) {
+	signaled := p.status.Code > 128 && p.status.Code <= 128+lastSignal
+	awaitsSignal := signaled && !p.stopping() && time.Since(p.endedAt) < signalWait
+	awaitsGroup := (p.WholeGroup || p.stopping()) && p.kill == nil && !p.groupEnded()
+	if p.kill == nil && !awaitsSignal && !awaitsGroup {
+		endsDescendants := p.stopping() || p.WholeGroup && signaled
+		if !endsDescendants {
 			return true // a normal exit
 		}
 		p.terminate()
@@ -264,7 +314,8 @@ func (p *process) finished(ctx context.Context) bool {
 	if p.kill != nil && p.allEnded() {
 		return true
 	}
-	if p.OnRemaining != nil && p.kill == nil && time.Since(p.endedAt) >= remainingTime {
+	lingers := time.Since(p.endedAt) >= remainingTime && time.Since(p.stoppingSince) >= remainingTime
+	if p.OnRemaining != nil && p.kill == nil && lingers {
 		p.report(p.OnRemaining)
 		p.OnRemaining = nil
 	}

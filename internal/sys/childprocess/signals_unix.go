@@ -88,16 +88,29 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 
 // forwardEnd forwards a signal that asks the program to end.
 func (p *process) forwardEnd(s syscall.Signal) {
-	p.stopping = p.stopping || s != syscall.SIGHUP // a program may continue without its terminal
 	if p.ended {
-		p.terminate() // background processes of a shell script ignore SIGINT
+		p.endRemaining()
 		return
+	}
+	if s != syscall.SIGHUP { // a program may continue without its terminal
+		p.setStopping()
 	}
 	p.sent[s] = true
 	p.signalGroup(s)
 	if p.halted {
 		p.halted = false
 		p.signalGroup(syscall.SIGCONT) // a suspended process does not receive the signal
+	}
+}
+
+// endRemaining handles a request to stop that arrives after the end of the program. Only a further request limits the
+// time of the remaining processes. A copy of the first one, as from timeout(1), must not cut their shutdown short.
+func (p *process) endRemaining() {
+	p.setStopping()
+	if time.Since(p.stoppingSince) < remainingTime {
+		p.terminateGroup() // background processes of a shell script ignore SIGINT
+	} else {
+		p.terminate()
 	}
 }
 
