@@ -29,17 +29,17 @@ import (
 
 const serviceRunHelp = `Run a program as an instance of the service NAME. The command registers the instance when its
 port accepts connections, and renews the TTL while the program runs. After a crash of this
-machine, the instance disappears when the TTL has passed. While the cluster has no leader, the
+machine, the instance disappears when the TTL has passed. While the cluster is unavailable, the
 program starts all the same, and is registered later.
 
 The command forwards signals to the program. After SIGINT, SIGTERM or SIGQUIT, the command first
-deregisters the instance, so that clients send no new requests to a program that stops.
+deregisters the instance, so that clients send no new requests to a program that stops. It then
+waits until the program and the processes that it started have ended.
 
 The environment of the program contains CONCORD_SERVICE, CONCORD_SERVICE_ID,
 CONCORD_SERVICE_ADDRESS and CONCORD_SERVICE_PORT.
 
 The command returns the exit code of the program. Additional exit codes:
-  5    no member responds at the start
   6    the permission for the registration is missing
   126  the program cannot be executed
   127  the program was not found`
@@ -77,11 +77,11 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 			return err
 		}
 		return env.WithClient(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			if in, err = prepareInstance(ctx, std.Err, c, in); err != nil {
+			s := &serviceProcess{profile: env.ProfileVariables(), std: std, client: c, requested: in, ttl: time.Duration(opts.ttl)}
+			s.noPortCheck = noPortCheck
+			if err := s.prepare(ctx); err != nil {
 				return err
 			}
-			s := &serviceProcess{profile: env.ProfileVariables(), std: std, store: c, instance: in, ttl: time.Duration(opts.ttl)}
-			s.noPortCheck = noPortCheck
 			return s.run(ctx, program, drain)
 		})
 	}
@@ -91,46 +91,77 @@ func newServiceRunCommand(std cmdutil.Streams) *cobra.Command {
 // leaderWait is how long the start of the program waits for the cluster to have a leader.
 const leaderWait = 2 * time.Second
 
-// prepareInstance returns the instance with all defaults, or the error that its registration would cause. Without a
-// leader, it only requires that a member responds: the program must start, and can be registered later.
-func prepareInstance(ctx context.Context, stderr io.Writer, c *client.Client, in service.Instance) (service.Instance, error) {
+// prepare sets s.instance, or returns the error that its registration would cause. An outage of the cluster is no error:
+// the program must start, and can be registered later.
+func (s *serviceProcess) prepare(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	members, err := c.Members(limited)
-	hasLeader := err == nil
-	if retry.Temporary(err) {
-		members, err = knownMembers(ctx, c)
+	members, err := s.client.Members(limited)
+	if retry.Temporary(err) && ctx.Err() == nil {
+		s.provisional = true
+		s.instance, err = withAddress(ctx, io.Discard, s.client, s.requested, knownMembers(ctx, s.client))
+		return err
 	}
 	if err != nil {
-		return in, err
+		return err
 	}
-	if in, err = withAddress(ctx, stderr, c, in, members); err != nil || !hasLeader {
-		return in, err
+	s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
+	if err != nil {
+		return err
 	}
-	if err := service.DryRun(ctx, c, in); !canRetry(err) {
-		return in, err
+	checking, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	if err := service.DryRun(checking, s.client, s.instance); !canRetry(err) {
+		return err
 	}
-	return in, nil
+	return nil
 }
 
-// knownMembers returns the addresses of the members that one member knows. It needs no leader.
-func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member, err error) {
-	status, err := c.ClusterStatus(ctx)
+// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final s.instance. The endpoints alone can
+// give the default address 127.0.0.1, at which the clients on other machines would not find the program.
+func (s *serviceProcess) awaitCluster(ctx context.Context) error {
+	s.report("the cluster is unavailable; the program starts, and is registered later")
+	for reported := false; ; reported = true {
+		members, err := s.client.Members(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
+			return err
+		case !retry.Temporary(err):
+			return err
+		case !reported:
+			s.report("cannot register the instance; retrying: %v", err)
+		}
+		retry.Sleep(ctx, time.Second)
+	}
+}
+
+// knownMembers returns the addresses of the members that one member knows, or nil if none responds. It needs no leader.
+func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	status, _ := c.ClusterStatus(ctx) // awaitCluster reports the error
 	for _, m := range status.Members {
 		members = append(members, kv.Member{PeerAddrs: m.PeerAddrs, ClientAddrs: m.ClientAddrs})
 	}
-	return members, err
+	return members
 }
 
 // serviceProcess runs and registers the user's program for 'concord service run'.
 type serviceProcess struct {
-	std      cmdutil.Streams
-	store    kv.Store
-	instance service.Instance
-	ttl      time.Duration
-	profile  []string // variables that select the cluster of this command
+	std     cmdutil.Streams
+	client  *client.Client
+	ttl     time.Duration
+	profile []string // variables that select the cluster of this command
 
 	noPortCheck bool
+
+	// requested is the instance as the flags describe it, and instance is the same with all defaults.
+	requested, instance service.Instance
+	// provisional is true if the cluster was unavailable at the start. The default address can then be wrong.
+	provisional bool
 }
 
 // run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
@@ -142,6 +173,7 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	registering, stop := context.WithCancel(running)
 	// Without the check, the port can be in use.
 	portInUse, ended := s.noPortCheck || s.accepts(ctx), make(chan bool)
+	cmd := s.command(program) // before keepRegistered, which can change the instance
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
 		if err != nil {
@@ -153,14 +185,14 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 		stop()
 		return <-ended
 	})
-	status, err := childprocess.Run(running, s.command(program), childprocess.Options{Interrupted: ctx, BeforeStop: sync.OnceFunc(func() {
+	status, err := childprocess.Run(running, cmd, childprocess.Options{Interrupted: ctx, BeforeStop: sync.OnceFunc(func() {
 		if deregister() {
 			time.Sleep(drain)
 		}
 	})})
 	deregister()
 	if failed := context.Cause(running); failed != nil {
-		return fmt.Errorf("register %s: %w", s.instance.Service, failed)
+		return fmt.Errorf("register %s: %w", s.requested.Service, failed)
 	}
 	return cmdutil.ProgramResult(ctx, s.std, program[0], status, err)
 }
@@ -195,11 +227,18 @@ const (
 	// takeoverTime is the longest delay if the port is in use and its instance is registered. A program that runs for so
 	// long shares the port with the other process.
 	takeoverTime = 10 * time.Second
+	// registerGrace is how long a stop waits for a registration that is in progress.
+	registerGrace = 5 * time.Second
 )
 
 // keepRegistered registers the instance when its port accepts connections, and deregisters the instance when ctx
 // ends. It returns an error only if a retry cannot succeed.
 func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (registered bool, err error) {
+	if s.provisional {
+		if err := s.awaitCluster(ctx); err != nil || ctx.Err() != nil {
+			return false, err
+		}
+	}
 	wait := portPoll
 	if portInUse {
 		if retry.Sleep(ctx, bindTime) {
@@ -219,8 +258,10 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 		}
 		// Ignore the cancellation of ctx. A canceled call could register the instance and still
 		// return an error. Without the Registration, this process could not deregister the
-		// instance.
-		r, err := register(context.WithoutCancel(ctx), s.std, s.store, s.instance, s.ttl)
+		// instance. The grace is limited, because the signal for the program waits for this call.
+		registering, cancel := retry.WithGrace(ctx, registerGrace)
+		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
+		cancel()
 		switch {
 		case err == nil:
 			s.report("registered at %s", s.instance.HostPort())
@@ -229,6 +270,7 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 				s.report("not deregistered, but the instance disappears in at most %v: %v", s.ttl, err)
 			}
 			return true, nil
+		case ctx.Err() != nil:
 		case !canRetry(err):
 			return false, err
 		case !warned:
@@ -247,7 +289,7 @@ func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	same := func(in service.Instance) bool {
 		return in.ID == s.instance.ID && in.HostPort() == s.instance.HostPort()
 	}
-	for now, err := range service.Watch(ctx, s.store, s.instance.Service) {
+	for now, err := range service.Watch(ctx, s.client, s.instance.Service) {
 		if err != nil || !slices.ContainsFunc(now.Instances, same) {
 			return
 		}
