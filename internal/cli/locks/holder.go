@@ -57,6 +57,7 @@ type holder struct {
 	lock    *coord.Lock
 	options *programOptions
 	kept    string // for messages; default "the lock is held"
+	quiet   bool   // a skipped run is not reported
 	// notStarted, if not nil, is called before the release of the lock if the program was not started.
 	notStarted func()
 }

@@ -130,24 +130,32 @@ func newLockBreakCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-func breakLock(ctx context.Context, env *cmdutil.Env, s kv.Store, name string) error {
+func listHolders(ctx context.Context, s kv.KV, name string) ([]coord.LockInfo, error) {
 	all, err := coord.List(ctx, s, name)
+	return slices.DeleteFunc(all, func(l coord.LockInfo) bool { return l.Name != name || !l.Held }), err
+}
+
+func describeHolder(l *coord.LockInfo) string {
+	holder := "lease " + l.Lease.String()
+	if !l.Started.IsZero() {
+		holder += fmt.Sprintf(", %s on %s, requested %s",
+			lockProgram(l), strings.Trim(l.Host+" "+l.Address, " "), l.Started.Local().Format(time.DateTime))
+	}
+	return output.ReplaceUnprintable(holder)
+}
+
+func breakLock(ctx context.Context, env *cmdutil.Env, s kv.Store, name string) error {
+	holders, err := listHolders(ctx, s, name)
 	if err != nil {
 		return err
 	}
-	holders := slices.DeleteFunc(all, func(l coord.LockInfo) bool { return l.Name != name || !l.Held })
 	if len(holders) == 0 {
 		return clierr.WithHint(fmt.Errorf("lock %s: %w", output.Printable([]byte(name)), coord.ErrNotHeld),
 			"'concord lock ls' lists the locks.")
 	}
 	text := "release lock " + output.Printable([]byte(name)) + " by force; holders:"
 	for _, l := range holders {
-		holder := "lease " + l.Lease.String()
-		if !l.Started.IsZero() {
-			holder += fmt.Sprintf(", %s on %s, requested %s",
-				lockProgram(&l), strings.Trim(l.Host+" "+l.Address, " "), l.Started.Local().Format(time.DateTime))
-		}
-		text += "\n  " + output.ReplaceUnprintable(holder)
+		text += "\n  " + describeHolder(&l)
 	}
 	if err := env.Confirm(ctx, text); err != nil {
 		return err

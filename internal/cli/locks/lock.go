@@ -6,6 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/cli/withlock"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/sys/childprocess"
 	"github.com/concord-kv/concord/internal/text/duration"
@@ -33,9 +37,9 @@ command forwards signals to the program, and releases the lock when the program 
 Only a normal exit of the program leaves its daemons running.
 
 With --once-per 24h, the program runs on only one of the machines whose cron starts the
-command. The others print the reason and exit with 0. A run that fails also counts for its
-period, but a program that cannot start does not. The key NAME.once-per stores the last
-run; delete it to permit another run.
+command. The others exit with 0, and print the reason unless --quiet is set. A run that fails
+also counts for its period, but a program that cannot start does not. The key NAME.once-per
+stores the last run; delete it to permit another run.
 
 Without PROGRAM, the command prints the key of the lock and holds the lock until it is
 interrupted.
@@ -56,6 +60,7 @@ Additional exit codes:
 type lockOptions struct {
 	slots         flagvalue.NonNegative
 	shared, try   bool
+	quiet         bool
 	wait, oncePer time.Duration
 	programOptions
 }
@@ -79,6 +84,7 @@ func NewLockCommand(std cmdutil.Streams) *cobra.Command {
 		"maximum time to wait for the lock (default: no limit); after this time, the exit code is 4")
 	flags.Var(duration.Flag(&opts.oncePer, 0), "once-per",
 		"skip the program if a client has already started it in this period, such as 24h")
+	flags.BoolVar(&opts.quiet, "quiet", false, "do not report that the command waits for the lock or skips the program; for cron")
 	opts.add(flags, "lock")
 	env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		name, program, err := cmdutil.ProgramArgs(cmd, args)
@@ -147,6 +153,7 @@ func runLock(ctx context.Context, env *cmdutil.Env, opts *lockOptions, name stri
 			return nil
 		}
 		if opts.oncePer > 0 {
+			h.quiet = opts.quiet
 			return h.runIfDue(ctx, c, newSchedule(name, opts.oncePer), acquire, program)
 		}
 		if err := acquire(ctx); err != nil {
@@ -175,23 +182,28 @@ func checkConnection(ctx context.Context, s kv.Store, name string) error {
 func acquireLock(
 	ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string, program []string,
 ) (*coord.Lock, error) {
-	waiting := time.AfterFunc(time.Second, func() {
-		if output.IsTerminal(std.Err) {
-			fmt.Fprintf(std.Err, "waiting for the lock; 'concord lock ls %s' shows its holder\n", output.ShellQuote(name))
+	var explaining sync.WaitGroup
+	defer explaining.Wait()
+	limited, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	if opts.wait > 0 {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(limited, opts.wait)
+		defer cancel()
+	}
+	explaining.Go(func() {
+		if err := explainWait(limited, std, s, opts, name); err != nil {
+			giveUp(err)
 		}
 	})
-	defer waiting.Stop()
-	limited, cancel := ctx, context.CancelFunc(func() {})
-	if opts.wait > 0 {
-		limited, cancel = context.WithTimeout(ctx, opts.wait)
-	}
-	defer cancel()
 	l, err := coord.Acquire(limited, s, name, append(opts.coordOptions(program), coord.KeepWaiting(), logTo(std))...)
 	switch {
 	case err == nil:
 		return l, nil
 	case ctx.Err() != nil:
 		return nil, clierr.Exit(exitInterrupted)
+	case errors.Is(context.Cause(limited), errHeldByParent):
+		return nil, clierr.WithHint(errHeldByParent, "Remove the inner 'concord lock', or give it another name.")
 	case limited.Err() != nil:
 		reason := cmp.Or(cmdutil.CheckQuorum(ctx, s, []byte(name+"/")), retry.Throttled(ctx), error(coord.ErrHeld))
 		err = fmt.Errorf("the lock was not acquired within %v: %w", opts.wait, reason)
@@ -202,6 +214,40 @@ func acquireLock(
 		err = clierr.WithHint(err, "'concord lock ls "+output.ShellQuote(name)+"' shows the holder.")
 	}
 	return nil, err
+}
+
+var errHeldByParent = fmt.Errorf("%w, which has started this command and waits for its end", coord.ErrHeld)
+
+// explainDelay is the time after which a command that waits for its lock says why.
+const explainDelay = time.Second
+
+// explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent if the wait cannot end.
+func explainWait(ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string) error {
+	limitedScript := opts.wait > 0 && !output.IsTerminal(std.Err)
+	silent := opts.quiet || opts.try || limitedScript
+	parent := os.Getenv(withlock.LockVariable)
+	if silent && parent == "" || !retry.Sleep(ctx, explainDelay) {
+		return nil
+	}
+	reading, cancel := context.WithTimeout(ctx, explainDelay)
+	defer cancel()
+	holders, _ := listHolders(reading, s, name) // without a leader, the holder is unknown
+	heldByParent := slices.ContainsFunc(holders, func(l coord.LockInfo) bool { return l.Key == parent })
+	if heldByParent && opts.slots <= 1 {
+		return errHeldByParent
+	}
+	if silent || ctx.Err() != nil {
+		return nil
+	}
+	line := "lock " + output.Printable([]byte(name)) + ": waiting"
+	if len(holders) > 0 {
+		line += " for " + describeHolder(&holders[0])
+	}
+	if opts.wait == 0 {
+		line += "; --wait limits the time"
+	}
+	fmt.Fprintln(std.Err, line)
+	return nil
 }
 
 // exitInterrupted is the exit code after Ctrl-C, as shells report it.

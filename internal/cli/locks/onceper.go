@@ -139,7 +139,7 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 	if h.lock != nil {
 		err = errors.Join(err, h.end(ctx))
 	}
-	if err == nil {
+	if err == nil && !h.quiet {
 		fmt.Fprintf(h.env.Err, "%s: skipped, because %s started the program at %s; the next run is possible at %s\n", h.what,
 			output.OrDash(output.ReplaceUnprintable(last.Host)), last.Started.Local().Format(time.DateTime),
 			plan.earliest(last).Local().Format(time.DateTime))
