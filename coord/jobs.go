@@ -55,6 +55,8 @@ type Job struct {
 	workerKey []byte
 	// abandoned is true if the previous worker has neither finished nor returned the job.
 	abandoned bool
+	// endWork cancels the context of the function of [Queue.Work]. It is nil for other workers.
+	endWork context.CancelFunc
 }
 
 // Add adds a job and returns its ID. If the error matches [kv.ErrUnavailable], the job may or may not
@@ -151,6 +153,7 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	defer func() { _ = j.lock.Release(ctx) }() // also after a panic; if this fails, the lease expires
 	work, cancel := joined(context.WithValue(ctx, lockInContext{}, j.lock), j.lock.ctx)
 	defer cancel()
+	j.endWork = cancel
 	if ctx.Err() != nil {
 		return j.Interrupt(ctx)
 	}
@@ -158,9 +161,6 @@ func (j *Job) run(ctx context.Context, do func(context.Context, *Job) error) err
 	ending, endGrace := retry.WithGrace(ctx, cleanupTimeout) // a job whose end is not stored counts as a crash
 	defer endGrace()
 	if err != nil {
-		// Another worker can receive a failed job before this worker has the response to its move.
-		j.lock.cancel(ErrReleased)
-		cancel()
 		return j.fail(ending, err, ctx.Err() != nil)
 	}
 	if err = j.Done(ending); err != nil && ctx.Err() != nil { // otherwise Work logs the error

@@ -273,6 +273,34 @@ func TestJobContextEndsBeforeTheJobMoves(t *testing.T) {
 	})
 }
 
+func TestLockOfJobEndsBeforeTheJobMoves(t *testing.T) {
+	moves := map[string]func(*Job, context.Context) error{"return": (*Job).Return, "interrupt": (*Job).Interrupt}
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		for name, move := range moves {
+			for attempts := range 2 {
+				s := &failingTxn{Store: c.Node(0)}
+				q := NewQueue(s, fmt.Sprint(name, attempts), MaxAttempts(attempts))
+				if _, err := q.Add(t.Context(), nil); err != nil {
+					t.Fatal(err)
+				}
+				j, err := q.Next(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				s.fail = func(kv.Txn) error {
+					if j.Lock().Context().Err() == nil {
+						t.Errorf("%s: the job moves while the context of its lock is active", q.name)
+					}
+					return kv.ErrTimeout
+				}
+				if err := move(j, j.Lock().Context()); err != nil {
+					t.Errorf("%s with the context of the lock: %v", q.name, err)
+				}
+			}
+		}
+	})
+}
+
 // The first attempt of Done has an unknown outcome, and the second one finds no job.
 func TestDoneAfterUnknownOutcome(t *testing.T) {
 	for _, want := range []error{nil, ErrLost} {

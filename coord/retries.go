@@ -112,7 +112,7 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		entry = queuekey.NewEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
-	ctx, cancel := forCleanup(ctx)
+	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	if delay == 0 {
 		return j.endMove(ctx, j.replace(ctx, ops), 0, reason)
@@ -131,6 +131,18 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
+// beginMove ends the contexts of the job, because another worker can receive it before this worker has the response to
+// the move. It returns the context for the move, since ctx may be one of those that have ended.
+func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
+	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
+		j.lock.cancel(ErrReleased)
+	}
+	if j.endWork != nil {
+		j.endWork()
+	}
+	return forCleanup(ctx)
+}
+
 // fullDelay is the shortest delay of a job that cannot move for lack of space.
 const fullDelay = 5 * time.Second
 
@@ -147,7 +159,7 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
-	ctx, cancel := forCleanup(ctx)
+	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
 	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}}, more...))
