@@ -183,7 +183,7 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 		if c.state.LostIndex != 0 || index > c.state.Applied || len(c.writes.pending) > 0 && index > c.election.replayTo {
 			return
 		}
-		if own, err := c.storage.Term(index); err == nil && own != term {
+		if c.contradictsLog(LogPosition{Index: index, Term: term}) {
 			c.state.LostIndex = index
 		}
 	}
@@ -191,4 +191,13 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 	for _, e := range m.GetEntries() {
 		check(e.GetIndex(), e.GetTerm())
 	}
+}
+
+// contradictsLog reports whether the log of this member has, or had, another entry at the index of p.
+func (c *Core) contradictsLog(p LogPosition) bool {
+	own, err := c.storage.Term(p.Index)
+	if errors.Is(err, raft.ErrCompacted) {
+		return p.Term > c.storage.prevTerm // terms never decrease along one history
+	}
+	return err == nil && own != p.Term
 }
