@@ -252,7 +252,25 @@ func TestPausedVoterReturnsAfterItWasNeeded(t *testing.T) {
 }
 
 // outgrowStoppedVoter stops member 2, and leaves the leader with a snapshot that exceeds the limit of that member.
-func (c *memoryCluster) outgrowStoppedVoter() {
+func (c *memoryCluster) outgrowStoppedVoter() { c.outgrowWith(func() { c.fill(0, 66) }) }
+
+// fillSmall writes keys that need more than the smallest memory limit, although their snapshot is much smaller.
+func (c *memoryCluster) fillSmall() {
+	n := c.nodes[0]
+	for key := 0; n.machine.MemoryBytes() < memlimit.Min+memlimit.Min/4; {
+		var txn kv.Txn
+		for range 128 {
+			txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "fill/%03x", key)})
+			key++
+		}
+		succeeds[kv.TxnResult](c.t)(n.Txn(c.t.Context(), txn))
+	}
+	if size := succeeds[replica.SnapshotMeta](c.t)(n.replica.Snapshot(c.t.Context())).Size; size > memlimit.Min {
+		c.t.Fatalf("the snapshot has %d bytes, want less than the limit", size)
+	}
+}
+
+func (c *memoryCluster) outgrowWith(fill func()) {
 	t := c.t
 	for i := range 2 {
 		c.close(i)
@@ -261,7 +279,7 @@ func (c *memoryCluster) outgrowStoppedVoter() {
 	}
 	c.lead(0)
 	c.close(2)
-	c.fill(0, 66)
+	fill()
 	for range 2 { // the leader retains the log after its older snapshot
 		c.waitPut(0, nil)
 		succeeds[replica.SnapshotMeta](t)(c.nodes[0].replica.Snapshot(t.Context()))
@@ -294,21 +312,49 @@ func TestVoterReturnsAfterDataShrank(t *testing.T) {
 func TestPausedVoterLoadsNoLargeSnapshot(t *testing.T) {
 	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
 		c.outgrowStoppedVoter()
-		c.run(2)
-		c.watchSize(2)
-		c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
-		c.kill(1)
-		c.waitFor(func() error {
-			_, err := c.nodes[0].Delete(t.Context(), "a")
-			return err
+		c.checkLoadsNoSnapshot()
+	})
+}
+
+func (c *memoryCluster) checkLoadsNoSnapshot() {
+	t := c.t
+	c.run(2)
+	c.watchSize(2)
+	c.waitSummary("2 of 3 voters, survives 0 failures: n3 has reached its memory limit")
+	c.kill(1)
+	c.waitFor(func() error {
+		_, err := c.nodes[0].Delete(t.Context(), "a")
+		return err
+	})
+	c.close(2)
+	_, err := openWith(t.Context(), c.dirs[2], c.options(2, c.environment(2)...)...)
+	if kv.CodeOf(err) != kv.ResourceExhausted {
+		t.Fatalf("start with the large snapshot: %v, want code %v", err, kv.ResourceExhausted)
+	}
+	c.run(2, MemoryLimit(0))
+	c.waitPut(2, nil)
+}
+
+// The size of the file says little about the memory that small keys need.
+func TestSnapshotOfSmallKeys(t *testing.T) {
+	t.Parallel()
+	t.Run("refused", func(t *testing.T) {
+		inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+			c.outgrowWith(c.fillSmall)
+			c.deleteAll(0)
+			c.waitPut(0, nil) // a compaction keeps the deletions of its own revision
+			succeeds[kv.Header](t)(c.nodes[0].Compact(t.Context(), c.nodes[0].Status().Revision))
+			time.Sleep(3 * time.Second) // the members free and measure their memory
+			c.run(2)
+			c.watchSize(2)
+			c.checkReturned(2)
 		})
-		c.close(2)
-		_, err := openWith(t.Context(), c.dirs[2], c.options(2, c.environment(2)...)...)
-		if kv.CodeOf(err) != kv.ResourceExhausted {
-			t.Fatalf("start with the large snapshot: %v, want code %v", err, kv.ResourceExhausted)
-		}
-		c.run(2, MemoryLimit(0))
-		c.waitPut(2, nil)
+	})
+	t.Run("stored", func(t *testing.T) {
+		inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+			c.outgrowWith(c.fillSmall)
+			c.checkLoadsNoSnapshot()
+		})
 	})
 }
 

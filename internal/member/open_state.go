@@ -50,13 +50,13 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return n.corruptionError(fmt.Errorf("open log: %w", err))
 	}
 	n.onClose("log", n.wal.Close)
-	if err := n.checkSnapshotFits(); err != nil {
-		return err
-	}
 	n.machine = machine.New(machine.Options{
 		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
 	})
 	n.onClose("machine", func() error { n.machine.Close(); return nil })
+	if n.startsWithLeaderSnapshot() {
+		n.machine.LimitRestore()
+	}
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
 	n.Access = n.newAccess()
@@ -68,7 +68,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
 		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots, n},
-		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()),
+		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()), StateBytes: n.machine.MemoryBytes,
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
 			SnapshotBytes: n.cfg.SnapshotBytes, MaxCommandBytes: n.maxCommandBytes(),
@@ -93,6 +93,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
+	n.machine.LimitRestore()                 // all further snapshots come from a leader
 	if err := n.checkJournal(); err != nil { // before Close is registered, which can change the files
 		return err
 	}
@@ -121,19 +122,18 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// checkSnapshotFits prevents a start that could end in a lack of memory. A paused voter stores such a snapshot of the
-// leader if the majority needs it.
-func (n *Node) checkSnapshotFits() error {
-	all, limit := n.snapshots.List(), n.cfg.MemoryLimit
-	if n.transport == nil || limit == 0 || len(all) == 0 {
-		return nil
+// startsWithLeaderSnapshot reports whether the newest snapshot may never have been in the memory of this member. A paused
+// voter stores such a snapshot if the majority needs it. A member loads its own snapshots even if its limit was lowered.
+func (n *Node) startsWithLeaderSnapshot() bool {
+	all := n.snapshots.List()
+	if n.transport == nil || len(all) == 0 {
+		return false
 	}
-	replacedLog := all[0].Index+1 == n.wal.FirstIndex() // the log continues the older of a member's own snapshots
-	if replacedLog && all[0].Size > limit {
-		return kv.Errorf(kv.ResourceExhausted, "the data from the leader needs more than %d MiB, but the memory limit is %d MiB; "+
-			"give this member more memory and raise its --memory-limit", all[0].Size>>20, limit>>20)
-	}
-	return nil
+	newest := all[0].Index
+	replacedLog := newest+1 == n.wal.FirstIndex() // the log continues the older of a member's own snapshots
+	term, err := n.wal.Term(newest)
+	isInLog := err == nil && term == all[0].Term
+	return replacedLog || !isInLog
 }
 
 // checkJournal returns an error if the journal proves that the log has lost entries. The state must be that of the snapshot.

@@ -201,7 +201,7 @@ func (c *Core) Step(in Input) {
 	case InputMemory:
 		c.setMemory(*in.Memory)
 	case InputSnapshotRefused:
-		c.snapshotRefused(in.Snapshot.Size)
+		c.snapshotRefused(in.Snapshot.neededMemory())
 	case InputDeparture:
 		c.health.departure, c.health.checkAt = Departure(in.ID), never
 	case InputAdvanceTime:

@@ -35,13 +35,15 @@ func (r *Replica) SetMemory(m Memory) {
 }
 
 // checkSnapshotSize refuses a snapshot with which this member could not start, unless the majority may need the member.
-func (r *Replica) checkSnapshotSize(size int64) error {
-	s, limit := r.state.Load(), r.memoryLimit.Load()
-	if needed := s.Paused && !s.OthersHaveRoom; limit > 0 && size > limit && !needed {
-		r.inbox.put(Input{Kind: InputSnapshotRefused, Snapshot: SnapshotInfo{Size: size}})
-		return fmt.Errorf("replica: the snapshot of %d MiB exceeds the memory limit of %d MiB", size>>20, limit>>20)
+func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
+	s, limit, size := r.state.Load(), r.memoryLimit.Load(), announced.neededMemory()
+	fits := limit == 0 || size <= limit
+	isNeeded := s.Paused && !s.OthersHaveRoom
+	if fits || isNeeded {
+		return nil
 	}
-	return nil
+	r.inbox.put(Input{Kind: InputSnapshotRefused, Snapshot: announced})
+	return fmt.Errorf("replica: the snapshot needs %d MiB of memory, but the limit is %d MiB", size>>20, limit>>20)
 }
 
 // Paused returns [State.Paused].
@@ -268,7 +270,7 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 	switch {
 	case sending || c.memory.Size > p.memory.room || p.applied >= c.state.Applied:
 		p.memory.snapshotFrom = 0
-	case isTaken && s.Size <= p.memory.room:
+	case isTaken && s.neededMemory() <= p.memory.room:
 		p.memory.snapshotFrom = 0
 		c.sendSnapshot(&raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
@@ -291,7 +293,7 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	inLog := err == nil && term == s.Term
 	_ = c.node.Step(m)
 	c.observeRaft()
-	fits := m.GetIndex() == s.Index && s.Size <= c.room()
+	fits := m.GetIndex() == s.Index && s.neededMemory() <= c.room()
 	replacesLog := !inLog && commit < s.Index && c.state.Commit == s.Index
 	follows := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
 	switch {

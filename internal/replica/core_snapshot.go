@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -137,7 +136,7 @@ func (c *Core) sendSnapshot(m *raftpb.Message) {
 		}
 	}
 	if s := c.storage.snapshot; s.Index == index {
-		m.Context = binary.AppendUvarint(nil, uint64(s.Size)) // for the progress; raft ignores the context of a snapshot
+		m.Context = encodeSizes(s) // raft ignores the context of a snapshot
 	}
 	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index})
 	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(peerMessage{kind: wireRaft}, m)})
@@ -252,6 +251,7 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 // useSnapshot continues with a received snapshot that fits the log.
 func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
+	c.snapshots.failed = false
 	c.writes.committed, c.writes.removal = s.Index, 0
 	c.setConfiguration(s.ConfState, s.Index)
 	c.updateContacts()

@@ -69,7 +69,7 @@ const (
 	InputSnapshotFailed
 	// InputMemory: Memory is a new measurement.
 	InputMemory
-	// InputSnapshotRefused: Snapshot.Size is the size of a snapshot of the leader that exceeds the memory limit.
+	// InputSnapshotRefused: Snapshot has the sizes of a snapshot of the leader that exceeds the memory limit.
 	InputSnapshotRefused
 )
 
@@ -211,9 +211,14 @@ type SnapshotInfo struct {
 	ConfState   *raftpb.ConfState
 	// Time is the cluster time of the last entry in the snapshot, in milliseconds.
 	Time int64
-	// Size is the size of the state in bytes.
+	// Size is the size of the state in the file, in bytes.
 	Size int64
+	// Memory is the size of the state in memory, or 0 if that is unknown. With small keys it is several times Size.
+	Memory int64
 }
+
+// neededMemory returns the best known estimate of the memory that the state needs.
+func (s SnapshotInfo) neededMemory() int64 { return max(s.Size, s.Memory) }
 
 // SnapshotTransfer is a request to send the snapshot at Index to another member.
 type SnapshotTransfer struct {

@@ -23,7 +23,9 @@ type Config struct {
 	Cluster uint64
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine
-	Log     Log
+	// StateBytes returns the memory that Machine uses, so that a member can refuse a snapshot that does not fit. It may be nil.
+	StateBytes func() int64
+	Log        Log
 	// Snapshots contains the snapshot at index 1 when an initial member starts for the first time;
 	// see [BootstrapSnapshot]. For a new member that joins a cluster, it is empty.
 	Snapshots SnapshotStore
@@ -111,10 +113,14 @@ func New(cfg Config) (*Replica, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
+	if cfg.StateBytes == nil {
+		cfg.StateBytes = func() int64 { return 0 }
+	}
 	snapshot, err := RestoreState(cfg)
 	if err != nil {
 		return nil, err
 	}
+	snapshot.Memory = cfg.StateBytes()
 	var random [16]byte
 	if _, err := rand.Read(random[:]); err != nil {
 		return nil, fmt.Errorf("generate incarnation: %w", err)

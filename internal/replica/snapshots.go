@@ -93,6 +93,7 @@ func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
 func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	info := r.applier.Snapshot()
 	info.ConfState = conf
+	info.Memory = r.cfg.StateBytes()
 	waiters := r.snapshots.take()
 	if list := r.cfg.Snapshots.List(); len(list) > 0 && list[0].Index == info.Index {
 		r.inbox.put(Input{Kind: InputSnapshotCreated})
@@ -254,14 +255,24 @@ func (s *incomingSnapshot) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// announcedSize returns the size in the header of a snapshot, or 0. Older programs send no size.
-func announcedSize(header []byte) int64 {
+// encodeSizes returns the context of a snapshot message: Size and Memory as unsigned varints.
+func encodeSizes(s SnapshotInfo) []byte {
+	b := binary.AppendUvarint(nil, uint64(s.Size))
+	return binary.AppendUvarint(b, uint64(s.Memory))
+}
+
+// announcedSizes returns the fields Size and Memory from the header of a snapshot. Older programs send neither.
+func announcedSizes(header []byte) SnapshotInfo {
 	m := &raftpb.Message{}
 	if pm, err := parsePeerMessage(header); err != nil || proto.Unmarshal(pm.rest, m) != nil {
-		return 0
+		return SnapshotInfo{}
 	}
-	size, _ := binary.Uvarint(m.GetContext())
-	return max(0, int64(size))
+	size, n := binary.Uvarint(m.GetContext())
+	if n <= 0 {
+		return SnapshotInfo{}
+	}
+	memory, _ := binary.Uvarint(m.GetContext()[n:])
+	return SnapshotInfo{Size: max(0, int64(size)), Memory: max(0, int64(memory))}
 }
 
 // Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if it is unknown.
@@ -276,10 +287,11 @@ func (r *Replica) Receiving() (received, size int64, active bool) {
 // ReceiveStream stores a snapshot from another member. When it returns nil, the
 // snapshot is durable. Only one snapshot is received at a time.
 func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) error {
-	in := &incomingSnapshot{body: body, size: announcedSize(header)}
-	if err := r.checkSnapshotSize(in.size); err != nil {
+	announced := announcedSizes(header)
+	if err := r.checkSnapshotSize(announced); err != nil {
 		return err
 	}
+	in := &incomingSnapshot{body: body, size: announced.Size}
 	if !r.receiving.CompareAndSwap(nil, in) {
 		return errors.New("replica: another snapshot is being received")
 	}
@@ -303,6 +315,7 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 	if err != nil {
 		return err
 	}
+	info.Memory = announced.Memory
 	r.inbox.put(Input{Kind: InputSnapshotReceived, Peer: from, Payload: header, Snapshot: info})
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 
 func TestLongRanges(t *testing.T) {
 	const keys = 100_000
-	s := new(Options).newStore()
+	s := new(Options).newStore(0)
 	defer s.Close()
 	tx := s.Begin()
 	for i := range keys {

@@ -30,8 +30,8 @@ type Options struct {
 	Await       func(func() bool)
 }
 
-func (o *Options) newStore() *mvcc.Store {
-	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3})
+func (o *Options) newStore(maxLoadBytes int64) *mvcc.Store {
+	return mvcc.New(mvcc.Options{Keys: o.ExpectedKeys, TightBytes: o.MemoryLimit * 2 / 3, MaxLoadBytes: maxLoadBytes})
 }
 
 // Position is the position of an entry in the log. The field Now is the cluster time in
@@ -68,6 +68,7 @@ type Machine struct {
 	// Owned by the goroutine that applies entries.
 	applied  appliedState
 	room     room
+	maxLoad  int64 // see LimitRestore
 	requests *requestResults
 	uploads  uploads
 	recorder recorder
@@ -146,7 +147,7 @@ func New(o Options) *Machine {
 	m := &Machine{
 		options:       o,
 		requests:      newRequestResults(),
-		store:         o.newStore(),
+		store:         o.newStore(0),
 		storeReplaced: make(chan struct{}),
 		shared:        shared{leases: lease.New()},
 		kindLevels:    &kindLevels,

@@ -202,7 +202,7 @@ func (m *Machine) Restore(r io.Reader) error {
 	if limit := m.options.MemoryLimit; limit > 0 && m.MemoryBytes() > limit/4 {
 		defer m.dropKeys()()
 	}
-	store := m.options.newStore()
+	store := m.options.newStore(m.maxLoad)
 	if err := store.Load(buffered, m.options.LoadGoroutines); err != nil {
 		store.Close()
 		return fmt.Errorf("restore keys: %w", err)
@@ -236,6 +236,9 @@ func (m *Machine) Restore(r io.Reader) error {
 	old.Close()
 	return nil
 }
+
+// LimitRestore lets later calls of Restore fail before the keys exceed Options.MemoryLimit. It must not run during a Restore.
+func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit }
 
 // dropKeys frees the keys, and blocks their readers until resume is called.
 func (m *Machine) dropKeys() (resume func()) {

@@ -239,6 +239,15 @@ func (l *loader) readLarge() (v largeValue, err error) {
 	return v, nil
 }
 
+func (l *loader) checkMemory() error {
+	limit := l.s.maxLoadBytes
+	if limit == 0 || l.s.mem.mapped.Load() <= limit {
+		return nil
+	}
+	return kv.Errorf(kv.ResourceExhausted, "the data needs more than the memory limit of %d MiB; "+
+		"give this member more memory and raise its --memory-limit", limit>>20)
+}
+
 func (l *loader) assemble() error {
 	for job := range l.ordered {
 		<-job.done
@@ -249,6 +258,9 @@ func (l *loader) assemble() error {
 			return l.checkEnd(job.payload)
 		}
 		if err := l.addChunk(job); err != nil {
+			return err
+		}
+		if err := l.checkMemory(); err != nil {
 			return err
 		}
 		select {

@@ -14,6 +14,8 @@ type Options struct {
 	Keys int
 	// TightBytes is the size from which the store spends more time to return unused memory; 0 means never.
 	TightBytes int64
+	// MaxLoadBytes is the memory above which [Store.Load] fails with code ResourceExhausted; 0 means no limit.
+	MaxLoadBytes int64
 }
 
 // Store is the key space. One goroutine, the writer, must make all calls of Begin,
@@ -47,7 +49,8 @@ type Store struct {
 	counts    counts
 	unmapped  atomic.Bool // Close has unmapped the memory
 
-	longList sync.Mutex // see findMany
+	longList     sync.Mutex // see findMany
+	maxLoadBytes int64      // see Options
 }
 
 type counts struct {
@@ -60,7 +63,7 @@ func add(c *atomic.Int64, n int64) { c.Store(c.Load() + n) }
 
 // New returns an empty store at revision 1.
 func New(o Options) *Store {
-	s := &Store{mem: newArena(), epochs: newEpochs()}
+	s := &Store{mem: newArena(), epochs: newEpochs(), maxLoadBytes: o.MaxLoadBytes}
 	s.mem.tightBytes = o.TightBytes
 	s.versions = bumpAllocator{arena: s.mem, kind: pageVersions}
 	s.survivors = bumpAllocator{arena: s.mem, kind: pageVersions}
