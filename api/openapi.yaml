@@ -894,7 +894,7 @@ paths:
       description: The caller needs the permission to read the prefix _concord/services/.
       parameters:
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are disabled or not healthy. This is the default for format=prometheus.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'Also instances that are disabled, crashed or not healthy; the default for format=prometheus.'}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
@@ -928,7 +928,7 @@ paths:
       parameters:
         - {name: instance, in: path, required: true, schema: {type: string}, description: 'The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/.'}
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Only instances with this tag. The parameter can be repeated.}
-        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Also instances that are disabled or not healthy. This is the default for format=prometheus.}
+        - {name: all, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: 'Also instances that are disabled, crashed or not healthy; the default for format=prometheus.'}
         - {name: format, in: query, schema: {type: string, enum: [json, prometheus, hosts, text]}, description: 'hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.'}
         - {name: consistency, in: query, schema: {type: string, enum: [strong, leader, eventual]}, description: 'strong (default) is linearizable; eventual can be outdated, but needs no quorum.'}
         - {name: watch, in: query, allowEmptyValue: true, schema: {type: string, enum: ["", "true", "false"]}, description: Respond with an event stream.}
@@ -2913,6 +2913,7 @@ components:
         mass_failure: {type: boolean, description: The list contains the last healthy instances after a mass failure.}
         invalid: {type: array, items: {$ref: '#/components/schemas/InvalidKey'}, description: Keys of the service that do not contain a valid instance.}
         stopped: {type: array, items: {$ref: '#/components/schemas/StoppedInstance'}, description: Disabled instances that are not registered at present; only with the parameter all.}
+        crashed: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Instances that have ended within the last hour without a deregistration; only with the parameter all.}
     Instance:
       type: object
       additionalProperties: false
@@ -2928,6 +2929,8 @@ components:
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
+        since: {type: string, format: date-time, description: 'The time at which the instance crashed, or at which its check marked it as down.'}
+        output: {type: string, description: The last output of a crashed program.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
         disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down. A registration cannot set this field.}
     Check:
@@ -2973,6 +2976,8 @@ components:
         check: {$ref: '#/components/schemas/Check'}
         state: {type: string, enum: [up, down, unknown], description: Only in the response to a read.}
         reason: {type: string, description: The reason for a state other than up.}
+        since: {type: string, format: date-time, description: 'The time at which the instance crashed, or at which its check marked it as down.'}
+        output: {type: string, description: The last output of a crashed program.}
         retained: {type: boolean, description: 'The instance has failed, but remains in the list because of a mass failure.'}
         disabled: {type: boolean, description: The instance is disabled for maintenance. Its state is down. A registration cannot set this field.}
         ttl_ms: {type: integer, format: int64, description: Missing for an instance without a lease.}

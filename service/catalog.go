@@ -22,6 +22,9 @@ type Service struct {
 	Invalid []InvalidKey `json:"invalid,omitempty"`
 	// Stopped contains the disabled instances that are not registered at present, sorted by ID.
 	Stopped []StoppedInstance `json:"stopped,omitempty"`
+	// Crashed contains the instances that have ended within the last hour without a deregistration, sorted by ID: their lease
+	// has expired, or [ReportCrash] was called. Their state is Down. An instance leaves this list when it registers again.
+	Crashed []Instance `json:"crashed,omitempty"`
 }
 
 // StoppedInstance is a disabled instance that is not registered. It is still disabled when it registers again.
@@ -58,9 +61,11 @@ func (s Service) Healthy(tags ...string) []Instance {
 // WithTags returns the service with only those instances that have all given tags.
 func (s Service) WithTags(tags ...string) Service {
 	if len(tags) > 0 {
-		s.Instances = s.filter(func(in *Instance) bool {
+		hasTags := func(in *Instance) bool {
 			return !slices.ContainsFunc(tags, func(tag string) bool { return !in.HasTag(tag) })
-		})
+		}
+		s.Instances = s.filter(hasTags)
+		s.Crashed = slices.DeleteFunc(slices.Clone(s.Crashed), func(in Instance) bool { return !hasTags(&in) })
 	}
 	return s
 }
@@ -82,14 +87,15 @@ type Catalog struct {
 	services map[string]map[string]*entry // by name and ID
 }
 
-// entry contains the decoded values of four keys of one service instance: the registration, the
-// health state, the maintenance key, and the copy of the registration that is retained after a mass
-// failure. Each of these keys can be missing.
+// entry contains the decoded values of five keys of one service instance: the registration, the
+// health state, the maintenance key, and the copies of the registration after a mass failure and
+// after a crash. Each of these keys can be missing.
 type entry struct {
 	instance *Instance
 	invalid  *InvalidKey // not nil if the instance key is invalid; instance is then nil
 	created  kv.Revision
 	retained *Instance
+	crashed  *Instance
 	// checked is the modification revision of the key that stores the health state of the
 	// instance, or 0 if this key does not exist.
 	checked kv.Revision
@@ -151,6 +157,10 @@ func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 		e.retained = nil
 	case kind == servicekey.Retained:
 		e.retained, _ = parse() // an invalid copy counts as a missing copy
+	case kind == servicekey.Crash && k == nil:
+		e.crashed = nil
+	case kind == servicekey.Crash:
+		e.crashed = parseCrash(r, k.Value)
 	case kind == servicekey.Maintenance && k == nil:
 		e.disabled = ""
 	case kind == servicekey.Maintenance:
@@ -179,13 +189,16 @@ func (e *entry) get() (in Instance, ok bool) {
 		in = *e.instance
 		in.State = Up
 		if e.checked != 0 && e.checked >= e.created { // an older health key belongs to an earlier instance with this ID
-			in.State, in.Reason = State(e.health.State), e.health.Reason
+			in.State, in.Reason, in.Since = State(e.health.State), e.health.Reason, timeOf(e.health.Since)
 		}
 		in.Retained = e.retained != nil && in.State != Up
 		return in, true
 	case e.retained != nil:
 		in = *e.retained
-		in.State, in.Reason, in.Retained = Down, "the lease has expired", true
+		in.State, in.Reason, in.Retained = Down, servicekey.LeaseExpired, true
+		if e.crashed != nil {
+			in.Since = e.crashed.Since
+		}
 		return in, true
 	}
 	return in, false
@@ -208,6 +221,8 @@ func (c *Catalog) Service(name string) Service {
 			s.MassFailure = s.MassFailure || in.Retained
 		} else if e.disabled != "" {
 			s.Stopped = append(s.Stopped, StoppedInstance{id, e.disabled})
+		} else if e.crashed != nil {
+			s.Crashed = append(s.Crashed, *e.crashed)
 		}
 		if e.invalid != nil {
 			s.Invalid = append(s.Invalid, *e.invalid)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -70,6 +71,11 @@ type Instance struct {
 	State State `json:"state,omitempty" input:"zero"`
 	// Reason explains a state other than Up.
 	Reason string `json:"reason,omitempty" input:"zero"`
+	// Since is the time at which the instance crashed, or at which its health check marked it as down. It is the zero value
+	// if the instance is up or disabled, or if the time is unknown.
+	Since time.Time `json:"since,omitzero"`
+	// Output is the last output of a crashed program; see [ReportCrash].
+	Output string `json:"output,omitempty" input:"zero"`
 	// Retained is true if the instance has failed, but clients still receive the instance because of a mass failure.
 	Retained bool `json:"retained,omitempty"`
 	// Disabled is true between [Disable] and [Enable]. The state is then Down, and Reason starts with "disabled".
@@ -136,6 +142,7 @@ func (in Instance) Validate() (_ Instance, err error) {
 		in.Check = &c
 	}
 	in.State, in.Reason, in.Retained, in.Disabled = "", "", false, false
+	in.Since, in.Output = time.Time{}, ""
 	return in, nil
 }
 

@@ -35,7 +35,7 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	}
 	all := []Service{}
 	for _, name := range c.Names() {
-		if one := c.Service(name); len(one.Instances)+len(one.Invalid)+len(one.Stopped) > 0 {
+		if one := c.Service(name); len(one.Instances)+len(one.Invalid)+len(one.Stopped)+len(one.Crashed) > 0 {
 			all = append(all, one)
 		}
 	}
@@ -113,7 +113,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 			if ctx.Err() != nil || !yield(last.clone(), nil) {
 				return
 			}
-			retry.Sleep(ctx, time.Duration(len(last.Instances))*pausePerInstance)
+			retry.Sleep(ctx, time.Duration(len(last.Instances)+len(last.Crashed))*pausePerInstance)
 		}
 		if w.err != nil {
 			yield(Service{}, w.err)
@@ -122,7 +122,7 @@ func Watch(ctx context.Context, s kv.Store, name string, level ...kv.ReadLevel) 
 }
 
 func (s Service) clone() Service {
-	s.Instances = slices.Clone(s.Instances)
+	s.Instances, s.Crashed = slices.Clone(s.Instances), slices.Clone(s.Crashed)
 	return s
 }
 

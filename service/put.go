@@ -269,7 +269,7 @@ func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) 
 	}, nil
 }
 
-// Deregister removes an instance, even if the instance is retained after a mass failure. The leader then
+// Deregister removes an instance, even if it has crashed or is retained after a mass failure. The leader then
 // deletes the health check of the instance. Deregister returns [ErrNotRegistered] if the instance does not
 // exist. A disabled instance is still disabled when it registers again.
 func Deregister(ctx context.Context, s kv.KV, name, id string) error {
@@ -279,7 +279,7 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
 	// If the instance has registered during the call, that registration counts as the later one.
-	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted == 0 {
+	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted+res.Ops[2].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
 	return err
@@ -305,8 +305,10 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	}
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	if err == nil && !res.Succeeded { // the lease has expired, but a retained copy can exist
-		expired := []kv.Compare{{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision)}
+	if err == nil && !res.Succeeded { // the lease has expired, but a copy of the instance can exist
+		expired := []kv.Compare{
+			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),
+		}
 		res, err = s.Txn(ctx, kv.Txn{Compare: expired, Success: deleteOps(ref)})
 	}
 	return res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted > 0, err
@@ -319,6 +321,7 @@ func unchangedSince(key []byte, rev kv.Revision) kv.Compare {
 
 func deleteOps(r servicekey.Ref) []kv.Op {
 	return []kv.Op{
-		{Kind: kv.OpDelete, Key: r.InstanceKey()}, {Kind: kv.OpDelete, Key: r.RetainedKey()}, {Kind: kv.OpDelete, Key: r.HealthKey()},
+		{Kind: kv.OpDelete, Key: r.InstanceKey()}, {Kind: kv.OpDelete, Key: r.RetainedKey()},
+		{Kind: kv.OpDelete, Key: r.CrashKey()}, {Kind: kv.OpDelete, Key: r.HealthKey()},
 	}
 }

@@ -97,6 +97,10 @@ var ownershipCases = map[string][]ownershipCase{
 	"service deregister": {{
 		"for id in i i1 i/health; do concord service register web --id $id --port 1 --ttl 1h; done", "service deregister web i", "_concord/services/web/i",
 	}},
+	"service forget": {{
+		"concord service register web --id i --port 1 --ttl 1h; for name in web web2; do concord put _concord/services/$name/j/crash/health {}; done",
+		"service forget web", "_concord/services/web/j/crash/health",
+	}},
 	"backup create":   {{"", "backup create file", ""}, {"", "backup create dir", ""}},
 	"backup restore":  {{"concord backup create b", "backup restore b --data-dir dir", ""}},
 	"cluster recover": {{"", "cluster recover dir --yes", ""}},

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"maps"
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
@@ -179,5 +180,6 @@ func (m *mirror) forgetFailures() {
 			s.failures.deregistered = nil // no retained copy exists or will be written
 		}
 	}
+	maps.DeleteFunc(m.crashes.unrecorded, func(_ servicekey.Ref, e expiry) bool { return !m.isRecent(e) })
 	m.forgotten = time.Now()
 }

@@ -32,6 +32,7 @@ type mirror struct {
 	checks     map[servicekey.Ref]*checkState
 	checkers   map[string]target.Host // by member ID
 	checkCount int
+	crashes    crashes
 	forgotten  time.Time
 	// byAddress contains the number of instances per IP address and service. It is nil without a DNS server.
 	byAddress map[netip.Addr]map[string]int
@@ -72,6 +73,7 @@ func (m *mirror) reset() {
 	m.markAllChecks()
 	m.catalog, m.checkCount = service.Catalog{}, 0
 	m.services, m.checks, m.checkers = map[string]*serviceState{}, map[servicekey.Ref]*checkState{}, map[string]target.Host{}
+	m.crashes = crashes{unrecorded: map[servicekey.Ref]expiry{}, stored: map[servicekey.Ref]crashKey{}}
 	clear(m.byAddress)
 }
 
@@ -94,6 +96,11 @@ func (m *mirror) apply(view *keymirror.View, first bool) {
 				before[ref], _ = m.catalog.Instance(ref.Service, ref.ID)
 			}
 			m.setServiceKey(kind, ref, key, k)
+			if kind == servicekey.Instance {
+				m.instanceWritten(ref, before[ref], k.ModRevision != 0)
+			}
+		case servicekey.Crash:
+			m.setCrashKey(ref, k)
 		case servicekey.Check, servicekey.Vote:
 			m.setCheckKey(kind, ref, key, k)
 		case servicekey.Checker:

@@ -137,3 +137,18 @@ func TestRemovalWaitsForMassFailure(t *testing.T) {
 		t.Error("the instance is not removed after the mass failure")
 	}
 }
+
+// TestNextLeaderRecordsExpiry checks that a follower remembers a recent expiry, but none from the replay of its log.
+func TestNextLeaderRecordsExpiry(t *testing.T) {
+	for old, want := range map[kv.Revision]int{0: 1, 100: 0} {
+		h, ref := newHistory(), servicekey.Ref{Service: "web", ID: "a"}
+		h.set(ref.InstanceKey(), instanceValue)
+		h.old, h.expiry = old, h.revision+1
+		h.set(ref.InstanceKey(), "")
+		h.mirror.forSupervisor = map[servicekey.Ref]bool{}
+		h.mirror.markAll()
+		if got := len(h.mirror.planCrash(ref)); got != want || !h.mirror.forSupervisor[ref] {
+			t.Errorf("with old revisions up to %d: got %d operations for the marked instances %v, want %d", old, got, h.mirror.forSupervisor, want)
+		}
+	}
+}

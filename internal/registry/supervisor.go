@@ -15,7 +15,7 @@ import (
 )
 
 // supervisor runs on the leader. It writes the health state of instances, stores copies of
-// instances during a mass failure, and deletes obsolete keys. It does not record which keys it has
+// instances during a mass failure and after an expiry, and deletes obsolete keys. It does not record which keys it has
 // processed, so the supervisor of a new leader examines all keys.
 type supervisor struct {
 	member Member
@@ -41,6 +41,7 @@ func (s *supervisor) followLeadership(ctx context.Context) {
 // markAll makes the supervisor examine all keys. The caller holds m.mu.
 func (m *mirror) markAll() {
 	m.markAllChecks()
+	m.markAllCrashes()
 	for name := range m.services { // the order has no effect
 		mark(m.changedServices, name)
 	}
@@ -71,7 +72,7 @@ func (s *supervisor) run(ctx context.Context) {
 // step processes all changes since the last step.
 func (s *supervisor) step(ctx context.Context) error {
 	m := s.mirror
-	var ops []kv.Op
+	var ops, crashOps []kv.Op
 	retentions := map[string]retention{}
 	m.mu.Lock()
 	for name := range m.changedServices { // the order has no effect
@@ -81,6 +82,7 @@ func (s *supervisor) step(ctx context.Context) error {
 	}
 	for ref := range m.forSupervisor { // the order has no effect
 		ops = append(ops, m.planCheck(ref)...)
+		crashOps = append(crashOps, m.planCrash(ref)...)
 	}
 	if m.forSupervisor != nil { // new sets, because an emptied large map is slow to iterate
 		m.forSupervisor, m.changedServices = map[servicekey.Ref]bool{}, map[string]bool{}
@@ -89,7 +91,10 @@ func (s *supervisor) step(ctx context.Context) error {
 	if err := s.retain(ctx, retentions); err != nil {
 		return err
 	}
-	_, err := s.write(ctx, ops)
+	if _, err := s.write(ctx, ops); err != nil {
+		return err
+	}
+	_, err := s.write(ctx, crashOps) // last, because a refusal must not block the writes that direct the traffic
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/kv"
@@ -121,12 +122,25 @@ func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vot
 	if checkers == 0 && len(m.checkers) > 0 && next.State == string(service.Unknown) {
 		next.Reason = noCheckers
 	}
+	next.Since = failingSince(current, next)
 	if !remove || m.isRetained(ref) || c.maintenance.ModRevision != 0 {
 		return c.putHealth(ref, next, c.check.ModRevision)
 	}
 	return []kv.Op{conditional(kv.Op{Kind: kv.OpDelete, Key: ref.InstanceKey()},
 		unchanged(ref.CheckKey(), c.check.ModRevision), unchanged(ref.MaintenanceKey(), 0),
 		kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)})}
+}
+
+// failingSince returns the start of a failure, which lasts until the instance is up again.
+func failingSince(current, next servicekey.HealthValue) int64 {
+	goesDown := next.State == string(service.Down) && current.State != string(service.Down)
+	switch {
+	case next.State == string(service.Up):
+		return 0
+	case goesDown && current.Since == 0:
+		return time.Now().UnixMilli()
+	}
+	return current.Since
 }
 
 // putHealth returns the operation that stores the result of a check, or nothing if the health key has had this value since

@@ -41,7 +41,7 @@ func EncodeServices(format string, services []service.Service, single bool) (out
 // true, the result contains only healthy instances.
 func SelectInstances(s service.Service, all bool, tags []string) service.Service {
 	if !all {
-		s.Instances, s.Stopped = s.Healthy(), nil
+		s.Instances, s.Stopped, s.Crashed = s.Healthy(), nil, nil
 	}
 	return s.WithTags(tags...)
 }
@@ -88,7 +88,7 @@ const labelPrefix = "__meta_concord_"
 func targetGroups(services []service.Service) Targets {
 	groups := Targets{} // Prometheus needs an empty list, not null
 	for _, s := range services {
-		for _, in := range s.Instances {
+		for _, in := range slices.Concat(s.Instances, s.Crashed) {
 			labels := map[string]string{
 				labelPrefix + "service": s.Name, labelPrefix + "id": in.ID, labelPrefix + "state": string(in.State),
 				labelPrefix + "mass_failure": strconv.FormatBool(s.MassFailure),

@@ -19,7 +19,7 @@ const (
 
 var serviceQuery = []Param{
 	{Name: "tag", Schema: Repeated, Description: "Only instances with this tag. The parameter can be repeated."},
-	{Name: "all", Schema: Flag, Description: "Also instances that are disabled or not healthy. This is the default for format=prometheus."},
+	{Name: "all", Schema: Flag, Description: "Also instances that are disabled, crashed or not healthy; the default for format=prometheus."},
 	{
 		Name: "format", Schema: "type: string, enum: [json, prometheus, hosts, text]",
 		Description: "hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight.",
@@ -136,6 +136,7 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Service.MassFailure": `doc:"The list contains the last healthy instances after a mass failure."`,
 	"service.Service.Invalid":     `doc:"Keys of the service that do not contain a valid instance."`,
 	"service.Service.Stopped":     `doc:"Disabled instances that are not registered at present; only with the parameter all."`,
+	"service.Service.Crashed":     `doc:"Instances that have ended within the last hour without a deregistration; only with the parameter all."`,
 
 	"service.Instance._":        `schema:"additionalProperties: false"`,
 	"service.Instance.Address":  `doc:"An IP address or a host name."`,
@@ -143,6 +144,8 @@ var serviceTags = map[string]reflect.StructTag{
 	"service.Instance.Weight":   `doc:"The default is 1." schema:"minimum: 1, maximum: 65535"`,
 	"service.Instance.State":    `doc:"Only in the response to a read." schema:"enum: [up, down, unknown]"`,
 	"service.Instance.Reason":   `doc:"The reason for a state other than up."`,
+	"service.Instance.Since":    `doc:"The time at which the instance crashed, or at which its check marked it as down."`,
+	"service.Instance.Output":   `doc:"The last output of a crashed program."`,
 	"service.Instance.Retained": `doc:"The instance has failed, but remains in the list because of a mass failure."`,
 	"service.Instance.Disabled": `doc:"The instance is disabled for maintenance. Its state is down. A registration cannot set this field."`,
 

@@ -2,27 +2,18 @@
 package workloads
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/coord"
-	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/service"
 )
 
-// Examination is not safe for concurrent use.
-type Examination struct {
-	// missed contains the services that had instances, with the time since which they have none.
-	missed map[string]time.Time
-}
-
-// Run reads all services, and the names of all keys.
-func (e *Examination) Run(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
+// Examine reads all services, and the names of all keys.
+func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	add := func(kind, name, key, next, format string, args ...any) {
 		f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)
 		f.Key = key
@@ -32,23 +23,9 @@ func (e *Examination) Run(ctx context.Context, s kv.KV) (found []kv.Finding, _ e
 	if err != nil {
 		return nil, err
 	}
-	before := e.missed
-	e.missed = map[string]time.Time{}
 	for _, one := range services {
-		down := slices.DeleteFunc(slices.Clone(one.Instances), func(in service.Instance) bool { return in.State != service.Down || in.Disabled })
-		if len(down) > 0 {
-			add("service", one.Name, service.Prefix+one.Name+"/", "'concord service ls "+one.Name+" --all' shows the reasons",
-				"the service %s has %d of %d instances down, such as %s", one.Name, len(down), len(one.Instances), down[0].ID)
-		}
-		if len(one.Instances) > 0 {
-			e.missed[one.Name] = time.Time{}
-			delete(before, one.Name)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(before)) {
-		if since := cmp.Or(before[name], time.Now()); time.Since(since) < wiring.Linger {
-			e.missed[name] = since
-			add("service_gone", name, service.Prefix+name+"/", "if it should run, start it again", "the service %s has lost its last instance", name)
+		if problem := serviceProblem(one); problem != "" {
+			add("service", one.Name, service.Prefix+one.Name+"/", serviceAdvice(one), "%s", problem)
 		}
 	}
 	queues, err := coord.ListQueues(ctx, s, "")
@@ -59,4 +36,26 @@ func (e *Examination) Run(ctx context.Context, s kv.KV) (found []kv.Finding, _ e
 		}
 	}
 	return found, err
+}
+
+// serviceProblem describes the failed instances of a service, or returns "". Disabled instances have not failed.
+func serviceProblem(s service.Service) string {
+	all := slices.Concat(s.Instances, s.Crashed)
+	down := slices.DeleteFunc(slices.Clone(all), func(in service.Instance) bool { return in.State != service.Down || in.Disabled })
+	if len(down) == 0 {
+		return ""
+	}
+	example := down[0].ID
+	if !down[0].Since.IsZero() {
+		example += " since " + down[0].Since.Format(time.RFC3339)
+	}
+	return fmt.Sprintf("the service %s has %d of %d instances down, such as %s", s.Name, len(down), len(all), example)
+}
+
+func serviceAdvice(s service.Service) string {
+	advice := "'concord service ls " + s.Name + " --all' shows the reasons"
+	if len(s.Crashed) > 0 || s.MassFailure {
+		advice += "; if the failed instances will not return, run 'concord service forget " + s.Name + "'"
+	}
+	return advice
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -43,7 +44,7 @@ func newServiceListCommand(std cmdutil.Streams) *cobra.Command {
 		Args: cobra.MaximumNArgs(1),
 	}
 	cmd.Flags().Var(tagList{&opts.tags, std.Err}, "tag", "list only the instances with this tag; can be repeated")
-	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are disabled or not healthy")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "also list the instances that are disabled, crashed or not healthy")
 	cmd.Flags().StringVar(&opts.consistency, "consistency", "strong", "strong, leader or eventual; eventual also works without a quorum")
 	formats := []string{"table", wire.FormatJSON, wire.FormatText, wire.FormatHosts, wire.FormatPrometheus}
 	return env.Command(cmd, formats, func(ctx context.Context, args []string) error {
@@ -72,7 +73,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 		services[i], selected[i] = s.WithTags(opts.tags...), wire.SelectInstances(s, opts.all, opts.tags)
 		reportInvalidKeys(printer.Streams, s.Invalid)
 		if s.MassFailure && printer.Format == "table" {
-			fmt.Fprintf(printer.Err, "Mass failure of %s: clients receive the last healthy instances for at most five minutes.\n", s.Name)
+			fmt.Fprintf(printer.Err, "Mass failure of %s: clients receive the last healthy instances for at most five minutes.\n"+
+				"If the failed instances will not return, run 'concord service forget %[1]s'.\n", s.Name)
 		}
 	}
 	switch {
@@ -88,9 +90,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 		return output.PrintTable(printer.Out, []string{"SERVICE", "UP", "UNKNOWN", "DOWN", "TAGS"}, serviceRows(services))
 	}
 	var rows [][]string
-	for _, in := range selected[0].Instances {
-		rows = append(rows,
-			[]string{in.ID, in.HostPort(), instanceState(&in), output.OrDash(joinTags(in.Tags)), output.OrDash(in.Reason)})
+	for _, in := range slices.Concat(selected[0].Instances, selected[0].Crashed) {
+		rows = append(rows, []string{in.ID, in.HostPort(), instanceState(&in), output.OrDash(joinTags(in.Tags)), output.OrDash(explain(&in))})
 	}
 	for _, in := range selected[0].Stopped {
 		rows = append(rows, []string{in.ID, "-", "disabled", "-", in.Reason + " (not registered)"})
@@ -100,13 +101,25 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 		return err
 	}
 	disabled := countDisabled(services[0])
-	if hidden := len(services[0].Instances) - len(rows) - disabled; hidden > 0 {
+	if hidden := len(services[0].Instances) + len(services[0].Crashed) - len(rows) - disabled; hidden > 0 {
 		fmt.Fprintf(printer.Err, "Instances that are not healthy: %d. The flag --all lists them.\n", hidden)
 	}
 	if disabled += len(services[0].Stopped); disabled > 0 {
 		fmt.Fprintf(printer.Err, "Disabled instances: %d. The flag --all lists them.\n", disabled)
 	}
 	return err
+}
+
+// explain returns the reason for the state of an instance, with the last line of its output and the start of its failure.
+func explain(in *service.Instance) string {
+	text, lines := in.Reason, strings.TrimSpace(in.Output)
+	if lines != "" {
+		text += ": " + lines[strings.LastIndexByte(lines, '\n')+1:]
+	}
+	if !in.Since.IsZero() {
+		text += " (since " + in.Since.Local().Format(time.DateTime) + ")"
+	}
+	return text
 }
 
 func countDisabled(s service.Service) (n int) {
@@ -127,13 +140,14 @@ func reportInvalidKeys(std cmdutil.Streams, keys []service.InvalidKey) {
 func serviceRows(services []service.Service) (rows [][]string) {
 	for _, s := range services {
 		counts, tags := map[service.State]int{}, map[string]bool{}
-		for _, in := range s.Instances {
+		all := slices.Concat(s.Instances, s.Crashed)
+		for _, in := range all {
 			counts[in.State]++
 			for _, tag := range in.Tags {
 				tags[tag] = true
 			}
 		}
-		if len(s.Instances) > 0 {
+		if len(all) > 0 {
 			rows = append(rows, []string{
 				s.Name, strconv.Itoa(counts[service.Up]), strconv.Itoa(counts[service.Unknown]), strconv.Itoa(counts[service.Down]),
 				output.OrDash(joinTags(slices.Sorted(maps.Keys(tags)))),
@@ -159,7 +173,8 @@ Each line contains an event, the ID and the address of the instance, and the rea
   retained           the instance has failed, but clients still receive it because of a mass failure
   disabled           'concord service disable' has taken the instance out of service
   changed            the address, the tags or the metadata have changed
-  removed            the instance was deregistered, or its TTL has passed`
+  removed            the instance was deregistered, or its TTL has passed
+  crashed            follows 'removed' if the TTL has passed, or if the program has failed`
 
 type serviceEvent struct {
 	Event string `json:"event"`
@@ -189,7 +204,7 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 				if next = next.WithTags(tags...); !slices.Equal(last.Invalid, next.Invalid) {
 					reportInvalidKeys(std, next.Invalid)
 				}
-				for _, e := range serviceEvents(last.Instances, next.Instances) {
+				for _, e := range append(serviceEvents(last.Instances, next.Instances), crashEvents(last.Crashed, next.Crashed)...) {
 					line := strings.TrimSpace(e.Event + " " + e.ID + " " + e.HostPort() + " " + output.ReplaceUnprintable(e.Reason))
 					if err := env.PrintValue(e, line); err != nil {
 						return err
@@ -219,7 +234,21 @@ func serviceEvents(before, after []service.Instance) (events []serviceEvent) {
 	for _, in := range before {
 		if _, removed := missing[in.ID]; removed {
 			in.State, in.Reason, in.Retained, in.Disabled = "", "", false, false
+			in.Since = time.Time{}
 			events = append(events, serviceEvent{"removed", in})
+		}
+	}
+	return events
+}
+
+func crashEvents(before, after []service.Instance) (events []serviceEvent) {
+	known := make(map[string]time.Time, len(before))
+	for _, in := range before {
+		known[in.ID] = in.Since
+	}
+	for _, in := range after {
+		if !in.Since.Equal(known[in.ID]) {
+			events = append(events, serviceEvent{"crashed", in})
 		}
 	}
 	return events

@@ -2,6 +2,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,7 @@ func NewServiceCommand(std cmdutil.Streams) *cobra.Command {
 	return cmdutil.NewGroup("service", "Register services and find their instances",
 		"Register the instances of services, and find them. Clients can also find the instances with DNS\n"+
 			"(NAME.service.concord) and with HTTP (GET /v1/services/NAME).",
-		newServiceRunCommand(std), newServiceRegisterCommand(std), newServiceDeregisterCommand(std),
+		newServiceRunCommand(std), newServiceRegisterCommand(std), newServiceDeregisterCommand(std), newServiceForgetCommand(std),
 		newServiceDisableCommand(std), newServiceEnableCommand(std), newServiceListCommand(std), newServiceWatchCommand(std))
 }
 
@@ -227,6 +228,28 @@ func newServiceDeregisterCommand(std cmdutil.Streams) *cobra.Command {
 				return withIDHint(err, args[0])
 			}
 			return env.PrintValue(map[string]any{"service": strings.ToLower(args[0]), "id": args[1], "deregistered": true}, "deregistered")
+		})
+	})
+}
+
+func newServiceForgetCommand(std cmdutil.Streams) *cobra.Command {
+	env := cmdutil.NewEnv(std)
+	cmd := &cobra.Command{
+		Use: "forget NAME", Short: "Forget the crashed instances of a service, and end its mass failure",
+		Long: "Remove the crashed instances of the service NAME from all lists, and print their IDs. After a mass\n" +
+			"failure, clients stop receiving the failed instances at once. Registered instances remain.",
+		Example:     "  concord service forget web",
+		Args:        cobra.ExactArgs(1),
+		Annotations: cmdutil.Properties(cmdutil.Writes),
+	}
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
+		return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error {
+			ids, err := service.Forget(ctx, s, args[0])
+			if err != nil {
+				return err
+			}
+			text := cmp.Or(strings.Join(ids, "\n"), "no crashed or retained instances")
+			return env.PrintValue(map[string]any{"service": strings.ToLower(args[0]), "forgotten": append([]string{}, ids...)}, text)
 		})
 	})
 }

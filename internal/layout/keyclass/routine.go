@@ -46,7 +46,7 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 // People disable instances, and register them without a lease.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
-	case kind == servicekey.Health || kind == servicekey.Retained:
+	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:
 		return Always
 	case before != nil && before.Lease == 0 || after != nil && after.Lease == 0:
 		return Never

@@ -15,6 +15,8 @@ import (
 type HealthValue struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
+	// Since is the time at which the check began to fail, in Unix milliseconds, or 0.
+	Since int64 `json:"since,omitempty"`
 
 	Disabled bool `json:"disabled,omitempty"`
 	// CheckState is empty if the disabled instance has no health check.
@@ -39,7 +41,7 @@ func (h HealthValue) Value() []byte {
 // Enabled returns the result of the health check, or the zero value for an instance without a check.
 func (h HealthValue) Enabled() HealthValue {
 	if h.Disabled {
-		return HealthValue{State: h.CheckState, Reason: h.CheckReason}
+		return HealthValue{State: h.CheckState, Reason: h.CheckReason, Since: h.Since}
 	}
 	return h
 }
@@ -47,7 +49,7 @@ func (h HealthValue) Enabled() HealthValue {
 // During returns the value that the health key has while the instance is disabled.
 func (h HealthValue) During(m MaintenanceValue) HealthValue {
 	h = h.Enabled()
-	return HealthValue{State: "down", Reason: m.Explanation(), Disabled: true, CheckState: h.State, CheckReason: h.Reason}
+	return HealthValue{State: "down", Reason: m.Explanation(), Since: h.Since, Disabled: true, CheckState: h.State, CheckReason: h.Reason}
 }
 
 // MaxReason is the maximum size in bytes of the reason for which an instance is disabled.

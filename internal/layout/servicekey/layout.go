@@ -30,13 +30,15 @@ const (
 	Vote             // the state that one member has observed
 	Checker          // a member that runs health checks
 	Maintenance      // exists while an instance is disabled
+	Crash            // the copy of an instance that has ended without a deregistration
 )
 
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// Clients of the first release take a key with this suffix for the health state of a missing instance, and ignore it.
+	// Clients of the first release take a key with one of these suffixes for the health state of a missing instance, and ignore it.
 	maintenanceSuffix = "/maintenance" + healthSuffix
+	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
 	escapedSlash = "%2F"
 )
@@ -64,6 +66,9 @@ func (r Ref) RetainedKey() []byte { return append(r.InstanceKey(), retainedSuffi
 // MaintenanceKey returns the key that exists while the instance is disabled.
 func (r Ref) MaintenanceKey() []byte { return append(r.InstanceKey(), maintenanceSuffix...) }
 
+// CrashKey returns the key that exists for some time after the instance has crashed.
+func (r Ref) CrashKey() []byte { return append(r.InstanceKey(), crashSuffix...) }
+
 // CheckKey returns the key of the health check of the instance.
 func (r Ref) CheckKey() []byte { return []byte(Checks + r.escaped()) }
 
@@ -90,6 +95,9 @@ func Parse(key string) (Kind, Ref) {
 	name, id, _ := strings.Cut(rest, "/")
 	if id, ok := strings.CutSuffix(id, maintenanceSuffix); ok {
 		return Maintenance, unescape(name, id)
+	}
+	if id, ok := strings.CutSuffix(id, crashSuffix); ok {
+		return Crash, unescape(name, id)
 	}
 	if id, ok := strings.CutSuffix(id, healthSuffix); ok {
 		return Health, unescape(name, id)

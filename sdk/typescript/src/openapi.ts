@@ -2779,6 +2779,8 @@ export interface components {
             invalid?: components["schemas"]["InvalidKey"][];
             /** @description Disabled instances that are not registered at present; only with the parameter all. */
             stopped?: components["schemas"]["StoppedInstance"][];
+            /** @description Instances that have ended within the last hour without a deregistration; only with the parameter all. */
+            crashed?: components["schemas"]["Instance"][];
         };
         Instance: {
             service?: string;
@@ -2800,6 +2802,13 @@ export interface components {
             state?: "up" | "down" | "unknown";
             /** @description The reason for a state other than up. */
             reason?: string;
+            /**
+             * Format: date-time
+             * @description The time at which the instance crashed, or at which its check marked it as down.
+             */
+            since?: string;
+            /** @description The last output of a crashed program. */
+            output?: string;
             /** @description The instance has failed, but remains in the list because of a mass failure. */
             retained?: boolean;
             /** @description The instance is disabled for maintenance. Its state is down. A registration cannot set this field. */
@@ -2859,6 +2868,13 @@ export interface components {
             state?: "up" | "down" | "unknown";
             /** @description The reason for a state other than up. */
             reason?: string;
+            /**
+             * Format: date-time
+             * @description The time at which the instance crashed, or at which its check marked it as down.
+             */
+            since?: string;
+            /** @description The last output of a crashed program. */
+            output?: string;
             /** @description The instance has failed, but remains in the list because of a mass failure. */
             retained?: boolean;
             /** @description The instance is disabled for maintenance. Its state is down. A registration cannot set this field. */
@@ -5587,7 +5603,7 @@ export interface operations {
             query?: {
                 /** @description Only instances with this tag. The parameter can be repeated. */
                 tag?: string[];
-                /** @description Also instances that are disabled or not healthy. This is the default for format=prometheus. */
+                /** @description Also instances that are disabled, crashed or not healthy; the default for format=prometheus. */
                 all?: "" | "true" | "false";
                 /** @description hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight. */
                 format?: "json" | "prometheus" | "hosts" | "text";
@@ -5627,7 +5643,7 @@ export interface operations {
             query?: {
                 /** @description Only instances with this tag. The parameter can be repeated. */
                 tag?: string[];
-                /** @description Also instances that are disabled or not healthy. This is the default for format=prometheus. */
+                /** @description Also instances that are disabled, crashed or not healthy; the default for format=prometheus. */
                 all?: "" | "true" | "false";
                 /** @description hosts has the format of /etc/hosts. text has one line per instance, with HOST:PORT and the weight. */
                 format?: "json" | "prometheus" | "hosts" | "text";

@@ -92,7 +92,9 @@ func parseQuery(p *httpapi.Params) (q query, err error) {
 func (q *query) selected(s service.Service) service.Service {
 	s = wire.SelectInstances(s, q.all, q.tags)
 	if q.id != "" {
-		s.Instances = slices.DeleteFunc(slices.Clone(s.Instances), func(in service.Instance) bool { return in.ID != q.id })
+		isOther := func(in service.Instance) bool { return in.ID != q.id }
+		s.Instances = slices.DeleteFunc(slices.Clone(s.Instances), isOther)
+		s.Crashed = slices.DeleteFunc(slices.Clone(s.Crashed), isOther)
 		s.Stopped = slices.DeleteFunc(slices.Clone(s.Stopped), func(in service.StoppedInstance) bool { return in.ID != q.id })
 	}
 	return s

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,8 +59,8 @@ const maxEncoded, maxEncodedBytes = 16, 1 << 20
 // eventBytes returns the approximate size of an event with all instances of a service.
 func eventBytes(s *service.Service) (n int64) {
 	const names = 200 // the names of the fields of an instance, its port and its weight
-	for _, in := range s.Instances {
-		n += int64(names + len(in.Service) + len(in.ID) + len(in.Address) + len(in.Reason))
+	for _, in := range slices.Concat(s.Instances, s.Crashed) {
+		n += int64(names + len(in.Service) + len(in.ID) + len(in.Address) + len(in.Reason) + len(in.Output))
 		for _, tag := range in.Tags {
 			n += int64(len(tag)) + 3
 		}

@@ -1,0 +1,53 @@
+package servicekey
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// CrashTTL is how long a crashed instance remains listed.
+const CrashTTL = time.Hour
+
+// LeaseExpired is the reason of an instance that nothing has renewed.
+const LeaseExpired = "the lease has expired"
+
+// The limits of the texts of a [CrashValue], in bytes.
+const maxCrashReason, maxCrashOutput = 200, 1000
+
+// CrashValue is stored as JSON in a [Crash] key.
+type CrashValue struct {
+	// Instance is the last value of the key of the instance.
+	Instance json.RawMessage `json:"instance"`
+	// Since is the start of the failure, in Unix milliseconds.
+	Since  int64  `json:"since"`
+	Reason string `json:"reason"`
+	Output string `json:"output,omitempty"`
+}
+
+// ParseCrash decodes the value of a [Crash] key. The result is the zero value if the JSON is invalid.
+func ParseCrash(value []byte) (c CrashValue) {
+	if json.Unmarshal(value, &c) != nil {
+		return CrashValue{}
+	}
+	return c.shortened()
+}
+
+// shortened keeps the start of the reason and the end of the output.
+func (c CrashValue) shortened() CrashValue {
+	c.Reason = strings.ToValidUTF8(c.Reason[:min(len(c.Reason), maxCrashReason)], "")
+	c.Output = strings.ToValidUTF8(c.Output[max(0, len(c.Output)-maxCrashOutput):], "")
+	return c
+}
+
+// Record returns the transaction that stores c. It has no effect if the instance runs again, or if it is disabled and
+// therefore expected to stop.
+func (c CrashValue) Record(r Ref) kv.Txn {
+	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
+	return kv.Txn{
+		Compare: []kv.Compare{{Key: r.InstanceKey(), Target: kv.CompareCreate}, {Key: r.MaintenanceKey(), Target: kv.CompareCreate}},
+		Success: []kv.Op{{Kind: kv.OpPut, Key: r.CrashKey(), Value: value, TTL: CrashTTL}},
+	}
+}

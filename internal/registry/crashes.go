@@ -1,0 +1,97 @@
+package registry
+
+import (
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/service"
+)
+
+// expiryWindow is how long each member remembers an expiry without a crash key, so that the next leader can write the key.
+const expiryWindow = time.Minute
+
+// crashes contains what the leader needs to write and delete the keys of the kind [servicekey.Crash].
+type crashes struct {
+	unrecorded map[servicekey.Ref]expiry
+	stored     map[servicekey.Ref]crashKey
+}
+
+// expiry is the end of the lease or the TTL of an instance.
+type expiry struct {
+	instance service.Instance
+	at       time.Time
+	revision kv.Revision
+}
+
+type crashKey struct {
+	revision kv.Revision
+	// obsolete is true if the instance has registered again, even if it has stopped since.
+	obsolete bool
+}
+
+// instanceWritten notes a change of the key of an instance. before is the zero value if the instance was missing or invalid.
+// The caller holds m.mu.
+func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, exists bool) {
+	delete(m.crashes.unrecorded, ref)
+	stored, isStored := m.crashes.stored[ref]
+	wasInService := before.ID != "" && !before.Disabled
+	switch {
+	case exists && isStored:
+		stored.obsolete = true
+		m.crashes.stored[ref] = stored
+		mark(m.forSupervisor, ref)
+	case !exists && wasInService && m.member.IsExpiry(m.revision):
+		m.crashes.unrecorded[ref] = expiry{instance: before, at: time.Now(), revision: m.revision}
+		mark(m.forSupervisor, ref)
+	}
+}
+
+// setCrashKey applies a change of a crash key. The caller holds m.mu.
+func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
+	if k.ModRevision == 0 {
+		delete(m.crashes.stored, ref)
+		return
+	}
+	delete(m.crashes.unrecorded, ref)
+	s := m.services[ref.Service]
+	m.crashes.stored[ref] = crashKey{revision: k.ModRevision, obsolete: s != nil && s.created[ref.ID] != 0}
+	mark(m.forSupervisor, ref)
+}
+
+// planCrash returns the operation that writes or deletes the crash key of an instance, if one is needed. The caller holds m.mu.
+func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
+	stored := m.crashes.stored[ref]
+	// The condition keeps the reason that the supervisor of the program has reported in the meantime.
+	notReplaced := unchanged(ref.CrashKey(), stored.revision)
+	e, expired := m.crashes.unrecorded[ref]
+	switch {
+	case expired && m.isRecent(e):
+		crash := servicekey.CrashValue{Instance: e.instance.Value(), Since: e.at.UnixMilli(), Reason: servicekey.LeaseExpired}
+		if !e.instance.Since.IsZero() { // its health check has failed earlier
+			crash.Since = e.instance.Since.UnixMilli()
+		}
+		t := crash.Record(ref)
+		t.Compare = append(t.Compare, notReplaced)
+		return []kv.Op{{Kind: kv.OpTxn, Txn: &t}}
+	case stored.obsolete:
+		return []kv.Op{conditional(kv.Op{Kind: kv.OpDelete, Key: ref.CrashKey()}, notReplaced)}
+	}
+	return nil
+}
+
+// isRecent also uses the cluster time, because a restarted member applies old expiries again.
+func (m *mirror) isRecent(e expiry) bool {
+	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
+	return time.Since(e.at) <= expiryWindow && e.revision > oldest
+}
+
+// markAllCrashes makes the supervisor examine all crashes. The caller holds m.mu.
+func (m *mirror) markAllCrashes() {
+	for ref := range m.crashes.unrecorded { // the order has no effect
+		mark(m.forSupervisor, ref)
+	}
+	for ref := range m.crashes.stored { // the order has no effect
+		mark(m.forSupervisor, ref)
+	}
+}

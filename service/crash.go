@@ -1,0 +1,81 @@
+package service
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/internal/layout/servicekey"
+	"github.com/concord-kv/concord/kv"
+)
+
+// ReportCrash lists an instance in [Service.Crashed]. It is for a supervisor whose program has ended without a request.
+// Deregister the instance first: ReportCrash does nothing while the ID is registered or disabled. An instance whose lease
+// expires needs no call.
+//
+// reason is one line such as "exit code 3", of which 200 bytes are stored. output is what the program has printed last, of
+// which the last 1,000 bytes are stored. Every reader of the service can read both.
+func ReportCrash(ctx context.Context, s kv.KV, in Instance, reason, output string) error {
+	in, err := in.Validate()
+	if err != nil {
+		return err
+	}
+	crash := servicekey.CrashValue{Instance: in.Value(), Since: time.Now().UnixMilli(), Reason: reason, Output: output}
+	_, err = s.Txn(ctx, crash.Record(in.ref()))
+	return err
+}
+
+// parseCrash returns the instance that a crash key describes, or nil if the key is invalid.
+func parseCrash(r servicekey.Ref, value []byte) *Instance {
+	crash := servicekey.ParseCrash(value)
+	in, err := parseInstance(r, crash.Instance)
+	if err != nil {
+		return nil
+	}
+	in.State, in.Reason, in.Since, in.Output = Down, crash.Reason, timeOf(crash.Since), crash.Output
+	return &in
+}
+
+// timeOf converts Unix milliseconds, of which 0 means unknown.
+func timeOf(millis int64) time.Time {
+	if millis == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(millis).UTC()
+}
+
+// Forget ends a mass failure of a service, and empties its list [Service.Crashed]. Registered instances remain. It returns
+// the sorted IDs of the instances that were retained or crashed.
+func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error) {
+	name, err = ParseName(name)
+	if err != nil {
+		return nil, err
+	}
+	var deletions []kv.Op
+	r := pager.Prefix(servicekey.ServicePrefix(name))
+	r.KeysOnly = true
+	for page, err := range pager.Pages(ctx, s, r) {
+		if err != nil {
+			return nil, err
+		}
+		for _, k := range page.KVs {
+			kind, ref := servicekey.Parse(string(k.Key))
+			if kind != servicekey.Retained && kind != servicekey.Crash {
+				continue
+			}
+			// The condition keeps a late copy of the request from hiding a later failure.
+			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
+			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
+			ids = append(ids, ref.ID)
+		}
+	}
+	for batch := range slices.Chunk(deletions, repairBatch) {
+		if _, err := s.Txn(keyclass.Intervention(ctx, "service forget"), kv.Txn{Success: batch}); err != nil {
+			return nil, err
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
