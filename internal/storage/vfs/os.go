@@ -33,11 +33,20 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 		return nil, err
 	}
 	if flag&os.O_CREATE != 0 {
-		if err := f.Chmod(fileMode); err != nil {
+		if err := restrict(f); err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
 	}
 	return osFile{f}, nil
+}
+
+// restrict sets the mode of a file that this process has opened for writing. Only the owner may do that, but write
+// permission suffices for a member, as after a change of its user ID.
+func restrict(f *os.File) error {
+	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return nil
 }
 
 // MkdirAll implements FS. It syncs the parent of dir and of each new directory.
@@ -151,7 +160,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	case err != nil:
 		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), f.Close())
 	}
-	err = f.Chmod(fileMode)
+	err = restrict(f)
 	if err == nil {
 		err = f.Truncate(0)
 	}
