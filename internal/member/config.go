@@ -68,6 +68,7 @@ type Config struct {
 	Hooks Hooks
 
 	newDiscovery func(discovery.Config) (*discovery.Discovery, error) // set by SetClusterName
+	release      release                                              // see WithRelease
 }
 
 // TLSConfig configures TLS between members. The zero value means that the cluster secret is used, or no

@@ -327,15 +327,11 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 	}
 }
 
-// loadConflicts restores a conflict or a quarantine from before the start, and refuses the copy of a running member.
-func (n *Node) loadConflicts(ctx context.Context, id memberfile.File) error {
+// loadConflicts restores a conflict or a quarantine from before the start.
+func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}
-	if n.originalRuns(ctx) {
-		return errCopy
-	}
-	return nil
 }

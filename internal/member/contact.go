@@ -52,10 +52,6 @@ func (n *Node) openContacts(id memberfile.File) error {
 		Save:    func(b memberfile.Branches) error { return memberfile.SaveBranches(n.cfg.Hooks.Files, n.cfg.Dir, b) },
 		Changed: func() { n.conflicts.change(func() {}) },
 	}, saved)
-	if n.transport != nil && !n.cfg.OperatorManaged {
-		n.addPeers(n.machine.Members())
-		n.contacts = contacts.New(n.contactHost(kv.ClusterID(id.ClusterID)))
-	}
 	return nil
 }
 
@@ -88,25 +84,6 @@ func (n *Node) serveContact(_ context.Context, r contactMessage) (contactMessage
 		return contactMessage{}, kv.ErrUnsupported
 	}
 	return contactMessage{Card: n.contacts.Serve(r.Card)}, nil
-}
-
-// originalRuns reports whether a process with the ID of this member responds at its previous address. A copy would take
-// over its connections and vote a second time. Two copies of a single member are a conflict of clusters instead.
-func (n *Node) originalRuns(ctx context.Context) bool {
-	members := n.machine.Members()
-	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == n.id })
-	if n.contacts == nil || i < 0 || len(members) < 2 {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	own, _ := n.addresses.Own()
-	return slices.ContainsFunc(members[i].PeerAddrs, func(addr string) bool {
-		var r contactMessage
-		return !slices.Contains(own, addr) && n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r) == nil && r.Card != nil &&
-			r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster() &&
-			lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
-	})
 }
 
 // contactLoop returns the loop that contacts other processes.

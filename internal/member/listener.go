@@ -90,7 +90,7 @@ func (n *Node) dialPeer(ctx context.Context, addr string) (net.Conn, error) {
 	if dial == nil {
 		dial = dialAddr
 	}
-	return n.peerTLS.Dial(ctx, addr, dial)
+	return n.peerTLS.Dial(ctx, n.cfg.release.ownAddr(addr), dial)
 }
 
 func dialAddr(ctx context.Context, addr string) (net.Conn, error) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/contacts"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
@@ -32,6 +33,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		if env.Files == nil {
 			cfg.Hooks.Files = files
 		}
+	}
+	if r, ok := ctx.Value(releaseKey{}).(release); ok {
+		cfg.release = r
 	}
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("open member: %w", err)
@@ -83,6 +87,9 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	peers := newPeerHandler(cfg.ElectionTimeout)
 	s, err := n.inspect(peers)
 	if err != nil {
+		return nil, err
+	}
+	if err := n.checkNoCopy(s.facts.File); err != nil {
 		return nil, err
 	}
 	if err := s.proceed(ctx); err != nil {
@@ -142,9 +149,14 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 
 // startServing starts the loops of a member whose state is open.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
-	if err := n.loadConflicts(ctx, id); err != nil {
-		return err
+	if n.originalRuns(ctx) { // before this member connects to its peers
+		return n.recordCopy(id)
 	}
+	if n.transport != nil && !n.cfg.OperatorManaged {
+		n.addPeers(n.machine.Members())
+		n.contacts = contacts.New(n.contactHost(kv.ClusterID(id.ClusterID)))
+	}
+	n.loadConflicts(id)
 	loops := n.commonLoops()
 	if n.transport != nil {
 		watchDuplicates, err := n.answerBootstraps(id, peers)
@@ -288,7 +300,7 @@ func (n *Node) runReplica(ctx context.Context) error {
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		if n.announceFailure(ctx, err) {
-			err = errCopy
+			err = n.recordCopy(n.savedMemberFile())
 		}
 		return errors.Join(err, saveErr)
 	}
@@ -303,7 +315,7 @@ func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) 
 	const overhead = 8 << 20
 	unit := peercall.Unit(n.cfg.ElectionTimeout)
 	return transport.New(transport.Config{
-		ID: id.ID, Cluster: id.ClusterID, Listener: l, Handler: h, Logger: n.log,
+		ID: id.ID, Cluster: id.ClusterID, Scope: string(n.cfg.release), Listener: l, Handler: h, Logger: n.log,
 		RoundTrip: func(peer uint64, took time.Duration) {
 			n.counters.RoundTrips.Add(peer, took)
 			n.events.Peer(observe.RoundTrip, peer, took)

@@ -110,7 +110,7 @@ func (s *startup) refusal(state start.State) error {
 	cause := s.cause(state)
 	switch s.facts.Answer {
 	case start.OriginalRuns:
-		return errCopy
+		return s.node.recordCopy(s.facts.File)
 	case start.Replaceable:
 		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
 	case start.MayBeNeeded:

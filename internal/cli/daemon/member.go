@@ -3,12 +3,14 @@ package daemon
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/telemetry/tracing"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/schema"
@@ -89,6 +91,9 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 	}, nil
 }
 
+// ReleaseVariable contains the domain for [member.WithRelease]. 'concord pod run' sets it.
+const ReleaseVariable = "POD_RELEASE_DOMAIN"
+
 // open opens the member and waits for it. Meanwhile, health checks and systemd receive the reason why it is not ready.
 func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	starting := server.NewStarting(m.Server)
@@ -98,7 +103,7 @@ func (m *Member) open(ctx context.Context, sd *Systemd) (*concord.Node, error) {
 	for _, l := range m.Server.Listeners {
 		opts = append(opts, concord.ExcludeFromHealthChecks(l.Addr().String()))
 	}
-	node, err := concord.Open(ctx, m.Dir, opts...)
+	node, err := concord.Open(member.WithRelease(ctx, os.Getenv(ReleaseVariable)), m.Dir, opts...)
 	if err != nil {
 		return nil, err
 	}

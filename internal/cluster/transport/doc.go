@@ -16,7 +16,7 @@
 // Integers are little-endian. Checksums are CRC-32C (Castagnoli).
 //
 //	hello    magic "cncd" | version u16 | purpose u8 | 0 | cluster u64 | from u64 |
-//	         to u64 | incarnation u64 | link u64 | crc u32 of all previous bytes
+//	         to u64 | incarnation u64 | link u32 | scope u32 | crc u32 of all previous bytes
 //	welcome  magic "cncd" | version u16 | reject reason u8 | 0 | cluster u64 | id u64 |
 //	         incarnation u64 | crc u32 of all previous bytes
 //	frame    length u32 | kind u8 | 0 0 0 | crc u32 of the previous 8 bytes and the payload | payload
@@ -24,9 +24,11 @@
 // The dialing side sends hello and waits for welcome before it sends anything else. The
 // first eight bytes of both have the same meaning in every version. The incarnation is a
 // random number per process start. The link number increases with each link that a
-// process opens.
+// process opens. The scope is a checksum of [Config].Scope, or 0. Releases up to 0.4.0 read it
+// as the upper half of the link number, where a constant has no effect.
 //
 // When a receiver accepts a newer link from the same peer, it closes the older one and
 // waits until all its messages are delivered. Therefore messages of one channel are never
-// reordered.
+// reordered. It rejects the link of another incarnation until the older link has ended, at
+// the latest PeerTimeout after its last message. A copy of a member therefore displaces no link.
 package transport

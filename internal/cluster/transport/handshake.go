@@ -34,6 +34,15 @@ type hello struct {
 	// link identifies the set of three connections (one per [Channel]) that this connection belongs
 	// to. It is 0 for streams and calls.
 	incarnation, link uint64
+	scope             uint32 // see scopeChecksum
+}
+
+// scopeChecksum returns the form of [Config].Scope in a hello. It is 0 only for the empty scope.
+func scopeChecksum(scope string) uint32 {
+	if scope == "" {
+		return 0
+	}
+	return max(1, crc32.Checksum([]byte(scope), castagnoli))
 }
 
 // welcome is the response to hello: it accepts or rejects the connection.
@@ -69,10 +78,15 @@ const (
 	// OtherHistory: the process at the address belongs to a recovered cluster, which does not include the member
 	// that opened the connection.
 	OtherHistory
+	// OtherScope: the two processes have different values of [Config].Scope.
+	OtherScope
+	// IDInUse: another process with the ID of the member that opened the connection is still connected.
+	IDInUse
 )
 
 var rejectReasons = [...]string{
 	"none", "wrong cluster", "unknown version", "wrong member", "self", "removed", "no cluster yet", "busy", "superseded", "other history",
+	"other scope", "ID in use",
 }
 
 // String returns the reason as text.
@@ -112,6 +126,11 @@ func (e *RejectedError) Error() string {
 		return fmt.Sprintf("%s rejected this member because it was removed from the cluster; it can join only as a new member", e.Addr)
 	case OtherHistory:
 		return fmt.Sprintf("%s belongs to a recovered cluster, and does not know this member", e.Addr)
+	case OtherScope:
+		return fmt.Sprintf("%s belongs to another namespace or release; this member will retry", e.Addr)
+	case IDInUse:
+		return fmt.Sprintf("%s is still connected to another process with the ID of this member; "+
+			"if this continues, one data directory is a copy of the other: stop the copy", e.Addr)
 	case NoCluster:
 		return fmt.Sprintf("%s has not joined a cluster yet; this member will retry", e.Addr)
 	case Busy:
@@ -133,9 +152,11 @@ func (h hello) encode() []byte {
 	b = append(b, magic...)
 	b = binary.LittleEndian.AppendUint16(b, version)
 	b = append(b, h.purpose, 0)
-	for _, v := range [...]uint64{h.cluster, h.from, h.to, h.incarnation, h.link} {
+	for _, v := range [...]uint64{h.cluster, h.from, h.to, h.incarnation} {
 		b = binary.LittleEndian.AppendUint64(b, v)
 	}
+	b = binary.LittleEndian.AppendUint32(b, uint32(h.link))
+	b = binary.LittleEndian.AppendUint32(b, h.scope)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
@@ -159,7 +180,9 @@ func readHello(r io.Reader) (h hello, known bool, err error) {
 		return h, false, errBadHandshake
 	}
 	u := func(i int) uint64 { return binary.LittleEndian.Uint64(b[preambleBytes+8*i:]) }
-	h = hello{purpose: b[6], cluster: u(0), from: u(1), to: u(2), incarnation: u(3), link: u(4)}
+	h = hello{purpose: b[6], cluster: u(0), from: u(1), to: u(2), incarnation: u(3)}
+	h.link = uint64(binary.LittleEndian.Uint32(b[helloBytes-12:]))
+	h.scope = binary.LittleEndian.Uint32(b[helloBytes-8:])
 	if h.from == 0 {
 		return h, false, errBadHandshake
 	}
@@ -203,10 +226,13 @@ func readWelcome(r io.Reader) (w welcome, err error) {
 }
 
 // checkHello returns the reason to reject the handshake message h, or 0. [Transport.admit] checks
-// the remaining reasons: OtherHistory, Removed, Busy and Superseded.
+// the remaining reasons: OtherHistory, Removed, Busy, Superseded and IDInUse.
 func (t *Transport) checkHello(h hello) RejectReason {
 	cluster := t.cluster.Load()
+	bothHaveScopes := h.scope != 0 && t.scope != 0
 	switch {
+	case bothHaveScopes && h.scope != t.scope:
+		return OtherScope
 	case h.purpose == purposeCall:
 		return 0
 	case cluster == 0:

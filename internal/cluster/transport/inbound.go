@@ -157,7 +157,7 @@ func (t *Transport) logLevel(problem string) slog.Level {
 // repetitions, and for reasons that are normal during a start or a reconnection.
 func (t *Transport) rejectionLogLevel(h hello, reason RejectReason) slog.Level {
 	switch reason {
-	case NoCluster, Self, Superseded, OtherHistory:
+	case NoCluster, Self, Superseded, OtherHistory, IDInUse:
 		return slog.LevelDebug
 	}
 	return t.logLevel(fmt.Sprint(h.from, reason))
@@ -208,6 +208,10 @@ func (t *Transport) admit(conn net.Conn, h hello) (*inboundLink, RejectReason) {
 	if t.removed[h.from] {
 		return nil, Removed
 	}
+	if l := t.inbound[h.from]; l != nil && l.excludes(h) {
+		l.recordRival(conn)
+		return nil, IDInUse
+	}
 	if h.purpose == purposeStream {
 		if !t.streams.tryAcquire() {
 			return nil, Busy
@@ -249,13 +253,9 @@ func (t *Transport) joinLink(conn net.Conn, h hello) (*inboundLink, RejectReason
 	}
 	next.conns[h.purpose] = conn
 	if l != nil {
-		if next.previous = l.incarnation; l.incarnation == h.incarnation {
-			next.previous = l.previous
-			if !l.closed {
-				next.lastUsed.Store(l.lastUsed.Load())
-			}
+		if l.incarnation == h.incarnation && !l.closed {
+			next.lastUsed.Store(l.lastUsed.Load())
 		}
-		next.copied = l.previous == h.incarnation && l.incarnation != h.incarnation
 		l.closeConns()
 		next.previousDone = l.done
 	}
@@ -270,8 +270,6 @@ type inboundLink struct {
 	from                uint64
 	incarnation, number uint64
 	opened              uint64          // sequence number from Transport.lastLink
-	previous            uint64          // incarnation of the last link from another process with this ID; 0 if there was none
-	copied              bool            // two running processes have this ID
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
@@ -284,6 +282,30 @@ type inboundLink struct {
 	conns  [channels]net.Conn
 	active int  // number of open connections
 	closed bool // after a failure, after RemovePeer, or replaced by a newer link
+	// contested is when the link first excluded another process, or the zero time.
+	contested time.Time
+}
+
+// excludes reports whether h comes from a second process with the ID of the peer. Two such processes would displace the
+// links of each other, and cause elections. Only a link with a Control connection ends by itself if its process has
+// died. t.mu must be held.
+func (l *inboundLink) excludes(h hello) bool {
+	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
+}
+
+// recordRival logs a copy of the peer. A restart is the other cause of a second process, but the link of the old process
+// would have ended after PeerTimeout. t.mu must be held.
+func (l *inboundLink) recordRival(conn net.Conn) {
+	if l.contested.IsZero() {
+		l.contested = time.Now()
+	}
+	if time.Since(l.contested) <= 2*l.t.cfg.PeerTimeout {
+		return
+	}
+	l.t.cfg.Logger.Log(context.Background(), l.t.logLevel(fmt.Sprint("copy", l.from)),
+		"two processes use the same member ID, because one data directory is a copy of the other; "+
+			"stop one of the processes, and start it with an empty data directory",
+		"peer", fmt.Sprintf("%x", l.from), "address", conn.RemoteAddr().String())
 }
 
 // closeConns closes all connections. t.mu must be held.
@@ -299,12 +321,6 @@ func (l *inboundLink) closeConns() {
 func (l *inboundLink) serve(conn net.Conn, ch Channel) error {
 	if l.previousDone != nil {
 		<-l.previousDone
-	}
-	if ch == Control && l.copied {
-		l.t.cfg.Logger.Log(context.Background(), l.t.logLevel(fmt.Sprint("copy", l.from)),
-			"two processes use the same member ID, because one data directory is a copy of the other; "+
-				"stop one of the processes, and start it with an empty data directory",
-			"peer", fmt.Sprintf("%x", l.from), "address", conn.RemoteAddr().String())
 	}
 	if ch == Control {
 		if p := (*l.t.peers.Load())[l.from]; p != nil {

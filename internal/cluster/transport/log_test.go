@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -48,16 +49,21 @@ func (w *signalWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Two processes that run on copies of one data directory replace the connections of each other.
+// The process that was connected first keeps its link, and a copy of it is reported.
 func TestCopiedMemberIsReported(t *testing.T) {
-	w := &signalWriter{"two processes use the same member ID", make(chan struct{}, 1)}
-	a := start(t, tcpNetwork{}, 1, func(c *Config, _ *testHandler) { c.Logger = slog.New(slog.NewTextHandler(w, nil)) })
-	for range 2 {
-		start(t, tcpNetwork{}, 2, nil).SetPeer(1, a.addr)
-	}
-	select {
-	case <-w.found:
-	case <-time.After(time.Minute):
-		t.Error("two processes with one member ID were not reported")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		mem := newMemory()
+		w := &signalWriter{"two processes use the same member ID", make(chan struct{}, 1)}
+		a, b := pair(t, mem, func(c *Config, _ *testHandler) { c.Logger = slog.New(slog.NewTextHandler(w, nil)) })
+		copied := start(t, mem, 2, nil)
+		copied.SetPeer(1, a.addr)
+		select {
+		case <-w.found:
+		case <-time.After(time.Minute):
+			t.Error("two processes with one member ID were not reported")
+		}
+		for _, n := range []*node{a, b, copied} {
+			n.noEvent(t)
+		}
+	})
 }

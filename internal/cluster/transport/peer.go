@@ -219,7 +219,7 @@ func firstCause(errs []error) (first error) {
 func (t *Transport) dialTimeout() time.Duration { return max(minDialTimeout, t.cfg.PeerTimeout/3) }
 
 func (t *Transport) hello(to uint64) hello {
-	return hello{cluster: t.cluster.Load(), from: t.cfg.ID, to: to, incarnation: t.incarnation}
+	return hello{cluster: t.cluster.Load(), from: t.cfg.ID, to: to, incarnation: t.incarnation, scope: t.scope}
 }
 
 // dial opens a connection and runs the handshake. ctx limits both steps. dialTimeout

@@ -78,6 +78,9 @@ type Config struct {
 	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the
 	// transport handles only calls until SetCluster is called.
 	ID, Cluster uint64
+	// Scope separates a cluster from its copy, which has the same IDs and keys. Two processes with
+	// different scopes reject all connections of each other. The empty scope matches every scope.
+	Scope string
 	// Listener accepts connections. Run closes it.
 	Listener net.Listener
 	// Dial connects to an address passed to SetPeer or Call. It must return when its context ends.
@@ -167,6 +170,7 @@ type Transport struct {
 	// Set by New, then read only.
 	cfg         Config
 	incarnation uint64
+	scope       uint32
 	start       time.Time
 
 	// Any goroutine may read these.
@@ -191,7 +195,7 @@ type Transport struct {
 // New returns a Transport. Before Run is called, only the method Call works.
 func New(cfg Config) *Transport {
 	t := &Transport{
-		cfg: cfg.withDefaults(), incarnation: rand.Uint64(), start: time.Now(),
+		cfg: cfg.withDefaults(), incarnation: rand.Uint64(), scope: scopeChecksum(cfg.Scope), start: time.Now(),
 		handshakes: make(semaphore, maxHandshakes), calls: make(semaphore, maxCalls), streams: make(semaphore, maxStreams),
 		removed: map[uint64]bool{}, inbound: map[uint64]*inboundLink{}, conns: map[net.Conn]uint64{},
 		logged: map[string]time.Duration{},

@@ -251,6 +251,32 @@ func TestDialerChecksWelcome(t *testing.T) {
 	}
 }
 
+// A pod of a copy can get the previous IP address of a pod of the original. Older programs have no scope.
+func TestScopes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			from, to string
+			want     RejectReason
+		}{{"prod", "prod", 0}, {"", "prod", 0}, {"prod", "", 0}, {"drill", "prod", OtherScope}} {
+			mem := newMemory()
+			a := start(t, mem, 1, func(cfg *Config, _ *testHandler) { cfg.Scope = c.from })
+			b := start(t, mem, 2, func(cfg *Config, h *testHandler) {
+				cfg.Scope = c.to
+				h.call = func(string, []byte) ([]byte, error) { return nil, nil }
+			})
+			a.SetPeer(2, b.addr)
+			_, callErr := a.Call(t.Context(), b.addr, nil)
+			synctest.Wait()
+			for _, err := range []error{callErr, a.Peers()[0].Err} {
+				rejected, _ := errors.AsType[*RejectedError](err)
+				if c.want == 0 && err != nil || c.want != 0 && (rejected == nil || rejected.Reason != c.want) {
+					t.Errorf("from %q to %q: got %v, want the reason %v", c.from, c.to, err, c.want)
+				}
+			}
+		}
+	})
+}
+
 func TestUnknownVersionIsRejected(t *testing.T) {
 	a := start(t, tcpNetwork{}, 1, nil)
 	conn, err := net.Dial("tcp", a.addr)
@@ -349,8 +375,8 @@ func TestLossInOneDirection(t *testing.T) {
 	b.waitEvent(t, true, 1)
 }
 
-// The peer restarts without closing its connections. The old link is closed as soon as
-// the new process connects.
+// The peer restarts without closing its connections. The new process could be a copy, so it
+// connects when the old link has timed out.
 func TestPeerRestartIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := newMemory()
@@ -363,11 +389,13 @@ func TestPeerRestartIsDetected(t *testing.T) {
 		a.SetPeer(2, c.addr)
 		began := time.Now()
 		c.SetPeer(1, a.addr)
-		if e := a.waitEvent(t, false, 2); e.at.Sub(began) > 100*time.Millisecond {
+		if e := a.waitEvent(t, false, 2); e.at.Sub(began) > a.cfg.PeerTimeout {
 			t.Errorf("loss reported after %v", e.at.Sub(began))
 		}
 		a.waitEvent(t, true, 2)
-		c.waitEvent(t, true, 1)
+		if e := c.waitEvent(t, true, 1); e.at.Sub(began) > a.cfg.PeerTimeout+2*lastRetry {
+			t.Errorf("the new process has connected after %v", e.at.Sub(began))
+		}
 		synctest.Wait()
 		a.noEvent(t)
 		c.noEvent(t)
