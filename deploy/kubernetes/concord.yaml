@@ -53,7 +53,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: concord-keys-bf523
+  name: concord-keys-ffed2
 spec:
   template:
     spec:
@@ -132,6 +132,10 @@ spec:
     - {name: client, port: 2379, targetPort: client}
     - {name: peer, port: 2380, targetPort: peer}
     - {name: metrics, port: 2381, targetPort: metrics}
+    # A service mesh with strict mTLS blocks the ports that are not listed.
+    - {name: generation, port: 2382, targetPort: generation}
+    - {name: gossip, port: 7946, targetPort: gossip}
+    - {name: gossip-udp, port: 7946, targetPort: gossip-udp, protocol: UDP}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -214,6 +218,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: POD_KEYS_VERSION, value: "1"}
+            - name: POD_NEWEST_KEYS_VERSION
+              valueFrom: {configMapKeyRef: {name: concord-ca, key: version, optional: true}}
             # Commands that you run with 'kubectl exec' use the following variables.
             - name: CONCORD_ENDPOINTS
               value: localhost:2379

@@ -123,6 +123,11 @@ func checkReferences(t *testing.T, o objects) {
 			t.Errorf("the container has no port %q", name)
 		}
 	}
+	for _, p := range container.Ports {
+		if !slices.ContainsFunc(o.headless.Spec.Ports, func(s corev1.ServicePort) bool { return s.TargetPort.StrVal == p.Name }) {
+			t.Errorf("the headless service lacks the port %q, so a service mesh would block it", p.Name)
+		}
+	}
 	if port := o.monitor.Spec.Endpoints[0].Port; !slices.ContainsFunc(o.headless.Spec.Ports, func(p corev1.ServicePort) bool { return p.Name == port }) {
 		t.Errorf("the headless service has no port %q for the ServiceMonitor", port)
 	}
@@ -146,6 +151,14 @@ func TestPodValues(t *testing.T) {
 	}
 	if want := []string{"concord:v1@" + digest, "false", "first", "c", "/v"}; !slices.Equal(got, want) {
 		t.Errorf("image, label, init container, volume and mount: got %q, want %q", got, want)
+	}
+}
+
+func TestJobMetadata(t *testing.T) {
+	plain := mustRender(t, "concord").job
+	job := mustRender(t, "concord", "--set", "keys.podLabels.a=b,keys.podAnnotations.c=d").job
+	if pod := job.Spec.Template; pod.Labels["a"] != "b" || pod.Annotations["c"] != "d" || job.Name == plain.Name {
+		t.Errorf("got the job %s with %v, want a label, an annotation and another name than %s", job.Name, pod.ObjectMeta, plain.Name)
 	}
 }
 

@@ -26,6 +26,7 @@ type objects struct {
 	clients, headless *corev1.Service
 	budget            *policyv1.PodDisruptionBudget
 	monitor           *monitoringv1.ServiceMonitor // can be nil
+	job               *batchv1.Job                 // can be nil
 }
 
 // decode returns an error for unknown kinds, unknown or repeated fields, and values of a wrong type.
@@ -62,7 +63,9 @@ func decode(manifests string) (o objects, err error) {
 			o.budget = object
 		case *monitoringv1.ServiceMonitor:
 			o.monitor = object
-		case *batchv1.Job, *rbacv1.Role, *rbacv1.RoleBinding, *corev1.ServiceAccount:
+		case *batchv1.Job:
+			o.job = object
+		case *rbacv1.Role, *rbacv1.RoleBinding, *corev1.ServiceAccount:
 		default:
 			return o, fmt.Errorf("unexpected object %T", object)
 		}

@@ -25,7 +25,7 @@ voters() { await prints "^$1 of $1 voters, survives $((($1 - 1) / 2))" c cluster
 rollout() { kubectl rollout status "statefulset/$set" --timeout=5m; }
 change() { helm upgrade --install "${set%-etcd}" deploy/helm/concord --reuse-values --set "$image" "$@" >notes; }
 lose() { kubectl delete pvc "${@/#/data-}" --wait=false && kubectl delete pod "$@"; }
-volume() { echo "/var/lib/volumes/$(kubectl get pvc "data-$1" -o 'jsonpath={.spec.volumeName}')"; }
+volume() { echo "/var/lib/volumes/$(kubectl get pvc "data-$1" "${@:2}" -o 'jsonpath={.spec.volumeName}')"; }
 
 # load writes through the service, with a new connection for each key and without retries. It logs the exit codes of curl.
 load() {
@@ -154,6 +154,7 @@ restores() {
 	prints good c get state
 	await prints 'invalid auth token' c get state --token "$old"
 	c pod prune --yes
+	kubectl delete configmap concord-ca # only the volumes know the version
 	change --set keys.version=1
 	await prints 'must not be used again' kubectl logs concord-2
 }
@@ -220,6 +221,75 @@ templates() {
 	await prints 'has lost its data' kubectl logs concord-0
 	render 3
 	await prints '^yes' c get kept
+}
+
+# Replaced keys do not return without the volumes, and the secret of a neighbour does not become the new keys.
+keys() {
+	change --set replicas=1 --wait --wait-for-jobs
+	change --set keys.version=2 --wait --wait-for-jobs
+	kubectl create secret generic concord-v3 --from-literal=secret=other --from-literal=root.token=other
+	kubectl create secret generic concord-tls-v3 --from-literal=ca.crt=other
+	change --set keys.version=3
+	await prints 'belongs to another release' kubectl logs concord-0
+	helm uninstall concord --wait
+	kubectl delete pvc/data-concord-0 configmap/concord-formed
+	prints 'keys.version=2' change --set replicas=1
+	helm template concord deploy/helm/concord --set "$image,replicas=1" | kubectl apply -f -
+	await prints 'must not be used again' kubectl logs concord-0
+}
+
+# copy_to NAMESPACE [SECRET]... copies the volumes of an idle cluster and the secrets, as a tool for backups does.
+copy_to() {
+	local name
+	voters 3
+	c put app/greeting hello
+	kubectl create namespace "$1"
+	for name in "${@:2}"; do
+		kubectl get secret "$name" -o yaml | sed '/^  \(namespace\|uid\|resourceVersion\):/d' | kubectl -n "$1" create -f -
+	done
+	for name in "$set"-{0,1,2}; do
+		kubectl -n "$1" create -f - <<<'{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-'$name'"},
+			"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Gi"}}}}'
+		kubectl -n "$1" wait --for='jsonpath={.status.phase}=Bound' "pvc/data-$name" --timeout=5m
+		await cp -a "$(volume "$name")/." "$(volume "$name" -n "$1")"
+	done
+}
+
+# stays_separate NAMESPACE checks the running copy in that namespace, also after a restart of the original.
+stays_separate() {
+	local pod drill=(kubectl -n "$1" exec "$set-0" -- concord)
+	await prints '^3 of 3 voters' "${drill[@]}" cluster status
+	for pod in "$set"-{0,1,2}; do kubectl logs "$pod"; done >original.log
+	! grep -E 'the peer has restarted|two processes|peer rejected' original.log || return 1
+	kubectl delete pod "$set"-{0,1,2}
+	await "${drill[@]}" put only/copy 1
+	voters 3
+	no_write_is_lost
+	prints '^hello' c get app/greeting
+	prints '^0$' c get --prefix only/ --count
+	prints '^0$' "${drill[@]}" get --prefix load/ --count
+	"${drill[@]}" cluster members >members
+	! grep -F ".$namespace.svc" members || return 1
+	kubectl delete namespace "$1" --wait=false
+	echo "result: the copy is a separate cluster"
+}
+
+copy() {
+	manual guides "Start a cluster"
+	copy_to drill concord concord-tls
+	load
+	manual guides "Run a drill with a copy"
+	stays_separate drill
+}
+
+copy_etcd() {
+	set=store-etcd
+	change -f deploy/helm/concord/values-etcd.yaml
+	copy_to drill-etcd
+	load http
+	change -f deploy/helm/concord/values-etcd.yaml --namespace drill-etcd --wait
+	await prints '^hello' kubectl -n drill-etcd exec store-etcd-0 -- concord get app/greeting
+	stays_separate drill-etcd
 }
 
 wrong_image() {
@@ -315,5 +385,5 @@ report() {
 if [ "${1:-}" = --one ]; then
 	run_one "$2"
 else
-	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick identity etcd_tls templates wrong_image}"
+	xargs -n 1 -P 4 bash "$0" --one <<<"${*:-failures operations restores etcd released single quick identity etcd_tls copy copy_etcd keys templates wrong_image}"
 fi

@@ -34,6 +34,9 @@ keys:
   secretName: ""
   # Raise this number by 1 to replace the cluster secret, the root token and the certificate authority.
   version: 1
+  # For the pod of the job, for example to switch off a sidecar that would never end.
+  podLabels: {}
+  podAnnotations: {}
 
 clusterDomain: cluster.local
 

@@ -3,14 +3,15 @@ package pod
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -49,7 +50,7 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 	flags.StringVar(&o.tls, "tls-name", "", "secret for the certificate authority")
 	flags.StringVar(&o.public, "ca-name", "", "config map that receives the certificate of the authority, for clients")
 	flags.StringVar(&o.previous, "previous-name", "", "secret whose root token the members revoke")
-	flags.StringVar(&o.service, "address", "", "wait until this service accepts connections, and then create the config map CLUSTER-formed")
+	flags.StringVar(&o.service, "address", "", "wait until a member responds at this address, and then create the config map CLUSTER-formed")
 	flags.BoolVar(&o.formed, "formed", false, "create the config map CLUSTER-formed at once")
 	flags.IntVar(&o.version, "keys-version", 1, "number of these keys; a pod never returns to a lower one")
 	flagvalue.OnZero(flags, flagvalue.Reject, "keys-version")
@@ -68,7 +69,7 @@ func newKeysCommand(std cmdutil.Streams) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		err = cmp.Or(o.createSecret(cmd.Context(), api, secret), o.createAuthority(cmd.Context(), api, tls))
+		err = o.createObjects(cmd.Context(), api, secret, tls)
 		if err != nil || o.service == "" && !o.formed {
 			return err
 		}
@@ -90,15 +91,52 @@ func createDirectory(dir string, files map[string][]byte) error {
 	return err
 }
 
+// createObjects publishes the version last, so that a refused or failed replacement does not retire the current keys.
+func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, tls map[string][]byte) error {
+	var public object[string]
+	if o.public != "" {
+		if err := api.call(ctx, http.MethodGet, "configmaps/"+o.public, nil, &public); err != nil && !errors.Is(err, errNotFound) {
+			return err
+		}
+	}
+	if err := checkKeys(int64(o.version), 0, versionIn(public)); err != nil {
+		return err
+	}
+	if err := o.createSecret(ctx, api, secret); err != nil {
+		return err
+	}
+	authority, err := o.createAuthority(ctx, api, tls)
+	if err != nil {
+		return err
+	}
+	return o.publish(ctx, api, public, authority)
+}
+
+// versionIn returns the version of the keys in a secret or config map, or 0.
+func versionIn[T string | []byte](o object[T]) int64 {
+	version, _ := strconv.ParseInt(strings.TrimSpace(string(o.Data[versionName])), 10, 64)
+	return version
+}
+
+// readSecret returns a secret that must contain a version of the keys. The name alone does not prove this: the secret
+// NAME-v2 can belong to the release NAME-v2.
+func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (secret object[[]byte], _ error) {
+	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
+		return secret, err
+	}
+	return secret, checkKeys(versionIn(secret), int64(version), 0)
+}
+
 func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[string][]byte) error {
 	if o.secret == "" {
 		return nil
 	}
+	if _, err := readSecret(ctx, api, o.secret, o.version); !errors.Is(err, errNotFound) {
+		return err
+	}
 	if o.previous != "" {
-		var old object[[]byte]
-		if api.call(ctx, http.MethodGet, "secrets/"+o.secret, nil, nil) == nil {
-			return nil
-		} else if err := api.call(ctx, http.MethodGet, "secrets/"+o.previous, nil, &old); err != nil {
+		old, err := readSecret(ctx, api, o.previous, o.version-1)
+		if err != nil {
 			return clierr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
 		}
 		id, _ := kv.ParseSecretToken(cmp.Or(textfile.Lines(old.Data["root.token"])...)) // no member has accepted an invalid token
@@ -107,23 +145,43 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 	return api.create(ctx, "secrets", o.secret, named(o.secret, files))
 }
 
-func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files map[string][]byte) error {
+// createAuthority returns the certificate of the stored authority, or "" if the chart manages none.
+func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files map[string][]byte) (string, error) {
 	if o.tls == "" {
-		return nil
+		return "", nil
+	}
+	if err := api.create(ctx, "secrets", o.tls, named(o.tls, files)); err != nil {
+		return "", err
 	}
 	var stored object[[]byte]
-	err := cmp.Or(api.create(ctx, "secrets", o.tls, named(o.tls, files)), api.call(ctx, http.MethodGet, "secrets/"+o.tls, nil, &stored))
-	if err != nil || o.public == "" {
+	err := api.call(ctx, http.MethodGet, "secrets/"+o.tls, nil, &stored)
+	return string(stored.Data["ca.crt"]), err
+}
+
+// publish stores the authority for clients, and the version of the keys for later pods and jobs. public is the config map,
+// or empty if there is none.
+func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[string], authority string) error {
+	if o.public == "" || authority == "" && o.version == 1 {
+		return nil
+	}
+	data := map[string]string{}
+	maps.Copy(data, public.Data)
+	data[versionName] = fmt.Sprint(o.version)
+	if authority != "" {
+		data["ca.crt"] = authority
+	}
+	if public.Metadata == nil {
+		return api.create(ctx, "configmaps", o.public, named(o.public, data))
+	}
+	if maps.Equal(data, public.Data) {
+		return nil
+	}
+	public.Data = data
+	if err := api.call(ctx, http.MethodPut, "configmaps/"+o.public, public, nil); err != nil {
 		return err
 	}
-	var old object[string]
-	public := named(o.public, map[string]string{"ca.crt": string(stored.Data["ca.crt"]), versionName: fmt.Sprint(o.version)})
-	err = cmp.Or(api.create(ctx, "configmaps", o.public, public), api.call(ctx, http.MethodGet, "configmaps/"+o.public, nil, &old))
-	if version, _ := strconv.Atoi(old.Data[versionName]); err != nil || version > o.version || maps.Equal(old.Data, public.Data) {
-		return err
-	}
-	old.Data = public.Data
-	return api.call(ctx, http.MethodPut, "configmaps/"+o.public, old, nil)
+	fmt.Fprintf(api.log, "configmaps/%s updated\n", o.public)
+	return nil
 }
 
 // formedVariable forbids a new cluster of one pod, which cannot see whether pods that were scaled away have the data.
@@ -131,13 +189,9 @@ const formedVariable = "POD_CLUSTER_FORMED"
 
 // recordFormation creates a config map that outlives the release, as the volumes and the secrets do.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
-	for end := time.Now().Add(time.Hour); !o.formed; {
-		conn, err := net.DialTimeout("tcp", o.service, 2*time.Second)
-		if err == nil {
-			_ = conn.Close() // nothing was sent
-			break
-		} else if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {
-			return err
+	for end := time.Now().Add(time.Hour); !o.formed && !memberResponds(o.service); {
+		if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {
+			return fmt.Errorf("no member responds at %s", o.service)
 		}
 	}
 	return api.create(ctx, "configmaps", name+"-formed", named(name+"-formed", map[string]string{formedVariable: "true"}))

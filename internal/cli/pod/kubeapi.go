@@ -34,7 +34,7 @@ func named[T any](name string, data map[string]T) object[T] {
 	return object[T]{map[string]any{"name": name}, data}
 }
 
-var errExists = errors.New("it exists")
+var errExists, errNotFound = errors.New("it exists"), errors.New("not found")
 
 func newAPI(log io.Writer) (*kubeAPI, error) {
 	const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
@@ -67,6 +67,8 @@ func (a *kubeAPI) call(ctx context.Context, method, path string, request, respon
 	switch {
 	case resp.StatusCode == http.StatusConflict && method == http.MethodPost:
 		return errExists
+	case resp.StatusCode == http.StatusNotFound && method == http.MethodGet:
+		return fmt.Errorf("%s: %w", path, errNotFound)
 	case resp.StatusCode >= http.StatusMultipleChoices:
 		var status struct{ Message string }
 		_ = json.NewDecoder(resp.Body).Decode(&status) // the status code remains

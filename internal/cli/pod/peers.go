@@ -6,8 +6,11 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -25,25 +28,64 @@ import (
 // direct uses no proxy, and keeps no connection to a pod that may be replaced.
 var direct = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// ask sends a request to all pods, and returns the successful responses.
-func (p pod) ask(ctx context.Context, port, path string) (bodies []string, _ error) {
+// get returns the body of a successful response, or "".
+func get(url string) string {
+	resp, err := direct.Get(url)
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part of the body is a response too
+	if resp.StatusCode != http.StatusOK {
+		return ""
+	}
+	return string(body)
+}
+
+// memberResponds reports whether a member serves a port for clients or probes. An open port proves nothing, because a
+// sidecar proxy accepts every connection. The supervisor responds to /livez without a body.
+func memberResponds(addr string) bool {
+	resp, err := direct.Get("https://" + addr + "/livez")
+	if err == nil {
+		_ = resp.Body.Close() // not needed
+	}
+	_, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err)
+	return err == nil || hasCertificate || get("http://"+addr+"/livez") != ""
+}
+
+// eachPod calls f for all IP addresses of the headless service at the same time, and returns the results by address.
+func eachPod[T any](ctx context.Context, p pod, f func(ip string) T) (map[string]T, error) {
 	ips, err := net.DefaultResolver.LookupHost(ctx, p.domain)
-	bodies = make([]string, len(ips))
-	var requests sync.WaitGroup
-	for i, ip := range ips {
-		requests.Go(func() {
-			resp, err := direct.Get("http://" + net.JoinHostPort(ip, port) + path)
-			if err != nil {
-				return
-			}
-			defer resp.Body.Close()
-			if body, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)); resp.StatusCode == http.StatusOK {
-				bodies[i] = string(body)
-			}
+	results := map[string]T{}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, ip := range ips {
+		calls.Go(func() {
+			result := f(ip)
+			mu.Lock()
+			defer mu.Unlock()
+			results[ip] = result
 		})
 	}
-	requests.Wait()
-	return slices.DeleteFunc(bodies, func(body string) bool { return body == "" }), err
+	calls.Wait()
+	return results, err
+}
+
+// ask sends a request to all pods, and returns the successful responses.
+func (p pod) ask(ctx context.Context, port, path string) ([]string, error) {
+	bodies, err := eachPod(ctx, p, func(ip string) string { return get("http://" + net.JoinHostPort(ip, port) + path) })
+	return slices.DeleteFunc(slices.Collect(maps.Values(bodies)), func(body string) bool { return body == "" }), err
+}
+
+// podsWhere returns the sorted IP addresses of the pods for which f is true, and the number of all pods.
+func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []string, all int, _ error) {
+	results, err := eachPod(ctx, p, f)
+	for _, ip := range slices.Sorted(maps.Keys(results)) {
+		if results[ip] {
+			ips = append(ips, ip)
+		}
+	}
+	return ips, len(results), err
 }
 
 // announce returns a generation with a signature for one request. The domain excludes a copy with the same secret.
@@ -68,16 +110,23 @@ func (p pod) serveGeneration(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, text)
 }
 
+// generationOf returns the generation of a pod, or -1 without a valid response.
+func (p pod) generationOf(ip string) int64 {
+	nonce := rand.Text()
+	body := get("http://" + net.JoinHostPort(ip, generationPort) + "/?" + nonce)
+	number, _, _ := strings.Cut(body, " ")
+	generation, _ := strconv.ParseInt(number, 10, 64) // the signature of another text is wrong
+	if want, err := p.announce(generation, nonce); err != nil || !hmac.Equal([]byte(body), []byte(want)) {
+		return -1
+	}
+	return generation
+}
+
 // newestGeneration returns the newest generation of the pods that respond, or 0.
 func (p pod) newestGeneration(ctx context.Context) (newest int64) {
-	nonce := rand.Text()
-	bodies, _ := p.ask(ctx, generationPort, "/?"+nonce) // the members cannot find each other either
-	for _, body := range bodies {
-		number, _, _ := strings.Cut(body, " ")
-		generation, _ := strconv.ParseInt(number, 10, 64)
-		if want, err := p.announce(generation, nonce); err == nil && hmac.Equal([]byte(body), []byte(want)) {
-			newest = max(newest, generation)
-		}
+	generations, _ := eachPod(ctx, p, p.generationOf) // without DNS, the members cannot find each other either
+	for _, generation := range generations {
+		newest = max(newest, generation)
 	}
 	return newest
 }

@@ -26,7 +26,7 @@ const (
 	volume         = "/var/lib/concord"
 	keysDir        = "/etc/concord/keys"
 	tlsDir         = "/etc/concord/tls"
-	peerPort       = "2380"
+	clientPort     = "2379"
 	probePort      = "2381"
 	generationPort = "2382"
 )

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -120,24 +121,62 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 		return clierr.Usage(errors.New("no member can start, because maintenance is true; nothing was changed"),
 			"Run 'helm upgrade' with --reuse-values --set maintenance=false, and repeat this command.")
 	}
+	if err := p.checkOthersCanFollow(ctx); err != nil {
+		return err
+	}
 	if err := whilePaused(ctx, func() error { return p.createGeneration(ctx, create) }); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
+	return p.awaitOthers(ctx, std)
+}
+
+const generationPortHint = "Network policies and a service mesh must permit the TCP port " + generationPort + " between the pods."
+
+// checkOthersCanFollow returns an error if a running pod would not learn of a new generation, and so continue the old cluster.
+func (p pod) checkOthersCanFollow(ctx context.Context) error {
+	cutOff, _, err := p.podsWhere(ctx, func(ip string) bool {
+		runs := func() bool {
+			return memberResponds(net.JoinHostPort(ip, clientPort)) || memberResponds(net.JoinHostPort(ip, probePort))
+		}
+		return p.generationOf(ip) < 0 && runs() && p.generationOf(ip) < 0 // the pod may have started after the first request
+	})
+	if err != nil {
+		return fmt.Errorf("find the other pods: %w; nothing was changed", err)
+	}
+	if len(cutOff) == 0 {
+		return nil
+	}
+	return clierr.WithHint(kv.Errorf(kv.FailedPrecondition,
+		"the pods at %s would continue the old cluster, because they send no valid response on port %s; nothing was changed",
+		strings.Join(cutOff, ", "), generationPort), generationPortHint+" All pods must have the same keys.")
+}
+
+// awaitOthers succeeds when every pod of the headless service is a ready member of the generation of this pod.
+func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
+	generation, err := readNumber(generationFile)
+	if err != nil {
+		return err
+	}
 	env := cmdutil.NewEnv(std)
 	env.AddConnectionFlags(new(cobra.Command))
-	for ; limited.Err() == nil; retry.Sleep(limited, time.Second) {
-		status, _ := cmdutil.Call(limited, env, (*client.Client).ClusterStatus) // the member is starting
-		pods, err := p.ask(limited, generationPort, "/")
-		ready, _ := p.ask(limited, probePort, "/readyz?exclude=non_learner")
-		if err == nil && status.Health.Serving && min(len(status.Members), len(ready)) >= len(pods) {
-			fmt.Fprintln(std.Out, "OK, the pods have joined. 'concord backup schedule' shows whether scheduled backups need a confirmation.")
+	missing := "not all pods have"
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end) && retry.Sleep(ctx, time.Second); {
+		behind, pods, err := p.podsWhere(ctx, func(ip string) bool {
+			return p.generationOf(ip) != generation || get("http://"+net.JoinHostPort(ip, probePort)+"/readyz?exclude=non_learner") == ""
+		})
+		if len(behind) > 0 {
+			missing = "the pods at " + strings.Join(behind, ", ") + " have not"
+			continue
+		}
+		status, _ := cmdutil.Call(ctx, env, (*client.Client).ClusterStatus) // after an error, the cluster does not count as serving
+		if err == nil && status.Health.Serving && len(status.Members) >= pods {
+			fmt.Fprintf(std.Out, "OK, the pods have joined: %d members. "+
+				"'concord backup schedule' shows whether scheduled backups need a confirmation.\n", len(status.Members))
 			return nil
 		}
 	}
-	fmt.Fprintln(std.Out, "The data is in place, but not all pods have joined yet. See 'concord cluster status'.")
-	return nil
+	return clierr.WithHint(fmt.Errorf("the data is in place, but %s joined; they may still serve the old data", missing),
+		"Do not repeat the command: a pod joins as soon as it reaches this one. See 'kubectl get pods -o wide'. "+generationPortHint)
 }
 
 // whilePaused stops the member until do has returned.

@@ -23,6 +23,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup"
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
+	"github.com/concord-kv/concord/internal/cli/daemon"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/internal/sys/envvar"
@@ -112,11 +113,9 @@ func (s *supervisor) obstacle(ctx context.Context) string {
 		return "the member is stopped for a restore or recovery"
 	case backup.ClusterOf(dataDir(generation)) != 0:
 	case s.args[0] == "etcd" && s.number > 0:
-		conn, err := net.DialTimeout("tcp", s.set+"-0."+s.domain+":"+peerPort, time.Second)
-		if err != nil {
+		if !memberResponds(s.set + "-0." + s.domain + ":" + probePort) {
 			return "this pod has no data, and waits for the pod " + s.set + "-0"
 		}
-		_ = conn.Close() // nothing was sent
 	default:
 		if _, err := net.DefaultResolver.LookupHost(ctx, s.domain); err != nil {
 			return "this pod has no data, and waits until DNS resolves " + s.domain
@@ -168,7 +167,7 @@ func (s *supervisor) runMember(ctx context.Context) error {
 		}()
 	}
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = os.Stdout, os.Stderr, 25*time.Second
-	cmd.Env = os.Environ()
+	cmd.Env = append(os.Environ(), daemon.ReleaseVariable+"="+s.domain)
 	if slices.Contains(cmd.Args, "--join-only") {
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, expectVariable+"=") })
 	}
@@ -212,18 +211,39 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// checkKeysVersion refuses keys that were replaced, as after a rollback of the release.
+// The chart sets these variables unless the user provides the secret. The first contains keys.version. The second contains
+// the newest version that the job has published, and outlives the volumes.
+const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
+
+// checkKeysVersion refuses keys that were replaced, as after a rollback of the release. A failure of the job does not
+// prevent that a pod mounts an existing secret.
 func checkKeysVersion() error {
 	used, err := readNumber(keysFile)
 	given, unreadable := readNumber(keysDir + "/" + versionName)
-	switch err = cmp.Or(err, unreadable); {
-	case err != nil || given == used:
+	if err := cmp.Or(err, unreadable); err != nil {
 		return err
-	case given < used:
-		return clierr.WithHint(errors.New("the keys of this pod were replaced, and must not be used again"),
-			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d, and then delete the pods that still fail.", used))
+	}
+	wanted, _ := strconv.ParseInt(os.Getenv(wantedKeysVariable), 10, 64) // 0 without the variable
+	newest, _ := strconv.ParseInt(os.Getenv(newestKeysVariable), 10, 64)
+	if err := checkKeys(given, wanted, max(used, newest)); err != nil || given == used {
+		return err
 	}
 	return writeNumber(keysFile, given)
+}
+
+// checkKeys compares the version in a secret with the wanted one, unless that is 0, and with the newest known one. The
+// secret of the first keys contains no version.
+func checkKeys(given, wanted, newest int64) error {
+	given = max(given, 1)
+	if wanted != 0 && given != wanted {
+		return clierr.WithHint(fmt.Errorf("the secret for version %d of the keys belongs to another release", wanted),
+			"The names of the releases differ only by -vN. Undo the change of keys.version, or use keys.secretName.")
+	}
+	if given < newest {
+		return clierr.WithHint(errors.New("these keys were replaced, and must not be used again"),
+			fmt.Sprintf("Run 'helm upgrade' with --set keys.version=%d, and then delete the pods that still fail.", newest))
+	}
+	return nil
 }
 
 // revokeFormerTokens ends the root tokens of replaced keys. It runs after each start, because a restore can bring them back.

@@ -1,6 +1,10 @@
 {{- $name := include "concord.name" . }}
 {{- $secrets := include "concord.secrets" . | fromYaml }}
 {{- $version := get .Values.keys "version" | default 1 | int }}
+{{- $newest := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-ca") | dig "data" "version" "1" | atoi }}
+{{- if and (eq .Values.mode "serve") (not .Values.keys.secretName) (lt $version $newest) }}
+{{- fail (printf "version %d of the keys was replaced, and must not be used again: add --set keys.version=%d" $version $newest) }}
+{{- end }}
 {{- $own := dict }}
 {{- if not .Values.keys.secretName }}{{ $_ := set $own "secret-name" (get $secrets "keys") }}{{ end }}
 {{- if and .Values.tls.enabled (not .Values.tls.secretName) }}{{ $_ := set $own "tls-name" (get $secrets "tls") }}{{ end }}
@@ -14,7 +18,10 @@
 {{- $args = append $args "--formed" }}
 {{- end }}
 {{- $pod := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-{{- $hash := list $args $pod .Values.podSecurityContext (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
+{{- $metadata := dict }}
+{{- with get .Values.keys "podLabels" }}{{ $_ := set $metadata "labels" . }}{{ end }}
+{{- with get .Values.keys "podAnnotations" }}{{ $_ := set $metadata "annotations" . }}{{ end }}
+{{- $hash := list $args $pod $metadata .Values.podSecurityContext (include "concord.image" .) .Values.image.pullPolicy .Chart.Version | toJson | sha256sum | trunc 5 -}}
 # A job creates the missing secrets. It cannot change or delete a secret, and they outlive the release.
 apiVersion: v1
 kind: ServiceAccount
@@ -50,6 +57,10 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
 spec:
   template:
+    {{- with $metadata }}
+    metadata:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
     spec:
       serviceAccountName: {{ $name }}-keys
       restartPolicy: Never

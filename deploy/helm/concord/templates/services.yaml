@@ -41,3 +41,9 @@ spec:
     - {name: client, port: 2379, targetPort: client}
     - {name: peer, port: 2380, targetPort: peer}
     - {name: metrics, port: 2381, targetPort: metrics}
+    # A service mesh with strict mTLS blocks the ports that are not listed.
+    - {name: generation, port: 2382, targetPort: generation}
+    {{- if eq .Values.mode "serve" }}
+    - {name: gossip, port: 7946, targetPort: gossip}
+    - {name: gossip-udp, port: 7946, targetPort: gossip-udp, protocol: UDP}
+    {{- end }}

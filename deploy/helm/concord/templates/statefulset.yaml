@@ -74,6 +74,11 @@ spec:
             {{- if $maintenance }}
             - {name: POD_MAINTENANCE, value: "true"}
             {{- end }}
+            {{- if and $serve (not .Values.keys.secretName) }}
+            - {name: POD_KEYS_VERSION, value: {{ get .Values.keys "version" | default 1 | int | quote }}}
+            - name: POD_NEWEST_KEYS_VERSION
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-ca, key: version, optional: true}}
+            {{- end }}
             # Commands that you run with 'kubectl exec' use the following variables.
             - name: CONCORD_ENDPOINTS
               value: localhost:2379
@@ -108,8 +113,8 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-            {{- if $serve }}
             - {name: generation, containerPort: 2382}
+            {{- if $serve }}
             - {name: gossip, containerPort: 7946}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             {{- end }}
