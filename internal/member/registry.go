@@ -22,6 +22,11 @@ func (h RegistryHost) Attempts() *attempts.Tracker { return h.attempts }
 // Serves reports whether the member accepts requests.
 func (h RegistryHost) Serves() bool { return h.checkServing() == nil }
 
+// HasLeader reports whether the member knows a leader, and can store its entries.
+func (h RegistryHost) HasLeader() bool {
+	return h.replica.Status().Leader != 0 && h.checkBlocked() == nil
+}
+
 // Limits returns the limits for requests.
 func (h RegistryHost) Limits() kv.Limits { return h.cfg.Limits }
 

@@ -59,6 +59,8 @@ func (d dnsSource) Initialized() bool {
 
 func (d dnsSource) Loaded() bool { return d.loaded.Load() && d.member.Serves() }
 
+func (d dnsSource) Current() bool { return d.member.HasLeader() }
+
 func (d dnsSource) Service(name string) *dnsapi.Service {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

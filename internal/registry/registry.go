@@ -35,6 +35,8 @@ type Member interface {
 	Done() <-chan struct{}
 	// Serves is false while the member is quarantined, and after its end.
 	Serves() bool
+	// HasLeader reports whether the member knows a leader, and can store its entries.
+	HasLeader() bool
 	Name() string
 	Logger() *slog.Logger
 	Attempts() *attempts.Tracker

@@ -20,16 +20,25 @@ func (s *Server) answer(r *response) {
 	labels := splitName(r.name)
 	rest, domain := s.findDomain(labels)
 	addr, reverse := parseReverse(labels)
+	stale := !s.src.Current()
+	if stale {
+		r.ttl = 0 // the next query can reach a member with current data
+	}
 	switch {
 	case domain == "" && !reverse:
 		r.refuse()
 	case !s.hasData():
 		r.Rcode = dns.RcodeServerFailure
 		r.explain(dns.ExtendedErrorCodeNotReady, "the member has not loaded the services")
+	case stale && r.currentOnly:
+		r.failStale()
 	case domain == "":
 		s.answerReverse(r, addr)
 	default:
 		s.answerWithAliases(r, rest, domain)
+	}
+	if stale && r.Authoritative {
+		r.markStale()
 	}
 }
 
@@ -145,7 +154,9 @@ func (s *Server) addService(r *response, name, tag, domain string) (exists bool)
 	if service.MassFailure {
 		r.markMassFailure()
 	}
-	r.addRecords(s.indexes.records(service, tag), domain)
+	set := s.indexes.records(service, tag)
+	r.noEndpoints = len(set.targets) == 0
+	r.addRecords(set, domain)
 	return true
 }
 

@@ -16,12 +16,14 @@ import (
 type testSource struct {
 	empty    bool
 	loading  bool
+	stale    bool
 	services map[string]*Service
 	members  []Member
 }
 
 func (s *testSource) Initialized() bool            { return !s.empty }
 func (s *testSource) Loaded() bool                 { return !s.loading }
+func (s *testSource) Current() bool                { return !s.stale }
 func (s *testSource) Service(name string) *Service { return s.services[name] }
 func (s *testSource) Members() []Member            { return s.members }
 

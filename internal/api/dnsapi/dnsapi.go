@@ -52,6 +52,8 @@ type Source interface {
 	Initialized() bool
 	// Loaded reports whether the data is available now. If not, the server responds with SERVFAIL.
 	Loaded() bool
+	// Current reports whether the member receives the changes of its cluster. If not, the server delays its responses.
+	Current() bool
 	// Service returns the service with a name in lower case, or nil if the service does not exist.
 	Service(name string) *Service
 	// ServicesAt returns the names of the services that have an instance at addr.

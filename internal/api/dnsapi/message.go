@@ -95,12 +95,16 @@ type response struct {
 	// rfc2782 means that name has the form _NAME._TAG. Such a name is never an alias, because
 	// resolvers would then return the SRV records of the target.
 	rfc2782 bool
+	// currentOnly means that the client prefers an error to records that can be outdated.
+	currentOnly bool
+	// noEndpoints means that name belongs to a service without a matching healthy instance.
+	noEndpoints bool
 	// limit is the maximum size of the response in bytes. size is an upper bound for the current size.
 	limit, size int
 }
 
 func newResponse(query *dns.Msg, opt *dns.OPT, via delivery) *response {
-	r := &response{limit: dns.MinMsgSize}
+	r := &response{limit: dns.MinMsgSize, currentOnly: wantsCurrentOnly(opt, via)}
 	r.SetReply(query)
 	if opt != nil {
 		r.opt = &dns.OPT{Hdr: dns.RR_Header{Name: ".", Rrtype: dns.TypeOPT}}

@@ -41,7 +41,8 @@ type Server struct {
 	limiter     *limiter
 	indexes     indexCache
 	conns       connections
-	initialized atomic.Bool // Source.Initialized has returned true
+	delayed     chan struct{} // a semaphore, see maxDelayed
+	initialized atomic.Bool   // Source.Initialized has returned true
 
 	logMu   sync.Mutex
 	nextLog map[string]time.Duration // by message, as time since started
@@ -73,7 +74,10 @@ func Listen(cfg Config, src Source) (*Server, error) {
 
 func newServer(cfg Config, src Source) *Server {
 	cfg = cfg.withDefaults()
-	return &Server{cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate), nextLog: make(map[string]time.Duration)}
+	return &Server{
+		cfg: cfg, src: src, started: time.Now(), limiter: newLimiter(cfg.Rate),
+		delayed: make(chan struct{}, maxDelayed), nextLog: make(map[string]time.Duration),
+	}
 }
 
 func (s *Server) open(addr *net.TCPAddr) (err error) {

@@ -48,6 +48,15 @@ func dial(t *testing.T, network string, addr netip.AddrPort) *dns.Conn {
 	return conn
 }
 
+// respondUDP returns the response to a packet of a client, or nil.
+func (s *Server) respondUDP(packet, buf []byte, client netip.Addr) []byte {
+	via, admitted := s.admitUDP(client)
+	if !admitted {
+		return nil
+	}
+	return s.respond(packet, buf, via)
+}
+
 func exchange(conn *dns.Conn) (*dns.Msg, error) {
 	if err := conn.WriteMsg(parseQuestion("A web.service.concord")); err != nil {
 		return nil, err
@@ -220,7 +229,7 @@ func TestNewConnectionReplacesTheLongestIdleConnection(t *testing.T) {
 func TestIncompleteQueryTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
-		go newTestServer(newTestSource()).serveConnection(server)
+		go newTestServer(newTestSource()).serveConnection(t.Context(), server)
 		began := time.Now()
 		if _, err := client.Write([]byte{0, 30, 1}); err != nil {
 			t.Fatal(err)

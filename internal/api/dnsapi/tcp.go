@@ -75,14 +75,31 @@ func (s *Server) serveTCP(ctx context.Context) {
 			continue
 		}
 		s.conns.add(conn)
-		wg.Go(func() { s.serveConnection(conn) })
+		wg.Go(func() { s.serveConnection(ctx, conn) })
 	}
 }
 
-// serveConnection responds to the queries of one connection in order, and closes the connection.
+// serveConnection responds to the queries of one connection, and closes the connection. A delayed response does not hold up
+// the next query, because HAProxy sends the queries for all its services over one connection.
 // Each message follows its length in two bytes.
-func (s *Server) serveConnection(conn net.Conn) {
+func (s *Server) serveConnection(ctx context.Context, conn net.Conn) {
 	defer s.conns.close(conn)
+	var delayed sync.WaitGroup
+	defer delayed.Wait()
+	var responding sync.Mutex // a client that does not read occupies the memory of only one response
+	respond := func(packet []byte) {
+		responding.Lock()
+		defer responding.Unlock()
+		response := s.respond(packet, nil, overTCP)
+		if response == nil {
+			_ = conn.Close() // ends the next read
+			return
+		}
+		length := binary.BigEndian.AppendUint16(nil, uint16(len(response)))
+		if _, err := (&net.Buffers{length, response}).WriteTo(conn); err != nil {
+			_ = conn.Close()
+		}
+	}
 	length := make([]byte, 2)
 	for conn.SetDeadline(time.Now().Add(idleTimeout)) == nil {
 		if _, err := io.ReadFull(conn, length); err != nil {
@@ -93,13 +110,10 @@ func (s *Server) serveConnection(conn net.Conn) {
 			return
 		}
 		s.conns.markUsed(conn)
-		response := s.respond(packet, nil, overTCP)
-		if response == nil {
-			return
-		}
-		binary.BigEndian.PutUint16(length, uint16(len(response)))
-		if _, err := (&net.Buffers{length, response}).WriteTo(conn); err != nil {
-			return
+		if s.mustDelay(packet, overTCP) {
+			s.delay(ctx, &delayed, packet, respond)
+		} else {
+			respond(packet)
 		}
 	}
 }

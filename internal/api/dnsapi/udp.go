@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/net/ipv4"
@@ -45,7 +47,11 @@ func (u *udpSocket) read(buf, control []byte) (n, controlLen int, client netip.A
 	return n, controlLen, client, err
 }
 
+// write sends a response, unless it is nil.
 func (u *udpSocket) write(response, control []byte, client netip.AddrPort) {
+	if response == nil {
+		return
+	}
 	if len(control) > 0 {
 		if _, _, err := u.conn.WriteMsgUDPAddrPort(response, sourceMessage(control), client); err == nil {
 			return
@@ -73,30 +79,37 @@ func sourceMessage(control []byte) []byte {
 }
 
 func (s *Server) serveUDP(ctx context.Context) {
+	var delayed sync.WaitGroup
+	defer delayed.Wait()
 	// The input buffer fits any UDP packet, because Windows reports an error for a truncated packet.
 	in, out, control := make([]byte, 1<<16), make([]byte, 1<<14), make([]byte, 128)
 	for ctx.Err() == nil {
 		n, controlLen, client, err := s.udp.read(in, control)
 		if err != nil {
 			s.pauseAfter(ctx, err)
-		} else if response := s.respondUDP(in[:n], out, client.Addr()); response != nil {
-			s.udp.write(response, control[:controlLen], client)
+			continue
+		}
+		via, admitted := s.admitUDP(client.Addr())
+		switch {
+		case !admitted:
+		case s.mustDelay(in[:n], via):
+			destination := slices.Clone(control[:controlLen])
+			s.delay(ctx, &delayed, in[:n], func(packet []byte) { s.udp.write(s.respond(packet, nil, via), destination, client) })
+		default:
+			s.udp.write(s.respond(in[:n], out, via), control[:controlLen], client)
 		}
 	}
 }
 
-// respondUDP applies the allowed networks and the rate limit. A nil result means no response.
-func (s *Server) respondUDP(packet, buf []byte, client netip.Addr) []byte {
+// admitUDP applies the allowed networks and the rate limit. A query that is not admitted has no response.
+func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if !s.allows(client) {
-		return nil
+		return overUDP, false
 	}
 	verdict := s.limiter.admit(client, time.Since(s.started))
 	if verdict == send {
-		return s.respond(packet, buf, overUDP)
+		return overUDP, true
 	}
 	s.warn("DNS client network exceeds the response rate limit", "client", client.Unmap(), "rate", s.cfg.Rate)
-	if verdict == slip {
-		return s.respond(packet, buf, overLimit)
-	}
-	return nil
+	return overLimit, verdict == slip
 }

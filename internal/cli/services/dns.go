@@ -46,15 +46,42 @@ func dnsmasqConfig(servers []netip.AddrPort, domains []string) (text string) {
 		text += fmt.Sprintf("server=%s%s#%d\n", list, server.Addr(), server.Port())
 	}
 	if len(servers) > 1 {
-		text += "# Without this option, dnsmasq can send all retries of a query to a failed member.\n" +
+		text += "# Without this option, dnsmasq can keep using a member that has failed or has no leader.\n" +
 			"# The option also applies to the servers for other domains.\nall-servers\n"
 	}
 	return text + "# The option stop-dns-rebind must not remove the private addresses of instances.\nrebind-domain-ok=" + list + "\n"
 }
 
 func coreDNSConfig(servers []netip.AddrPort, domains []string) string {
-	return fmt.Sprintf("%s {\n    errors\n    forward . %s\n}\n", strings.Join(domains, " "), joinAddrs(servers))
+	if len(servers) == 1 {
+		return fmt.Sprintf("%s {\n    errors\n    forward . %s\n}\n", strings.Join(domains, " "), joinAddrs(servers))
+	}
+	reversed := slices.Clone(servers)
+	slices.Reverse(reversed)
+	return fmt.Sprintf(coreDNSCluster, strings.Join(domains, " "), dnsapi.CurrentOnlyOption, joinAddrs(servers), joinAddrs(reversed))
 }
+
+const coreDNSCluster = `# These lines need CoreDNS 1.11.4 or later. With an older version, keep only the last "forward".
+%[1]s {
+    errors
+    # With this option, a member without a leader responds over UDP with SERVFAIL.
+    rewrite edns0 local set %[2]d 0x01 revert
+    forward . %[3]s {
+        policy sequential
+        prefer_udp
+        next SERVFAIL
+    }
+    forward . %[4]s {
+        policy sequential
+        prefer_udp
+        next SERVFAIL
+    }
+    # Over TCP, such a member returns the last known addresses.
+    forward . %[3]s {
+        force_tcp
+    }
+}
+`
 
 func unboundConfig(servers []netip.AddrPort, domains []string) string {
 	text := "server:\n"

@@ -58,6 +58,10 @@ var parts = []part{
 		packages: []string{"dnsmasq-base", "unbound"},
 	},
 	{
+		name: "partition", about: "use resolvers and HAProxy while one member or all members have no leader", run: (*test).partition,
+		packages: []string{"dnsmasq-base", "unbound", "haproxy", "nftables"}, programs: []string{"coredns"},
+	},
+	{
 		name: "proxies", about: "use nginx and HAProxy with weights, failed instances and stopped members", run: (*test).proxyFaults,
 		packages: []string{"nginx", "haproxy"},
 	},
@@ -76,7 +80,7 @@ var parts = []part{
 
 const (
 	quickParts   = "faults,quorum,mass-failure,checks"
-	defaultParts = quickParts + ",clients,records,proxies,templates,bench-template,bench-dns,bench-leases"
+	defaultParts = quickParts + ",clients,records,partition,proxies,templates,bench-template,bench-dns,bench-leases"
 )
 
 func main() {

@@ -48,7 +48,8 @@ func (t *test) records(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := errors.Join(t.startDNSMasq(), t.startUnbound()); err != nil {
+	first := memberAddrs(dnsPort)[0]
+	if err := errors.Join(t.startDNSMasq(first), t.startUnbound(first)); err != nil {
 		return err
 	}
 	through := func(server string) func() error {
@@ -62,9 +63,9 @@ func (t *test) records(ctx context.Context) error {
 	)
 }
 
-func (t *test) startDNSMasq() error {
+func (t *test) startDNSMasq(members string) error {
 	file := filepath.Join(t.dir, "dnsmasq.conf")
-	text, err := cluster.Run("concord", "dns", "setup", "dnsmasq", "--dns-addr", memberAddrs(dnsPort)[0])
+	text, err := cluster.Run("concord", "dns", "setup", "dnsmasq", "--dns-addr", members)
 	if err := errors.Join(err, os.WriteFile(file, []byte(text+"\n"), 0o644)); err != nil {
 		return err
 	}
@@ -73,8 +74,8 @@ func (t *test) startDNSMasq() error {
 	return err
 }
 
-func (t *test) startUnbound() error {
-	text, err := cluster.Run("concord", "dns", "setup", "unbound", "--dns-addr", memberAddrs(dnsPort)[0])
+func (t *test) startUnbound(members string) error {
+	text, err := cluster.Run("concord", "dns", "setup", "unbound", "--dns-addr", members)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,79 @@
+package dnsapi
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/concord-kv/concord/internal/keys/retry"
+)
+
+// A member without a leader cannot tell whether it is cut off from a healthy cluster, or whether all members are in its
+// state. It therefore responds in a way that makes resolvers use its records only if no other member has better ones.
+const (
+	// staleDelay lets the response of another member arrive first, which suffices for dnsmasq and HAProxy. Unbound avoids a
+	// server that is 400 ms slower than the fastest one. Many clients wait for only one second.
+	staleDelay = 700 * time.Millisecond
+	// maxDelayed limits the memory for delayed queries. Further queries are dropped.
+	maxDelayed = 8192
+	staleText  = "the member has no leader"
+)
+
+// CurrentOnlyOption is the code of an EDNS0 option from the range for local use (RFC 6891, 9). A member without a leader
+// rejects a UDP query with this option at once. CoreDNS needs it, because it waits for a slow server.
+const CurrentOnlyOption = 65100
+
+func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {
+	isOption := func(option dns.EDNS0) bool { return option.Option() == CurrentOnlyOption }
+	return via == overUDP && opt != nil && slices.ContainsFunc(opt.Option, isOption)
+}
+
+// mustDelay reports whether the response to a packet must wait for staleDelay.
+func (s *Server) mustDelay(packet []byte, via delivery) bool {
+	defer s.recoverPanic()
+	if len(packet) < headerSize || s.src.Current() || !s.hasData() {
+		return false
+	}
+	_, opt, wellFormed := decodeQuery(packet)
+	return wellFormed && !wantsCurrentOnly(opt, via)
+}
+
+// delay calls respond with a copy of packet after staleDelay, in a goroutine of wg. The response is thus current if an
+// election has ended in the meantime.
+func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, respond func(packet []byte)) {
+	if len(packet) > maxUDPSize { // no real query is so long
+		return
+	}
+	select {
+	case s.delayed <- struct{}{}:
+	default:
+		s.warn("DNS server drops queries, because the member has no leader and too many responses are delayed")
+		return
+	}
+	packet = slices.Clone(packet)
+	wg.Go(func() {
+		defer func() { <-s.delayed }()
+		if retry.Sleep(ctx, staleDelay) {
+			respond(packet)
+		}
+	})
+}
+
+// markStale completes the response of a member without a leader. Such a member denies no service and no instance, because
+// they may have been registered without its knowledge.
+func (r *response) markStale() {
+	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
+		r.failStale()
+		return
+	}
+	r.explain(dns.ExtendedErrorCodeStaleAnswer, staleText)
+}
+
+func (r *response) failStale() {
+	r.Rcode, r.Authoritative, r.Truncated = dns.RcodeServerFailure, false, false
+	r.Answer, r.Ns, r.Extra = nil, nil, nil
+	r.explain(dns.ExtendedErrorCodeNotReady, staleText)
+}
