@@ -3109,7 +3109,7 @@ components:
       properties:
         key: {type: string}
         key_base64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8.}
-        reason: {type: string, description: 'excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination.'}
+        reason: {type: string, description: 'excluded, purged, too_large or gap. For an undo also changed, unverified, unchecked, lease_ended, ttl_ended, temporary or coordination.'}
     Difference:
       type: object
       required: [from, to, changes, unknown, gaps]

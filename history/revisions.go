@@ -47,7 +47,7 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 			return nil, err
 		}
 	}
-	return &p, nil
+	return &p, p.skipUnchecked(ctx)
 }
 
 // partDistance is the number of revisions after a transaction in which [Plan.findOtherParts] expects the next one.

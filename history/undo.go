@@ -69,6 +69,8 @@ const (
 	TooLarge Reason = "too_large"
 	// Unverified: a gap can hide a later change. Like Changed, it does not occur with [UndoRequest.Force].
 	Unverified Reason = "unverified"
+	// Unchecked: the key belongs to a service instance that would be left without its health check.
+	Unchecked Reason = "unchecked"
 )
 
 var skipReasons = map[kv.Omission]Reason{
@@ -80,6 +82,7 @@ var explanations = map[Reason]string{
 	Changed: "it was changed again later", Excluded: "its values are not recorded", Purged: "its old value was purged",
 	InGap: "its changes are in a gap of the history", TooLarge: "the values of its revision were too large for the journal",
 	Unverified: "a gap of the history can hide a later change", Coordination: "it belongs to a lock, a queue or a service",
+	Unchecked: "the instance would have no health check; use 'concord service register'",
 }
 
 // Explain returns the reason for people, as in "its lease has ended".
@@ -206,7 +209,10 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 		}
 		return true, p.memory.add(c.size())
 	})
-	return &p, err
+	if err != nil {
+		return &p, err
+	}
+	return &p, p.skipUnchecked(ctx)
 }
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
@@ -258,12 +264,12 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 }
 
 // Check returns the error with which [Plan.Commit] refuses an incomplete undo, or nil. The error wraps
-// [ErrConflict] or [kv.ErrHistoryGap].
+// [ErrConflict] or [kv.ErrHistoryGap], except for the reason [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil
 	}
-	for _, why := range []Reason{InGap, Excluded, Purged, TooLarge, Changed, Unverified} {
+	for _, why := range []Reason{InGap, Excluded, Purged, TooLarge, Changed, Unverified, Unchecked} {
 		keys := slices.DeleteFunc(slices.Clone(p.Skipped), func(s Skipped) bool { return s.Reason != why })
 		if len(keys) == 0 {
 			continue
@@ -274,6 +280,9 @@ func (p *Plan) Check() error {
 		}
 		if why == Changed || why == Unverified {
 			return conflictError("%s; nothing was written", text)
+		}
+		if why == Unchecked {
+			return kv.Errorf(kv.FailedPrecondition, "%s; nothing was written", text)
 		}
 		if why == InGap && len(p.Gaps) > 0 {
 			text += ", " + cmp.Or(mainGap(p.Gaps), &p.Gaps[0]).String()

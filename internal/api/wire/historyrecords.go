@@ -259,7 +259,7 @@ type PastKey struct {
 // OmittedKey is a key that a result or an undo omits.
 type OmittedKey struct {
 	KeyName
-	Reason string `json:"reason" doc:"excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination."`
+	Reason string `json:"reason" doc:"excluded, purged, too_large or gap. For an undo also changed, unverified, unchecked, lease_ended, ttl_ended, temporary or coordination."`
 }
 
 func fromUnknown(k *kv.UnknownKey) OmittedKey { return OmittedKey{keyName(k.Key), k.Reason.String()} }

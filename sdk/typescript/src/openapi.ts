@@ -3081,7 +3081,7 @@ export interface components {
             key?: string;
             /** @description Replaces key if the key is not valid UTF-8. */
             key_base64?: string;
-            /** @description excluded, purged, too_large or gap. For an undo also changed, unverified, lease_ended, ttl_ended, temporary or coordination. */
+            /** @description excluded, purged, too_large or gap. For an undo also changed, unverified, unchecked, lease_ended, ttl_ended, temporary or coordination. */
             reason: string;
         };
         Difference: {
