@@ -82,7 +82,7 @@ func TestServicePermissions(t *testing.T) {
 		// A check that the caller may not delete remains only while the instance has the same address and port.
 		{all, "PUT /web/m", checked, 200, ""},
 		{web, "PUT /web/m?ttl=1h", `{"address":"::1","port":1}`, 200, ""},
-		{web, "GET /web/m?all", "", 200, `"state":"unknown"`},
+		{web, "GET /web/m", "", 200, `"instances":[]`}, // unknown until its first test, and then down
 		{web, "PUT /web/m?ttl=1h", plain, 200, ""},
 		{web, "GET /web/m?all", "", 200, `"state":"up"`},
 	} {

@@ -32,7 +32,8 @@ type Check struct {
 	Timeout time.Duration `json:"timeout,omitempty"`
 	// UpAfter is the number of consecutive successes that mark the instance as up; default 2.
 	UpAfter int `json:"up_after,omitempty"`
-	// DownAfter is the number of consecutive failures that mark the instance as down; default 3.
+	// DownAfter is the number of consecutive failures that mark the instance as down; default 3. For a new instance
+	// that has not been up, one failure suffices.
 	DownAfter int `json:"down_after,omitempty"`
 	// RemoveAfter is the time after which the members deregister an instance that is down; 0 means never.
 	RemoveAfter time.Duration `json:"remove_after,omitempty" input:"zero"`

@@ -42,7 +42,7 @@ const (
 	Up   State = "up"
 	Down State = "down"
 	// Unknown is the state of a new or recovering instance until its health check has succeeded
-	// [Check.UpAfter] times or failed [Check.DownAfter] times.
+	// [Check.UpAfter] times or has failed; see [Check.DownAfter].
 	Unknown State = "unknown"
 )
 

@@ -25,7 +25,8 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	random := g.ID == 0
 	err := n.admit(leaseBytes, func() error {
 		err := n.memory.Admit(ctx, leaseBytes)
-		// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. Unlike most clients, it chooses the ID.
+		// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. A member needs one to run health checks.
+		// Unlike most clients, both choose the ID.
 		if errors.Is(err, kv.ErrNoMemory) && !random && n.memory.Borrow(leaseBytes) {
 			return nil
 		}

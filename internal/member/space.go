@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/member/memlimit"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -13,6 +14,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/observe"
 )
+
+// keyOverhead is an upper bound for the memory of a version of a key, without its name and its value.
+const keyOverhead = 512
 
 // checkSpace rejects a transaction with a put if the disk is full or the memory limit is reached.
 // Deletes, compaction and lease expiry still work, because the log reserves disk space for them. If
@@ -32,6 +36,9 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 		err := n.memory.Admit(ctx, size)
 		if errors.Is(err, kv.ErrNoMemory) {
 			if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
+				return nil
+			}
+			if puts := servicekey.ProtectivePuts(t); puts > 0 && n.memory.Borrow(size+int64(puts)*keyOverhead) {
 				return nil
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -25,6 +26,8 @@ import (
 const (
 	// checkerTTL is the time after which other members take over the checks of a failed member.
 	checkerTTL = 10 * time.Second
+	// Until a new instance is up, but at most for startPeriod, the interval of its check is at most startInterval.
+	startPeriod, startInterval = time.Minute, time.Second
 )
 
 // maxProbes returns how many health checks may run at once. The limit applies separately to failing
@@ -85,7 +88,8 @@ func (c *checker) run(ctx context.Context) {
 // runWithLease grants a lease and runs this member's health checks. It returns when no health check
 // exists, the lease is lost, or ctx ends.
 func (c *checker) runWithLease(ctx context.Context) error {
-	lease, err := c.member.Grant(ctx, kv.Grant{TTL: checkerTTL})
+	id := kv.LeaseID(1 + rand.Int64N(math.MaxInt64)) // at the memory limit, a member grants only leases with a chosen ID
+	lease, err := c.member.Grant(ctx, kv.Grant{ID: id, TTL: checkerTTL})
 	if err != nil {
 		return err
 	}
@@ -195,9 +199,9 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 	if invalid != nil {
 		check = service.Check{Interval: time.Second, DownAfter: 1}
 	}
-	t := thresholds{check: check}
+	t, started := thresholds{check: check, isNew: c.isNew(ref)}, time.Now()
 	// A random first delay prevents many health checks from running at the same moment.
-	for wait := rand.N(min(check.Interval, time.Second)); retry.Sleep(ctx, wait); {
+	for wait := rand.N(min(check.Interval, startInterval)); retry.Sleep(ctx, wait); {
 		began, err := time.Now(), invalid
 		if err == nil {
 			err = c.test(ctx, check, t.failures > 0)
@@ -213,8 +217,24 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 			v.Check = k.ModRevision
 			c.writeVote(ctx, ref, v, lease)
 		}
-		wait = check.Interval - time.Since(began)
+		interval := check.Interval
+		if t.isNew && time.Since(started) < startPeriod {
+			interval = min(interval, startInterval)
+		}
+		wait = interval - time.Since(began)
 	}
+}
+
+// isNew reports whether the members have not decided on the state of an instance.
+func (c *checker) isNew(ref servicekey.Ref) bool {
+	c.mirror.mu.RLock()
+	defer c.mirror.mu.RUnlock()
+	state := c.mirror.checks[ref]
+	if state == nil || state.health.ModRevision < state.check.ModRevision {
+		return true
+	}
+	stored := service.State(servicekey.ParseHealth(state.health.Value).Enabled().State)
+	return stored != service.Up && stored != service.Down
 }
 
 func (c *checker) isDisabled(ref servicekey.Ref) bool {
@@ -300,6 +320,7 @@ type thresholds struct {
 	lastReason          string        // of the last failed test
 	downSince           time.Time
 	disabled            bool // at the last test
+	isNew               bool // the instance has not been up yet, so one failure marks it as down
 }
 
 // setDisabled is called after each test. The time until the removal starts again with the first test after a maintenance,
@@ -316,7 +337,7 @@ func (t *thresholds) record(err error) {
 	if err == nil {
 		t.successes, t.failures = t.successes+1, 0
 		if t.successes >= t.check.UpAfter {
-			t.state = service.Up
+			t.state, t.isNew = service.Up, false
 		} else if t.state == service.Down {
 			t.state = service.Unknown
 		}
@@ -324,8 +345,9 @@ func (t *thresholds) record(err error) {
 	}
 	t.successes, t.failures = 0, t.failures+1
 	reason := localAddress.ReplaceAllString(err.Error(), "")
+	failed := t.isNew || t.failures >= t.check.DownAfter
 	switch {
-	case t.state != service.Down && t.failures >= t.check.DownAfter:
+	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
 	case reason == t.lastReason: // errors that differ in each test would cause a write per test
 		t.reason = reason
@@ -341,5 +363,6 @@ func (t *thresholds) vote() vote {
 	if t.state != service.Down {
 		return vote{State: t.state}
 	}
-	return vote{State: t.state, Reason: t.reason, Remove: t.check.RemoveAfter > 0 && time.Since(t.downSince) >= t.check.RemoveAfter}
+	removable := t.check.RemoveAfter > 0 && t.failures >= t.check.DownAfter
+	return vote{State: t.state, Reason: t.reason, Remove: removable && time.Since(t.downSince) >= t.check.RemoveAfter}
 }

@@ -2,6 +2,7 @@ package registry_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -214,6 +215,7 @@ func TestDNS(t *testing.T) {
 	put(t, s, service.Instance{Service: "db", Address: "10.0.0.3", Port: 80}, time.Hour) // the log then contains the commit index
 	c.Kill(1)
 	c.Kill(2)
+	eventually(t, "SERVFAIL[]", resolve(t, s, "new.service.concord.", dns.TypeA))
 	eventually(t, "NOERROR[10.0.0.1]", resolve(t, s, "web.service.concord.", dns.TypeA))
 	c.Restart(0)
 	eventually(t, "NOERROR[10.0.0.1]", resolve(t, c.Node(0), "web.service.concord.", dns.TypeA))
@@ -334,4 +336,45 @@ func TestReasonChanges(t *testing.T) {
 	eventually(t, "[down HTTP status 503", states(t, s))
 	e.status.Store(http.StatusUnauthorized)
 	eventually(t, "[down HTTP status 401", states(t, s))
+}
+
+func TestChecksAndMaintenanceAtMemoryLimit(t *testing.T) {
+	need.Long(t)
+	s, err := concord.Open(t.Context(), t.TempDir(), concord.MemoryLimit(96<<20)) // the files of concordtest would count as memory
+	must(t, err)
+	defer s.Close()
+	e := startEndpoint(t)
+	put(t, s, e.instance, 0)
+	eventually(t, "[up]", states(t, s))
+	for i, size := 0, 256<<10; size > 0; i++ {
+		if _, err := kv.Put(t.Context(), s, fmt.Sprint("data/", i), make([]byte, size)); errors.Is(err, kv.ErrNoMemory) {
+			size /= 64
+		} else {
+			must(t, err)
+		}
+	}
+	_, err = kv.DeleteRange(t.Context(), s, kv.Op{Key: []byte(servicekey.Checkers), End: kv.Prefix([]byte(servicekey.Checkers))})
+	must(t, err) // the member needs a new lease
+	e.status.Store(http.StatusServiceUnavailable)
+	eventually(t, "[down HTTP status 503]", states(t, s))
+	must(t, service.Disable(t.Context(), s, "web", "a", "repair"))
+	must(t, service.Enable(t.Context(), s, "web", "a"))
+}
+
+func TestFirstResultsDecide(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	e, s := startEndpoint(t), concordtest.Start(t, 1).Node(0)
+	e.status.Store(http.StatusServiceUnavailable)
+	e.instance.Check.Interval, e.instance.Check.DownAfter = time.Hour, 1000
+	began := time.Now().Truncate(time.Millisecond)
+	put(t, s, e.instance, 0)
+	eventually(t, "[down HTTP status 503]", states(t, s))
+	web, err := service.Lookup(t.Context(), s, "web")
+	must(t, err)
+	if since := web.Instances[0].Since; since.Before(began) || since.After(time.Now()) {
+		t.Errorf("the instance is down since %v, want a time between %v and now", since, began)
+	}
+	e.status.Store(http.StatusOK)
+	eventually(t, "[up]", states(t, s))
 }

@@ -119,3 +119,34 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	}
 	return out
 }
+
+// maxProtective is the size of the largest value of a protective put: an instance of 8 KiB with the texts of its crash.
+const maxProtective = 16 << 10
+
+// ProtectivePuts returns the number of puts in t if all of them only record the state of instances, and otherwise 0. A full
+// store accepts such puts, because clients would otherwise keep sending requests to failed instances.
+func ProtectivePuts(t *kv.Txn) int {
+	puts, protective := countPuts(t)
+	if protective < puts {
+		return 0
+	}
+	return puts
+}
+
+func countPuts(t *kv.Txn) (puts, protective int) {
+	for _, op := range slices.Concat(t.Success, t.Failure) {
+		switch op.Kind {
+		case kv.OpTxn:
+			nested, nestedProtective := countPuts(op.Txn)
+			puts, protective = puts+nested, protective+nestedProtective
+		case kv.OpPut:
+			puts++
+			kind, _ := Parse(string(op.Key))
+			recordsState := kind != Other && kind != Instance && kind != Check
+			if recordsState && len(op.Value) <= maxProtective {
+				protective++
+			}
+		}
+	}
+	return puts, protective
+}

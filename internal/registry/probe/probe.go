@@ -18,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/concord-kv/concord/internal/registry/target"
 	"github.com/concord-kv/concord/service"
@@ -205,12 +207,34 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 		return err
 	}
 	defer response.Body.Close()
-	_, _ = io.CopyN(io.Discard, response.Body, 4<<10) // many servers log an error if the client does not read the body
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
 	switch response.StatusCode / 100 {
 	case 2:
-		return nil
+		return err
 	case 3:
 		return fmt.Errorf("HTTP status %d; health checks do not follow redirects", response.StatusCode)
 	}
-	return fmt.Errorf("HTTP status %d", response.StatusCode)
+	text := oneLine(body)
+	if text == "" || mayContainSecret(request) { // a response can repeat its request, and all readers of the service see the reason
+		return fmt.Errorf("HTTP status %d", response.StatusCode)
+	}
+	return fmt.Errorf("HTTP status %d: %s", response.StatusCode, text)
+}
+
+// maxBody is the number of bytes of a response that must arrive within the timeout.
+const maxBody = 4 << 10
+
+func mayContainSecret(r *http.Request) bool {
+	others := r.Header.Clone()
+	others.Del("Host")
+	if others.Get("User-Agent") == userAgent {
+		others.Del("User-Agent")
+	}
+	return len(others) > 0 || r.URL.User != nil || r.URL.RawQuery != ""
+}
+
+// oneLine replaces each sequence of spaces and unprintable characters by one space.
+func oneLine(body []byte) string {
+	separates := func(r rune) bool { return r == ' ' || r == utf8.RuneError || !unicode.IsPrint(r) }
+	return strings.Join(strings.FieldsFunc(string(body), separates), " ")
 }

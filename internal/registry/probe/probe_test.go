@@ -161,3 +161,32 @@ func FuzzGRPCResponse(f *testing.F) {
 		}
 	})
 }
+
+func TestReasonContainsBody(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "{\n\t\"db\": \"pool exhausted\"\x1b}", http.StatusServiceUnavailable)
+	}))
+	defer server.Close()
+	const status, withBody = "HTTP status 503", `HTTP status 503: { "db": "pool exhausted" }`
+	for c, want := range map[service.Check]string{
+		{URL: server.URL}: withBody,
+		{URL: server.URL, Headers: "Host: a.example"}:                  withBody,
+		{URL: server.URL, Headers: "X-Token: secret"}:                  status,
+		{URL: server.URL + "?token=secret"}:                            status,
+		{URL: "http://user:secret@" + server.Listener.Addr().String()}: status,
+	} {
+		c.Timeout = 30 * time.Second
+		if got := fmt.Sprint(Run(t.Context(), c, nil)); got != want {
+			t.Errorf("%+v: got %q, want %q", c, got, want)
+		}
+	}
+}
+
+func TestTimeoutCoversBody(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}))
+	defer server.Close()
+	expect(t, service.Check{URL: server.URL, Timeout: 200 * time.Millisecond}, "no response within 200ms")
+}
