@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/miekg/dns"
@@ -43,7 +44,7 @@ func query(ctx context.Context, server, name string) (a answer, _ error) {
 	if opt := response.IsEdns0(); opt != nil {
 		a.massFailure = slices.ContainsFunc(opt.Option, func(option dns.EDNS0) bool {
 			e, ok := option.(*dns.EDNS0_EDE)
-			return ok && e.InfoCode == dns.ExtendedErrorCodeStaleAnswer
+			return ok && e.InfoCode == dns.ExtendedErrorCodeStaleAnswer && strings.HasPrefix(e.ExtraText, "mass failure")
 		})
 	}
 	return a, nil
