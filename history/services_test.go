@@ -26,8 +26,8 @@ func TestUndoLeavesNoInstanceUnchecked(t *testing.T) {
 	deregister := func(id string) kv.Revision { return f.write("-" + service.Prefix + "db/" + id) }
 	refused := func(what string, rev kv.Revision) {
 		t.Helper()
-		if _, err := f.try(revisions(rev)); err == nil || !strings.Contains(err.Error(), "concord service register") {
-			t.Errorf("undo of %s: got the error %v, want one that names the command to register", what, err)
+		if _, err := f.try(revisions(rev)); kv.CodeOf(err) != kv.FailedPrecondition || !strings.Contains(err.Error(), "no health check") {
+			t.Errorf("undo of %s: got the error %v, want a refusal because of the check", what, err)
 		}
 	}
 	tcp := &service.Check{URL: "tcp"}

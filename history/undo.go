@@ -82,7 +82,7 @@ var explanations = map[Reason]string{
 	Changed: "it was changed again later", Excluded: "its values are not recorded", Purged: "its old value was purged",
 	InGap: "its changes are in a gap of the history", TooLarge: "the values of its revision were too large for the journal",
 	Unverified: "a gap of the history can hide a later change", Coordination: "it belongs to a lock, a queue or a service",
-	Unchecked: "the instance would have no health check; use 'concord service register'",
+	Unchecked: "its service instance would have no health check",
 }
 
 // Explain returns the reason for people, as in "its lease has ended".

@@ -137,6 +137,8 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	case errors.Is(err, history.ErrConflict):
 		printLaterChange(ctx, env, c, p)
 		err = clierr.WithHint(err, "Undo the later revisions first. --force overwrites the later changes, and --partial skips these keys.")
+	case err != nil && slices.ContainsFunc(p.Skipped, func(s history.Skipped) bool { return s.Reason == history.Unchecked }):
+		err = clierr.WithHint(err, "Register the instance again with 'concord service register'. --partial reverts the other keys.")
 	case err != nil:
 		err = clierr.WithHint(err, "--partial reverts the other keys. "+otherSources(ctx, env, c, &p.Request))
 	case len(p.Changes) == 0 && len(p.Skipped) > 0:
