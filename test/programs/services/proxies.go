@@ -41,7 +41,7 @@ func (t *test) startPrometheus() error {
 	return err
 }
 
-// findWithPrometheus returns the targets of Prometheus, if Prometheus has scraped all of them.
+// findWithPrometheus returns the running targets of Prometheus, if its last scrape of each target agrees with the state in Concord.
 func findWithPrometheus(ctx context.Context) (string, error) {
 	body, err := get(ctx, "http://127.0.0.1:9090/api/v1/targets")
 	if err != nil {
@@ -49,16 +49,23 @@ func findWithPrometheus(ctx context.Context) (string, error) {
 	}
 	var response struct {
 		Data struct {
-			ActiveTargets []struct{ ScrapeURL, Health string }
+			ActiveTargets []struct {
+				ScrapeURL, Health string
+				DiscoveredLabels  map[string]string
+			}
 		}
 	}
 	err = json.Unmarshal([]byte(body), &response)
+	var running []string
 	for _, target := range response.Data.ActiveTargets {
-		if target.Health != "up" {
-			err = fmt.Errorf("the target %s is %s", target.ScrapeURL, target.Health)
+		switch state := target.DiscoveredLabels["__meta_concord_state"]; {
+		case target.Health != state:
+			err = fmt.Errorf("the target %s is %s, and its instance is %s", target.ScrapeURL, target.Health, state)
+		case state == "up":
+			running = append(running, target.ScrapeURL)
 		}
 	}
-	return fmt.Sprint(response.Data.ActiveTargets), err
+	return fmt.Sprint(running), err
 }
 
 // nginxSandbox replaces the directories of Debian's nginx, which the sandbox does not have.
