@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -27,6 +28,8 @@ type Binding[T any] struct {
 	value    T
 	revision kv.Revision // of value
 	err      error       // of the newest state
+	outage   error       // why the store cannot confirm the newest state
+	seen     *View       // the newest state; nil before the first response of the store
 	changed  chan struct{}
 	rejected kv.Revision // of the newest state, if it is invalid
 	reporter *report.Reporter
@@ -35,7 +38,8 @@ type Binding[T any] struct {
 
 // Bind fills a struct with the values of the keys that start with prefix. It updates the struct after each
 // change of the keys, until ctx ends or [Binding.Close] is called. It returns an error if the current
-// values are not valid.
+// values are not valid. The keys of locks and queues are ignored. If the prefix has no settings at the start,
+// Bind logs a warning to [log/slog.Default]. If all settings disappear later, the last value remains, as after an invalid change.
 //
 // defaults contains the values of fields without a key. The key of a field is prefix, followed by the
 // name in the tag json, or by the name of the field in lower case. A nested struct or map, or a pointer to
@@ -46,7 +50,9 @@ type Binding[T any] struct {
 // The value of a key is the text of the field: a string, a number, true or false, a [time.Duration] such
 // as 1m30s, or the text of an [encoding.TextUnmarshaler]. An integer is decimal unless it starts with 0x,
 // 0o or 0b; an [io/fs.FileMode] such as 0644 is octal. Slices, maps and all other types are JSON. Pointers
-// and the type any accept JSON, and otherwise the text. A value that does not fit its type is an error.
+// accept JSON, and otherwise the text. The type any receives a JSON list or object, a boolean or number that
+// converts back to the same text, and otherwise the text. An empty value makes a pointer, slice, map or
+// interface nil. A value that does not fit its type is an error.
 func Bind[T any](ctx context.Context, s kv.Store, prefix string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, prefix, false, fieldDecoder(prefix, defaults))
 }
@@ -58,7 +64,7 @@ func fieldDecoder[T any](prefix string, defaults T) func(*View) (T, error) {
 	}
 }
 
-// BindJSON is like [Bind], but fills a value from one key, which contains JSON. If the key does not exist,
+// BindJSON is like [Bind], but fills a value from one key, which contains JSON. Until the key exists,
 // the value is defaults.
 func BindJSON[T any](ctx context.Context, s kv.Store, key string, defaults T) (*Binding[T], error) {
 	return bind(ctx, s, key, true, jsonDecoder(key, defaults))
@@ -86,16 +92,24 @@ func validate(value any) error {
 // bind returns a binding without a cache. The parameters prefix and single have the
 // same meaning as in the function follow.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
-	return start(ctx, source{ctx, s, prefix, single}, func(ctx context.Context, b *Binding[T]) error {
-		for view, err := range follow(ctx, s, prefix, single) {
+	from := source{ctx, s, prefix, single}
+	decode = guardMissing(from, decode)
+	return start(ctx, from, func(ctx context.Context, b *Binding[T]) error {
+		var last *View
+		for all, err := range follow(ctx, s, prefix, single) {
 			if err != nil {
 				return err
 			}
+			view := from.settings(all)
+			if sameKeys(last, view) {
+				continue
+			}
+			last = view
 			value, err := decode(view)
 			if err != nil && !b.hasValue.Load() {
 				return err
 			}
-			b.setResult(value, view.Revision, err)
+			b.setResult(value, view, err)
 		}
 		return context.Cause(ctx)
 	})
@@ -109,7 +123,11 @@ func start[T any](ctx context.Context, from source, run func(context.Context, *B
 	go func() {
 		defer close(b.done)
 		defer b.endReport()
+		var probing sync.WaitGroup
+		probing.Go(func() { b.watchStore(ctx) })
 		b.set(nil, 0, run(ctx, b))
+		cancel()
+		probing.Wait()
 	}()
 	<-first
 	if !b.hasValue.Load() {
@@ -120,11 +138,14 @@ func start[T any](ctx context.Context, from source, run func(context.Context, *B
 }
 
 // setResult stores the result of decoding the keys. After an error, the previous value remains.
-func (b *Binding[T]) setResult(value T, revision kv.Revision, err error) {
+func (b *Binding[T]) setResult(value T, view *View, err error) {
+	b.mu.Lock()
+	b.seen, b.outage = view, nil
+	b.mu.Unlock()
 	if err != nil {
-		b.set(nil, revision, err)
+		b.set(nil, view.Revision, err)
 	} else {
-		b.set(&value, revision, nil)
+		b.set(&value, view.Revision, nil)
 	}
 }
 
@@ -159,12 +180,13 @@ func (b *Binding[T]) Revision() kv.Revision {
 }
 
 // Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error
-// explains why it is not: the current values of the keys are invalid, the value is from a cache
-// (see [CachedError]), or the binding has ended.
+// explains why it is not: the current values of the keys are invalid or gone, the value is from a cache
+// (see [CachedError]), the store is unavailable, or the binding has ended. The binding notices
+// the start and the end of an outage within about ten seconds; [Binding.Changes] yields neither.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.err
+	return cmp.Or(b.err, b.outage)
 }
 
 // Changes yields the current value, and then the new value after each change of the keys. If the

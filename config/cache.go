@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"time"
 
 	"github.com/concord-kv/concord/internal/config/lastgood"
@@ -42,25 +41,24 @@ func (e *CachedError) Error() string {
 func (e *CachedError) Unwrap() error { return e.Err }
 
 // BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
-// its values are invalid, the binding uses the saved keys until the store provides valid ones.
+// its values are invalid or gone, the binding uses the saved keys until the store provides valid ones.
 //
 // A file that is damaged, or is for another cluster or prefix, is not used. If the cluster of the file rejects its credential,
 // the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{prefix: prefix, decode: fieldDecoder(prefix, defaults)}
+	f := &cachedFollower[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))
 }
 
 // BindJSONCached is like [BindJSON], with a file as in [BindCached].
 func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults T, c Cache) (*Binding[T], error) {
-	f := &cachedFollower[T]{prefix: key, single: true, decode: jsonDecoder(key, defaults)}
+	f := &cachedFollower[T]{source: source{ctx, s, key, true}, decode: jsonDecoder(key, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
 // cachedFollower updates a binding and its cache. It reads the keys after each change, because a watch does not identify its cluster.
 type cachedFollower[T any] struct {
-	prefix string
-	single bool
+	source source
 	decode func(*View) (T, error)
 	cache  *lastgood.Cache
 
@@ -82,7 +80,8 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	if f.cache, err = lastgood.Open(s, o); err != nil {
 		return nil, err
 	}
-	return start(ctx, source{ctx, s, f.prefix, f.single}, func(ctx context.Context, b *Binding[T]) error {
+	f.decode = guardMissing(f.source, f.decode)
+	return start(ctx, f.source, func(ctx context.Context, b *Binding[T]) error {
 		defer f.cache.Close()
 		keys := keymirror.NewTracker(s)
 		keys.Review = f.cache.Review
@@ -112,7 +111,7 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	var snapshot *keymirror.Snapshot
 	err := keys.Read(limited, func(s *keymirror.Snapshot) (err error) {
 		snapshot = s
-		view, err = f.view(limited, s)
+		view, err = f.source.read(limited, s)
 		return err
 	})
 	if err != nil {
@@ -124,6 +123,10 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		}
 		return nil
 	}
+	if starting && len(view.Keys) == 0 && f.fallback(ctx, b, f.source.goneError()) == nil { // the defaults must not replace the cache
+		f.last = view
+		return nil
+	}
 	value, err := f.decode(view)
 	if err == nil {
 		f.cache.Save(snapshot)
@@ -131,20 +134,24 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 	} else if !f.saved.IsZero() {
 		err = &CachedError{Saved: f.saved, Err: err}
 	}
-	changed := f.last == nil || !reflect.DeepEqual(view.Keys, f.last.Keys) || err == nil && b.Err() != nil
+	changed := !sameKeys(f.last, view) || err == nil && b.Err() != nil
 	if f.last = view; starting && err != nil {
 		return f.fallback(ctx, b, err)
 	} else if changed {
-		b.setResult(value, view.Revision, err)
+		b.setResult(value, view, err)
 	}
 	return nil
 }
 
 func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause error) error {
 	return f.cache.Fallback(ctx, cause, func(s *keymirror.Snapshot) error {
-		view, err := f.view(ctx, s)
+		view, err := f.source.read(ctx, s)
 		if err != nil {
 			return err
+		}
+		neverConfigured := len(view.Keys) == 0 && errors.Is(cause, kv.ErrKeyNotFound)
+		if neverConfigured {
+			return errors.New("it contains no settings")
 		}
 		value, err := f.decode(view)
 		if err == nil {
@@ -153,17 +160,4 @@ func (f *cachedFollower[T]) fallback(ctx context.Context, b *Binding[T], cause e
 		}
 		return err
 	})
-}
-
-func (f *cachedFollower[T]) view(ctx context.Context, s *keymirror.Snapshot) (*View, error) {
-	read := s.Prefix
-	if f.single {
-		read = s.Key
-	}
-	keys, err := read(ctx, f.prefix)
-	view := &View{Revision: s.Revision(), Keys: map[string]kv.KeyValue{}}
-	for _, k := range keys {
-		view.Keys[string(k.Key[len(f.prefix):])] = k
-	}
-	return view, err
 }

@@ -74,6 +74,15 @@ func TestBindCached(t *testing.T) {
 		put("3s")
 		expect(3*time.Second, false)
 
+		if _, err := kv.Delete(t.Context(), s, "app/timeout"); err != nil {
+			t.Fatal(err)
+		}
+		restart()
+		time.Sleep(time.Second)
+		expect(3*time.Second, true)
+		put("3s")
+		expect(3*time.Second, false)
+
 		s.silent.Store(true)
 		restart()
 		expect(3*time.Second, true)

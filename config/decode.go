@@ -47,6 +47,9 @@ func decode(v reflect.Value, data []byte) (err error) {
 // white space.
 func decodeKind(v reflect.Value, data []byte, text string) (err error) {
 	switch {
+	case len(data) == 0 && canBeNil(v.Kind()): // 'concord apply' writes null as an empty value
+		v.SetZero()
+	case len(data) == 0 && v.Kind() == reflect.Struct: // null leaves the fields unchanged, as in package json
 	case v.Kind() == reflect.String:
 		v.SetString(string(data))
 	case v.Kind() == reflect.Bool:
@@ -71,12 +74,34 @@ func decodeKind(v reflect.Value, data []byte, text string) (err error) {
 		v.SetComplex(n)
 	case v.Kind() == reflect.Pointer && !isJSONFor(v.Type(), data, text):
 		fillPointer(v, func(target reflect.Value) bool { err = decode(target, data); return true })
-	case v.Kind() == reflect.Interface && v.NumMethod() == 0 && v.Elem().Kind() != reflect.Pointer && !json.Valid(data):
+	case v.Kind() == reflect.Interface && v.NumMethod() == 0 && v.Elem().Kind() != reflect.Pointer && !hasOwnType(data):
 		v.Set(reflect.ValueOf(string(data)))
 	default:
 		err = unmarshal(data, v)
 	}
 	return err
+}
+
+func canBeNil(k reflect.Kind) bool {
+	return k == reflect.Pointer || k == reflect.Slice || k == reflect.Map || k == reflect.Interface
+}
+
+// hasOwnType reports whether the type any receives a value as JSON instead of text. A boolean or number must convert back to the
+// same text, so that the version 1.10 does not become 1.1.
+func hasOwnType(data []byte) bool {
+	var value any
+	if json.Unmarshal(data, &value) != nil {
+		return false
+	}
+	switch value := value.(type) {
+	case []any, map[string]any:
+		return true
+	case bool:
+		return strconv.FormatBool(value) == string(data)
+	case float64:
+		return strconv.FormatFloat(value, 'f', -1, 64) == string(data) && string(data) != "-0" // other languages print it as 0
+	}
+	return false
 }
 
 // isJSONFor reports whether a value for the pointer type t is JSON, rather than the text of its target.
@@ -85,7 +110,7 @@ func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	if reflect.PointerTo(target).Implements(reflect.TypeFor[json.Unmarshaler]()) && !decodesText(target) {
 		return json.Valid(data)
 	}
-	if target == reflect.TypeFor[fs.FileMode]() {
+	if target == reflect.TypeFor[fs.FileMode]() || target.Kind() == reflect.Interface {
 		return text == "null"
 	}
 	return json.Unmarshal(data, reflect.New(t).Interface()) == nil

@@ -46,14 +46,17 @@ func (f *filler) below(path string) []string {
 
 // value sets v to the value of the key with this name. Without such a key, it uses the keys below the name.
 func (f *filler) value(v reflect.Value, name string) bool {
+	path := name + "/"
+	names := f.below(path)
 	if k, ok := f.keys[name]; ok {
-		if err := decode(v, k.Value); err != nil {
+		hidesKeys := len(k.Value) == 0 && len(names) > 0 && hasParts(v.Type())
+		if hidesKeys {
+			f.fail(name, v.Type(), errors.New("the key is empty, which means null, but has keys below it"))
+		} else if err := decode(v, k.Value); err != nil {
 			f.fail(name, v.Type(), err)
 		}
 		return true
 	}
-	path := name + "/"
-	names := f.below(path)
 	if len(names) == 0 || decodesText(v.Type()) {
 		return false
 	}
@@ -164,10 +167,16 @@ func (f *filler) elementName(t reflect.Type, path, name string) string {
 	first, _, _ := strings.Cut(name[len(path):], "/")
 	_, ownKey := f.keys[path+first]
 	t = withoutPointers(t)
-	if !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map || t.Kind() == reflect.Interface && !ownKey) {
+	if hasParts(t) || t.Kind() == reflect.Interface && !ownKey {
 		return path + first
 	}
 	return name
+}
+
+// hasParts reports whether a value of type t receives the keys below its name.
+func hasParts(t reflect.Type) bool {
+	t = withoutPointers(t)
+	return !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map)
 }
 
 // fieldName returns the name that the struct field f has in keys, after the prefix.

@@ -20,7 +20,7 @@ type View struct {
 
 // Follow yields a view of the keys that start with prefix, and then a new view after each change. An
 // empty prefix selects all keys. The next iteration modifies the view, so copy data that the program
-// needs later.
+// needs later. Unlike [Bind], Follow also yields the keys of locks and queues.
 //
 // If a revision that Follow needs has been compacted, it reads the keys again, and yields the
 // difference as one change. It does the same if the cluster was restored or created again; the

@@ -1,21 +1,12 @@
 package config
 
 import (
-	"context"
 	"log/slog"
 
 	"github.com/concord-kv/concord/internal/keys/report"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/kv"
 )
-
-// source describes what a binding reads. ctx can contain its caller.
-type source struct {
-	ctx    context.Context
-	store  kv.Store
-	prefix string
-	single bool
-}
 
 // Report tells the cluster under a name which revision the binding uses, and whether it has rejected a newer one. The report
 // contains no values, and ends with the binding. Further calls have no effect.
@@ -48,7 +39,7 @@ func (b *Binding[T]) describe(r *kv.ConfigReader) {
 		r.Prefixes, r.Keys = nil, r.Prefixes
 	}
 	if r.Revision, r.Rejected, r.Reason = int64(b.revision), int64(b.rejected), ""; b.rejected != 0 {
-		r.Reason = "a value does not fit its field, or Validate has failed" // the error can contain values
+		r.Reason = "the keys are missing, a value does not fit its field, or Validate has failed" // the error can contain values
 	}
 }
 

@@ -70,7 +70,11 @@ func accepts[T any](text string, want T, rejected ...string) typeCase {
 		expectKeys(t, "v="+text, struct{ *Embedded[T] }{}, struct{ *Embedded[T] }{&Embedded[T]{want}})
 		for _, text := range rejected {
 			expectInvalid[field[T]](t, "v="+text)
-			expectInvalid[field[*T]](t, "v="+text)
+			if text == "" { // null
+				expectKeys(t, "v=", field[*T]{&want}, field[*T]{})
+			} else {
+				expectInvalid[field[*T]](t, "v="+text)
+			}
 			expectInvalid[field[*field[T]]](t, "v/v="+text)
 			expectInvalid[field[map[string]T]](t, "v/a="+text)
 		}
@@ -112,7 +116,8 @@ func TestBindAllKinds(t *testing.T) {
 		accepts("[1,2]", [2]int{1, 2}, "[1,2,3]"),
 		accepts(`{"v":[1]}`, field[[1]int]{[1]int{1}}, `{"V":[1,2]}`),
 		accepts(`{"a":1}`, map[string]any{"a": 1.0}, `{"a":[9007199254740993]}`),
-		accepts[any]("text", "text"), accepts[any]("9007199254740992", float64(1<<53), "9007199254740993"),
+		accepts[any]("text", "text"), accepts[any]("9007199254740992", float64(1<<53)), accepts[any]("9007199254740993", "9007199254740993"),
+		accepts[any]("1.10", "1.10"),
 		accepts("9007199254740993", json.Number("9007199254740993")),
 		accepts("1", new(1), "x"),
 		rejects[chan int](), rejects[func()](), rejects[fmt.Stringer](),
@@ -125,6 +130,16 @@ func TestBindAllKinds(t *testing.T) {
 			t.Errorf("no case for the kind %v", kind)
 		}
 	}
+}
+
+func TestBindNull(t *testing.T) {
+	expectKeys(t, "v=", field[[]string]{[]string{"a"}}, field[[]string]{})
+	expectKeys(t, "v=", field[map[string]int]{map[string]int{"a": 1}}, field[map[string]int]{})
+	expectKeys(t, "v=", field[*database]{&database{}}, field[*database]{})
+	expectKeys(t, "v=", field[*string]{new("a")}, field[*string]{})
+	expectKeys(t, "v=", field[database]{database{Port: 1}}, field[database]{database{Port: 1}})
+	expectKeys(t, "v=", field[string]{"a"}, field[string]{})
+	expectInvalid[field[*database]](t, "v=;v/port=1")
 }
 
 func TestBindKeysBelowAName(t *testing.T) {

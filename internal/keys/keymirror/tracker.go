@@ -11,10 +11,11 @@ import (
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
-// Tracker is for a result that depends on several ranges of keys. The followers of two ranges are at different
+// Tracker is for a configuration that depends on several ranges of keys. The followers of two ranges are at different
 // revisions, so a Tracker uses them only to detect changes, and reads the keys again at one revision.
 // Its methods are not safe for concurrent use.
 type Tracker struct {
@@ -106,6 +107,7 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
+	r.Watch.PrevKV = sp.prefix // only its lease shows that a deleted key was a lock
 	for t.review(nil, Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
@@ -141,11 +143,22 @@ func (notifier) Keys() iter.Seq[string]                   { return func(func(str
 func (notifier) Compare(*kv.KeyValue) (exists, same bool) { return false, false }
 
 func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error {
-	if !listing && len(b.Events) > 0 {
+	if !listing && slices.ContainsFunc(b.Events, concernsReader) {
 		n()
 	}
 	return nil
 }
+
+// concernsReader is false for locks and jobs. Each of them would otherwise make all readers of their prefix read, save and report.
+func concernsReader(ev kv.Event) bool {
+	after := &ev.KV
+	if ev.Type == kv.DeleteEvent && ev.Prev != nil {
+		after = nil
+	}
+	return !isLockOrQueue(keyclass.OfChange(ev.Prev, after))
+}
+
+func isLockOrQueue(c kv.KeyClass) bool { return c == kv.ClassLock || c == kv.ClassQueue }
 
 func (n notifier) Listed(kv.Revision) error {
 	n()
@@ -153,6 +166,7 @@ func (n notifier) Listed(kv.Revision) error {
 }
 
 // Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
+// It omits locks and queues, so that no cache contains jobs, and a cluster with only a lock counts as empty.
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin
@@ -219,6 +233,7 @@ func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 		}
 		s.revision, keys = page.Revision, append(keys, page.KVs...)
 	}
+	keys = slices.DeleteFunc(keys, func(k kv.KeyValue) bool { return isLockOrQueue(keyclass.Of(&k)) })
 	s.cluster = s.origin.Cluster()
 	s.add(sp, keys)
 	return keys, nil

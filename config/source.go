@@ -1,0 +1,118 @@
+package config
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"time"
+
+	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
+	"github.com/concord-kv/concord/kv"
+)
+
+// source describes what a binding reads. ctx can contain its caller.
+type source struct {
+	ctx    context.Context
+	store  kv.Store
+	prefix string
+	single bool
+}
+
+// settings returns a copy of a view without the keys that are no settings.
+func (s source) settings(all *View) *View {
+	view := &View{Revision: all.Revision, Keys: maps.Clone(all.Keys)}
+	maps.DeleteFunc(view.Keys, func(_ string, k kv.KeyValue) bool { return !keyclass.IsSetting(s.prefix, &k) })
+	return view
+}
+
+// read returns the settings in a snapshot.
+func (s source) read(ctx context.Context, snapshot *keymirror.Snapshot) (*View, error) {
+	read := snapshot.Prefix
+	if s.single {
+		read = snapshot.Key
+	}
+	keys, err := read(ctx, s.prefix)
+	view := &View{Revision: snapshot.Revision(), Keys: map[string]kv.KeyValue{}}
+	for _, k := range keys {
+		view.Keys[string(k.Key[len(s.prefix):])] = k
+	}
+	return s.settings(view), err
+}
+
+// sameKeys reports whether no key was written between two views. a can be nil.
+func sameKeys(a, b *View) bool {
+	return a != nil && maps.EqualFunc(a.Keys, b.Keys, func(x, y kv.KeyValue) bool {
+		return x.ModRevision == y.ModRevision && bytes.Equal(x.Value, y.Value)
+	})
+}
+
+func (s source) goneError() error {
+	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
+}
+
+// guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would
+// otherwise switch a running program to its defaults.
+func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
+	hadSettings := false
+	return func(v *View) (value T, err error) {
+		missing := len(v.Keys) == 0
+		if missing && hadSettings {
+			return value, from.goneError()
+		}
+		value, err = decode(v)
+		if err != nil {
+			return value, err
+		}
+		if missing && !from.single {
+			slog.Warn("the prefix has no settings, so the program uses its defaults", "prefix", from.prefix)
+		}
+		hadSettings = !missing
+		return value, nil
+	}
+}
+
+// probeInterval is the time between two reads that test the store, and also their time limit.
+const probeInterval = 5 * time.Second
+
+// watchStore sets b.outage while the store cannot confirm the value. A watch does not show this: that of a client waits for
+// another member without an error.
+func (b *Binding[T]) watchStore(ctx context.Context) {
+	for retry.Sleep(ctx, probeInterval) {
+		b.mu.Lock()
+		seen, outage := b.seen, b.outage
+		b.mu.Unlock()
+		limited, cancel := context.WithTimeout(ctx, probeInterval)
+		if outage == nil {
+			outage = b.source.probe(limited)
+		} else if b.source.isCurrent(limited, seen) { // the watch can resume later than the reads
+			outage = nil
+		}
+		cancel()
+		b.mu.Lock()
+		if b.seen == seen { // a newer view proves more than the probe
+			b.outage = outage
+		}
+		b.mu.Unlock()
+	}
+}
+
+// isCurrent reports whether the store confirms a view.
+func (s source) isCurrent(ctx context.Context, v *View) bool {
+	current, err := s.read(ctx, keymirror.NewSnapshot(s.store))
+	return err == nil && sameKeys(v, current)
+}
+
+// probe returns an error if a linearizable read fails.
+func (s source) probe(ctx context.Context) error {
+	key := keymirror.Prefix(s.prefix, kv.Strong).Watch.Key
+	_, err := s.store.Range(ctx, kv.Range{Key: key, CountOnly: true})
+	if err == nil || errors.Is(err, kv.ErrRateLimited) { // a limit does not end the watch
+		return nil
+	}
+	return fmt.Errorf("config: the value can be outdated: %w", err)
+}

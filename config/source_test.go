@@ -1,0 +1,81 @@
+package config_test
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/concordtest"
+	"github.com/concord-kv/concord/config"
+	"github.com/concord-kv/concord/kv"
+)
+
+// eachBinding runs a test with a binding of app/v=1 on the last of three members, with and without a cache.
+func eachBinding(t *testing.T, test func(*testing.T, *concordtest.Cluster, *config.Binding[field[int]])) {
+	for name, cached := range map[string]bool{"Bind": false, "BindCached": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := concordtest.Start(t, 3)
+				putValue(t, c.Node(0), "app/v", "1")
+				var b *config.Binding[field[int]]
+				var err error
+				if cached {
+					b, err = config.BindCached(t.Context(), c.Node(2), "app/", field[int]{}, config.Cache{File: filepath.Join(t.TempDir(), "cache")})
+				} else {
+					b, err = config.Bind(t.Context(), c.Node(2), "app/", field[int]{})
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer b.Close()
+				test(t, c, b)
+			})
+		})
+	}
+}
+
+func TestErrReportsAnOutage(t *testing.T) {
+	eachBinding(t, func(t *testing.T, c *concordtest.Cluster, b *config.Binding[field[int]]) {
+		for _, want := range []int{1, 2} {
+			c.Partition([]int{0, 1}, []int{2})
+			time.Sleep(11 * time.Second)
+			if want == 2 {
+				putValue(t, c.Node(0), "app/v", "2")
+			}
+			if b.Get().V != 1 || b.Err() == nil {
+				t.Errorf("during the outage: got %v, %v; want 1 and an error", b.Get(), b.Err())
+			}
+			c.Heal()
+			time.Sleep(15 * time.Second)
+			if b.Get().V != want || b.Err() != nil {
+				t.Errorf("after the outage: got %v, %v; want %d", b.Get(), b.Err(), want)
+			}
+		}
+	})
+}
+
+func TestValueOutlivesItsKeys(t *testing.T) {
+	eachBinding(t, func(t *testing.T, c *concordtest.Cluster, b *config.Binding[field[int]]) {
+		if _, err := kv.Delete(t.Context(), c.Node(0), "app/v"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if b.Get().V != 1 || !errors.Is(b.Err(), kv.ErrKeyNotFound) {
+			t.Errorf("got %v, %v; want 1 and %v", b.Get(), b.Err(), kv.ErrKeyNotFound)
+		}
+	})
+}
+
+func TestJobIsNoChange(t *testing.T) {
+	eachBinding(t, func(t *testing.T, c *concordtest.Cluster, b *config.Binding[field[int]]) {
+		time.Sleep(time.Second)
+		before := b.Revision()
+		putValue(t, c.Node(0), "app/mails/jobs/0000018f0a1b2c3d-42-0", "ann")
+		time.Sleep(time.Second)
+		if b.Revision() != before {
+			t.Errorf("the revision has changed from %d to %d", before, b.Revision())
+		}
+	})
+}
