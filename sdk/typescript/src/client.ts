@@ -1,5 +1,5 @@
 import { hostname } from 'node:os';
-import { configState, parseNested, type ConfigOptions, type ConfigValues, type NestedValues } from './config.js';
+import { ConfigKeys, parseNested, type ConfigOptions, type ConfigValues, type NestedValues } from './config.js';
 import { ConcordError, ConditionFailedError, LockHeldError, LostError, SettingsError } from './errors.js';
 import { acquire, Keeper, type LeaseOptions, type WaitOptions } from './keeper.js';
 import { encodeTransaction, Entry, writeHeaders } from './keys.js';
@@ -122,7 +122,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Follows the keys that start with `prefix`. `parse` receives the values of one revision. If it throws for the first state,
-   * this call rejects. Later, the last valid value remains in use.
+   * this call rejects. Later, the last valid value remains in use, also if all keys disappear. Locks and queues are ignored.
    */
   config(prefix: string, parse: undefined, options: Nested): Promise<Live<NestedValues>>;
   config(prefix: string, parse?: undefined, options?: Flat): Promise<Live<ConfigValues>>;
@@ -136,12 +136,22 @@ export class Client implements AsyncDisposable {
     const stream = new Stream<Schemas['Changes']>(this.#transport, { method: 'GET', path: '/v1/watch', query });
     const reporter = report ? new Reporter(this.#transport, prefix, String(report), stream.scope.signal) : undefined;
     const model = parse as (values: NestedValues) => unknown;
-    const decode = decoder(configState(prefix), (texts) => {
-      const convert = () => (nested ? parseNested(model, texts) : model({ ...texts }));
+    const keys = new ConfigKeys(prefix);
+    let hadSettings = false;
+    const decode = decoder((data: Schemas['Changes']) => keys.update(data), (texts) => {
+      const convert = async () => {
+        const missing = Object.keys(texts).length === 0;
+        // A deleted prefix or an empty cluster must not switch a running program to its defaults.
+        if (missing && hadSettings) throw new RangeError(`all settings of ${JSON.stringify(prefix)} are gone`);
+        const value = await (nested ? parseNested(model, texts) : model({ ...texts }));
+        if (missing) this.#transport.warn('the program uses its defaults', new RangeError(`${JSON.stringify(prefix)} has no settings`));
+        hadSettings = !missing;
+        return value;
+      };
       return reporter ? reporter.judge(texts, convert) : convert();
     });
     const what = `the configuration ${JSON.stringify(prefix)}`;
-    return Live.start(what, stream, (data) => decode(data).finally(() => reporter?.record(data.revision)), signal);
+    return Live.start(what, stream, (data) => decode(data).finally(() => reporter?.record(keys.revision)), signal);
   }
 
   /** Creates a lease, and renews it until it is released. */

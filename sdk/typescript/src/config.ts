@@ -17,26 +17,63 @@ export interface ConfigOptions extends Abortable {
   report?: string | undefined;
 }
 
-export function configState(prefix: string): (data: Schemas['Changes']) => ConfigValues {
-  const values = new Map<string, string>();
-  return ({ reset, events }) => {
-    if (reset) values.clear();
+/** The settings below a prefix. */
+export class ConfigKeys {
+  readonly #texts = new Map<string, string>();
+  /** The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report. */
+  revision = 0;
+
+  constructor(readonly prefix: string) {}
+
+  update({ reset, events, revision }: Schemas['Changes']): ConfigValues {
+    if (reset) this.#texts.clear();
+    let changed = Boolean(reset) || this.revision === 0;
     for (const event of events) {
-      const { key, value } = new Entry(event);
-      if (event.type === 'delete') values.delete(key.slice(prefix.length));
-      else values.set(key.slice(prefix.length), decodeText(value));
+      const entry = new Entry(event);
+      const name = entry.key.slice(this.prefix.length);
+      if (event.type !== 'delete' && isSetting(this.prefix, entry)) {
+        this.#texts.set(name, decodeText(entry.value));
+        changed = true;
+      } else if (this.#texts.delete(name)) {
+        changed = true;
+      }
     }
-    return Object.fromEntries(values);
-  };
+    if (changed) this.revision = revision;
+    return Object.fromEntries(this.#texts);
+  }
+}
+
+const reserved = '_concord/';
+const queueEntry = '[0-9a-fA-F]{16}-[^-/]*-[0-9]+';
+const job = new RegExp(`/((jobs|claims|dead)/${queueEntry}|dead/${queueEntry}/reason)$`);
+
+/** The rule of the Go package keyclass: locks, queues and folders of Consul are no settings. */
+function isSetting(prefix: string, { key, value, lease }: Entry): boolean {
+  if (key.endsWith('/') && value.length === 0) return false;
+  if (key.startsWith(reserved)) return prefix.startsWith(reserved);
+  const slash = key.lastIndexOf('/');
+  const [parent, last] = [key.slice(0, Math.max(slash, 0)), key.slice(slash + 1)];
+  if (lease) {
+    const id = BigInt(`0x${lease}`);
+    const isLock = parent !== '' && [id.toString(16), id.toString()].includes(last.replace(/^0+/, '').toLowerCase());
+    const isWorker = parent.endsWith('/workers') && last === `lease-${lease}`;
+    if (isLock || isWorker) return false;
+  }
+  const isJobID = parent.endsWith('/job-ids') && value.length === 0; // a watch does not show its TTL
+  return !isJobID && !job.test(key);
 }
 
 /** Keys have no types. If the model rejects the type of a value, it receives the other reading of the text. */
 export async function parseNested<T>(parse: (values: NestedValues) => T | Promise<T>, texts: ConfigValues): Promise<T> {
-  const names = Object.keys(texts).filter((name) => name || texts[name]).sort();
+  const names = Object.keys(texts).sort();
   for (const second = new Set<string>(); ; ) {
     const readings = new Map(names.map((name) => [name, readingsOf(texts[name] ?? '')]));
     try {
-      return await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
+      const result = await parse(nest([...readings].map(([name, both]) => [name, both[Number(second.has(name))]])));
+      // A model that converts everything to text has turned null into a word.
+      const coerced = names.filter((name) => texts[name] === '' && !second.has(name) && valueAt(result, name) === 'null');
+      if (coerced.length === 0) return result;
+      for (const name of coerced) second.add(name);
     } catch (error) {
       const lists = new Set(issuesOf(error)
         .flatMap(({ name }) => [...name.matchAll(/\/\d+(?=\/|$)/g)].map((i) => name.slice(0, i.index))));
@@ -49,6 +86,10 @@ export async function parseNested<T>(parse: (values: NestedValues) => T | Promis
   }
 }
 
+function valueAt(root: unknown, name: string): unknown {
+  return name.split('/').reduce((node, level) => (node as NestedValues | undefined)?.[level], root);
+}
+
 /** A problem in an error of zod. The alternatives of a union are in `unionErrors` in version 3, and in `errors` in version 4. */
 interface Issue {
   code?: string;
@@ -57,10 +98,16 @@ interface Issue {
   unionErrors?: unknown[];
 }
 
+/** Returns the problems of an error of zod, which can be the cause of the error of a program. */
+function ownIssues(error: unknown): Issue[] {
+  const outer = error as { issues?: Issue[]; cause?: { issues?: Issue[] } } | undefined;
+  const issues = outer?.issues ?? outer?.cause?.issues;
+  return Array.isArray(issues) ? issues : [];
+}
+
 /** Returns the problems in an error of zod, with their paths as names of keys. */
 export function issuesOf(error: unknown, parent: unknown[] = []): { name: string; code: string }[] {
-  const issues = (error as { issues?: Issue[] } | undefined)?.issues;
-  return (Array.isArray(issues) ? issues : []).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => [
+  return ownIssues(error).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => [
     { name: parent.concat(path).map(String).join('/'), code },
     ...issuesOf({ issues: errors.flat() }, parent.concat(path)),
     ...unionErrors.flatMap((alternative) => issuesOf(alternative)),
@@ -69,8 +116,7 @@ export function issuesOf(error: unknown, parent: unknown[] = []): { name: string
 
 /** Returns the key whose other reading may solve each problem. It refuses to choose between the alternatives of a union. */
 function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: unknown[] = []): (string | undefined)[] {
-  const issues = (error as { issues?: Issue[] } | undefined)?.issues;
-  return (Array.isArray(issues) ? issues : []).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => {
+  return ownIssues(error).flatMap(({ code = '', path = [], errors = [], unionErrors = [] }) => {
     const name = parent.concat(path).map(String).join('/');
     if (/^invalid_(type|value|literal|enum|union)/.test(code) && hasSecond(name)) return [name];
     const alternatives = errors.map((inner) => mistyped({ issues: inner }, hasSecond, parent.concat(path)))
@@ -83,7 +129,7 @@ function mistyped(error: unknown, hasSecond: (name: string) => boolean, parent: 
   });
 }
 
-/** Returns the values that a text can mean. The text itself is first if a number may lack some of its digits. */
+/** Returns the values that a text can mean. A number or boolean is first only if it converts back to the same text. */
 function readingsOf(text: string): unknown[] {
   if (/^(0x[\da-fA-F_]+|0o[0-7_]+|[1-9]\d*(_\d+)+|\+[\d.]+|-?\.\d+)$/.test(text)) { // a number of YAML or TOML
     const number = Number(text.replaceAll('_', ''));
@@ -95,8 +141,9 @@ function readingsOf(text: string): unknown[] {
     if (value && typeof value === 'object') {
       return [JSON.parse(text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[-\d][-+.\w]*/g, (word) => (isTooLarge(word) ? `"${word}"` : word))), text];
     }
-    const exact = typeof value !== 'number' || (Number.isFinite(value) && (text.length <= 15 || String(value) === text));
-    return exact && text.toLowerCase() !== 'null' ? [value, text] : [text, value];
+    const hasExponent = typeof value === 'number' && text.includes('e');
+    const hasOwnType = value === null ? text === '' : JSON.stringify(value) === text && !hasExponent;
+    return hasOwnType ? [value, text] : [text, value];
   } catch {
     return [text];
   }

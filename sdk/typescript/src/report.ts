@@ -2,6 +2,7 @@
 
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
+import { isDeepStrictEqual } from 'node:util';
 import { issuesOf, type ConfigValues } from './config.js';
 import { toError } from './errors.js';
 import { Scope, sleep } from './signals.js';
@@ -38,8 +39,9 @@ export class Reporter {
 
   /** Reports the last judgement for a revision. */
   record(revision: number): void {
+    const before = { ...this.#state };
     Object.assign(this.#state, { reason: this.#reason }, this.#reason ? { rejected: revision } : { revision, rejected: 0 });
-    this.#pause.abort();
+    if (!isDeepStrictEqual(this.#state, before)) this.#pause.abort();
     if (!this.#reason) this.#running ??= this.#run();
   }
 

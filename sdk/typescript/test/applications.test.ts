@@ -23,7 +23,9 @@ test('a model receives the types of the file', async () => {
   await assert.rejects(client.config('nested/db/', (values) => ambiguous.parse(values), { nested: true }), /several alternatives/);
   await client.put('tolerant/on', 'False');
   await client.put('tolerant/ratio', '0.50');
-  assert.deepEqual((await client.config('tolerant/', (values) => values, { nested: true })).value, { on: false, ratio: 0.5 });
+  const tolerant = z.object({ on: z.boolean(), ratio: z.number() });
+  const converted = await client.config('tolerant/', (values) => tolerant.parse(values), { nested: true });
+  assert.deepEqual(converted.value, { on: false, ratio: 0.5 });
   await client.put('items/a', '["x",1]');
   const either = z.object({ a: z.union([z.string(), z.string().array()]) });
   await assert.rejects(client.config('items/', (values) => either.parse(values), { nested: true }));

@@ -10,19 +10,20 @@ from types import TracebackType
 from typing import Any, ClassVar, Literal, TypeVar, Unpack, overload
 
 from . import _keys
-from ._config import config_state, parse_nested
+from ._config import ConfigKeys, parse_nested
 from ._errors import ClosedError, ConcordError, ConditionFailedError, LockHeldError, is_orderly_stop
 from ._keeper import Keeper, acquire
 from ._keys import Condition, Entry, Fence, Operation, OperationResult, TxnResult, write_headers
 from ._live import AsyncLive
 from ._locks import AsyncLeadership, AsyncLease, AsyncLock, Leader, decode_leader
 from ._queues import AsyncQueue
+from ._report import Report
 from ._resource import Opening, Resource, opening
 from ._services import AsyncRegistration, Instance, decode_instances, tag_list
 from ._settings import Options, Settings, resolve
 from ._stream import Stream
 from ._threads import in_thread
-from ._transport import Transport
+from ._transport import Transport, log
 from ._watch import AsyncWatch
 from ._wire import Request, Value, duration, route, seconds, to_bytes, without_none
 
@@ -186,7 +187,8 @@ class AsyncClient(Resource):
         """Follow the keys that start with ``prefix``.
 
         ``parse`` runs in a thread, and receives the values of one revision by their names without the prefix. If it raises
-        an exception for the first state, so does this call. Later, the last valid value remains in use.
+        an exception for the first state, so does this call. Later, the last valid value remains in use, also if all keys
+        disappear. The keys of locks and queues are ignored.
 
         Args:
             nested: Pass the values as in the file of 'concord apply': with maps, lists, numbers and booleans.
@@ -195,12 +197,18 @@ class AsyncClient(Resource):
         if nested and prefix and not prefix.endswith("/"):
             raise ValueError("the prefix of a nested configuration must end with a slash")
 
-        def convert(texts: dict[str, str]) -> Awaitable[Any]:  # a slow function must not delay the renewal of locks
+        def convert(texts: dict[str, str], last_valid: dict[str, str] | None) -> Awaitable[Any]:
+            if not texts and last_valid:  # a deleted prefix or an empty cluster must not switch a running program to its defaults
+                raise LookupError(f"all settings of {prefix!r} are gone")
+            if not texts:
+                log.warning("the prefix %r has no settings", prefix)
+            # A slow function must not delay the renewal of locks.
             return in_thread(lambda: parse_nested(parse, texts) if nested else parse(dict(texts)))
 
-        reports = Request("PUT", "/v1/readers", body={"name": str(report), "prefixes": [prefix]}) if report else None
+        keys = ConfigKeys(prefix)
+        reports = Report(str(report), keys) if report else None
         request = Request("GET", "/v1/watch", {"prefix": to_bytes(prefix), "initial": True})
-        return await AsyncLive(f"the configuration {prefix!r}", request, config_state(prefix), convert, reports)._start(self._transport())
+        return await AsyncLive(f"the configuration {prefix!r}", request, keys.update, convert, reports)._start(self._transport())
 
     @opening
     async def lease(self, *, ttl: float = 10) -> AsyncLease:

@@ -3,45 +3,75 @@
 import json
 import math
 import re
-import sys
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from ._keys import entry_fields
+from ._keys import Entry, entry_fields
 
 T = TypeVar("T")
 _OTHER_NUMBER = re.compile(r"0x[0-9a-fA-F_]+|0o[0-7_]+|[1-9][0-9]*(_[0-9]+)+|\+[0-9.]+|-?\.[0-9]+")  # of YAML and TOML
+_QUEUE_ENTRY = r"[0-9a-fA-F]{16}-[^-/]*-[0-9]+"
+_JOB = re.compile(rf"/((jobs|claims|dead)/{_QUEUE_ENTRY}|dead/{_QUEUE_ENTRY}/reason)\Z")
+_RESERVED = "_concord/"
 
 
-def config_state(prefix: str) -> Callable[[Any], Awaitable[dict[str, str]]]:
-    values: dict[str, str] = {}
+class ConfigKeys:
+    """The settings below a prefix."""
 
-    async def update(data: Any) -> dict[str, str]:
+    def __init__(self, prefix: str) -> None:
+        self.prefix = prefix
+        self.texts: dict[str, str] = {}
+        self.revision = 0
+        """The last change of a setting. Locks and jobs do not advance it, because each of them would cause a report."""
+
+    async def update(self, data: Any) -> dict[str, str]:
         if data.get("reset"):
-            values.clear()
+            self.texts.clear()
+        changed = data.get("reset") or not self.revision
         for event in data["events"]:
-            entry = entry_fields(event)
-            name = entry["key"].removeprefix(prefix)
-            if event["type"] == "delete":
-                values.pop(name, None)
-            else:
-                values[name] = entry["value"].decode("utf-8-sig", "surrogateescape")
-        return dict(values)
+            entry = Entry(**entry_fields(event))
+            name = entry.key.removeprefix(self.prefix)
+            if event["type"] != "delete" and _is_setting(self.prefix, entry):
+                self.texts[name] = entry.value.decode("utf-8-sig", "surrogateescape")
+                changed = True
+            elif name in self.texts:
+                del self.texts[name]
+                changed = True
+        if changed:
+            self.revision = data["revision"]
+        return dict(self.texts)
 
-    return update
+
+def _is_setting(prefix: str, entry: Entry) -> bool:
+    """The rule of the Go package keyclass: locks, queues and folders of Consul are no settings."""
+    if entry.key.endswith("/") and not entry.value:
+        return False
+    if entry.key.startswith(_RESERVED):
+        return prefix.startswith(_RESERVED)
+    parent, _, last = entry.key.rpartition("/")
+    if entry.lease:
+        lease = int(entry.lease, 16)
+        is_lock = bool(parent) and last.lstrip("0").lower() in (f"{lease:x}", str(lease))
+        is_worker = parent.endswith("/workers") and last == f"lease-{entry.lease}"
+        if is_lock or is_worker:
+            return False
+    is_job_id = parent.endswith("/job-ids") and not entry.value  # a watch does not show its TTL
+    return not is_job_id and not _JOB.search(entry.key)
 
 
 def parse_nested(parse: Callable[[dict[str, Any]], T], texts: dict[str, str]) -> T:
     """Keys have no types. If the model rejects the type of a value, it receives the other reading of the text."""
     second: set[str] = set()
     while True:
-        readings = {name: _readings(text) for name, text in sorted(texts.items()) if name or text}
+        readings = {name: _readings(text) for name, text in sorted(texts.items())}
         try:
             return parse(_nest({name: both[name in second] for name, both in readings.items()}))
         except Exception as error:
             mistyped = {name for name, kind in rejected_keys(error, texts) if kind.endswith(("_type", "_parsing", "literal_error", "enum"))}
             mistyped -= {name for name, kind in rejected_keys(error, texts) if kind == "item"}  # a list with a wrong item is no text
+            if isinstance(error, AttributeError) and hasattr(str, error.name or ""):  # a validator has expected text
+                mistyped |= {name for name, both in readings.items() if both[0] is error.obj}
             if not (changed := {name for name in mistyped - second if len(readings.get(name, [])) > 1}):
                 raise
             second |= changed
@@ -54,25 +84,34 @@ def rejected_keys(error: BaseException, texts: dict[str, str]) -> Iterator[tuple
     paths = {name[:end] for name in texts for end, character in enumerate(name + "/") if character == "/"}
     for problem in errors():
         name, inside = "", False
-        for part in problem["loc"]:  # it also contains the alternatives of unions, and the indexes of lists
+        location, kind = problem["loc"], problem["type"]
+        if kind == "union_tag_invalid":  # the location is that of the map
+            location, kind = (*location, problem["ctx"]["discriminator"].split(" | ")[-1].strip("'")), "literal_error"
+        for part in location:  # it also contains the alternatives of unions, and the indexes of lists
             if (longer := f"{name}/{part}" if name else str(part)) in paths:
                 name = longer
             else:
                 inside |= name in texts and isinstance(part, int)
         if name in texts:
-            yield name, "item" if inside else problem["type"]
+            yield name, "item" if inside else kind
 
 
 def _readings(text: str) -> list[Any]:
-    """Return the values that a text can mean. The text itself is first if a float may lack some of its digits."""
+    """Return the values that a text can mean. A number or boolean is first only if it converts back to the same text."""
     with suppress(ValueError, RecursionError):
         if _OTHER_NUMBER.fullmatch(text):
             return [text, float(text) if "." in text else int(text, 0)]
         value = json.loads(text.lower() if text.isalpha() else text or "null")
         if not isinstance(value, str) and not (isinstance(value, float) and not math.isfinite(value)):
-            exact = len(text) <= sys.float_info.dig or repr(value) == text or not isinstance(value, float)
-            return [value, text] if exact and text.lower() != "null" else [text, value]
+            return [value, text] if _has_own_type(value, text) else [text, value]
     return [text]
+
+
+def _has_own_type(value: object, text: str) -> bool:
+    if value is None:
+        return not text
+    has_exponent = isinstance(value, float) and "e" in text
+    return isinstance(value, list | dict) or (json.dumps(value) == text and not has_exponent)
 
 
 def _nest(values: dict[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, Self, TypeVar
 
 from ._errors import ClosedError, ConcordError, unavailable
-from ._report import Reporter
+from ._report import Report, Reporter
 from ._resource import Resource
 from ._stream import Stream
 from ._transport import PATIENCE, Transport, log, now
@@ -29,13 +29,15 @@ class AsyncLive(Resource, Generic[T]):
         what: str,
         request: Request,
         state_of: Callable[[Any], Awaitable[Any]],
-        parse: Callable[[Any], Awaitable[T]] | None = None,
-        report: Request | None = None,
+        parse: Callable[[Any, Any], Awaitable[T]] | None = None,
+        report: Report | None = None,
     ) -> None:
+        """``parse`` receives a new state, and the last valid one of this cluster or None."""
         self._what = what
         self._request = request
         self._state_of, self._parse, self._report = state_of, parse, report
         self._state: object = object()
+        self._valid_state: object = None
         self._invalid: Exception | None = None
         self._disconnected: Exception | None = None
         self._closed = False
@@ -68,13 +70,13 @@ class AsyncLive(Resource, Generic[T]):
     async def _start(self, transport: Transport) -> Self:
         stream = Stream(transport, self._request)
         try:
-            await self._update(data := await stream.read())
+            await self._update(await stream.read())
             transport.check_open()
         except BaseException:
             stream.close()
             raise
         self._follow(transport, stream)
-        self._reporter.record(data, self._state, None)
+        self._reporter.record(None)
         return self
 
     async def _restart(self, transport: Transport) -> None:
@@ -93,6 +95,7 @@ class AsyncLive(Resource, Generic[T]):
         self._task.cancel()
         self._reporter.abandon()
         self._state, self._disconnected, changed = object(), None, self._changed
+        self._valid_state = None
         await self._start(transport)
         changed.set()
 
@@ -115,7 +118,7 @@ class AsyncLive(Resource, Generic[T]):
                 continue
             if data is not None:
                 await self._apply(data)
-                self._reporter.record(data, self._state, self._invalid)
+                self._reporter.record(self._invalid)
                 self._received.set()
             self._disconnected = None
 
@@ -125,7 +128,8 @@ class AsyncLive(Resource, Generic[T]):
         if state == self._state:
             return False
         try:
-            self.value, self._invalid = await self._parse(state) if self._parse else copy.deepcopy(state), None
+            self.value = await self._parse(state, self._valid_state) if self._parse else copy.deepcopy(state)
+            self._valid_state, self._invalid = state, None
         finally:
             self._state = state  # not earlier: a child that is forked meanwhile must parse the state itself
         return True

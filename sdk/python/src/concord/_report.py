@@ -5,10 +5,10 @@ import os
 import secrets
 import socket
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
-from ._config import rejected_keys
+from ._config import ConfigKeys, rejected_keys
 from ._errors import ConcordError
 from ._transport import PATIENCE, Transport, log
 from ._wire import Request
@@ -16,44 +16,52 @@ from ._wire import Request
 _RENEWAL_SECONDS = 5
 
 
-class Reporter:
-    """Without a request, it does nothing."""
+@dataclass(frozen=True)
+class Report:
+    name: str
+    keys: ConfigKeys
 
-    def __init__(self, transport: Transport, request: Request | None) -> None:
-        self._transport = transport
-        self._request = request and replace(request, query={**request.query, "id": secrets.token_hex(8)})
+
+class Reporter:
+    """Without a report, it does nothing."""
+
+    def __init__(self, transport: Transport, report: Report | None) -> None:
+        self._transport, self._report = transport, report
+        self._request = Request("PUT", "/v1/readers", {"id": secrets.token_hex(8)})
         self._state: dict[str, Any] = {"instance": f"{socket.gethostname()}, pid {os.getpid()}"}
         self._changed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
-    def record(self, data: Any, texts: Any, error: Exception | None) -> None:
-        if not self._request:
+    def record(self, error: Exception | None) -> None:
+        if not self._report:
             return
+        before, settings = dict(self._state), self._report.keys
+        self._state |= {"name": self._report.name, "prefixes": [settings.prefix]}
         if error:  # its message can contain values
-            keys = ", ".join(sorted({name for name, _ in rejected_keys(error, texts)}))
+            keys = ", ".join(sorted({name for name, _ in rejected_keys(error, settings.texts)}))
             reason = type(error).__name__ + (f" for {keys[:150]!a}" if keys else "")
-            self._state |= {"rejected": data["revision"], "reason": reason}
+            self._state |= {"rejected": settings.revision, "reason": reason}
         else:
-            self._state |= {"revision": data["revision"], "rejected": 0, "reason": ""}
-        self._changed.set()
-        self._task = self._task or asyncio.create_task(self._run(self._request))
+            self._state |= {"revision": settings.revision, "rejected": 0, "reason": ""}
+        if self._state != before:
+            self._changed.set()
+        self._task = self._task or asyncio.create_task(self._run())
 
     def abandon(self) -> bool:
         """Let the report expire. Return whether there was one."""
         return bool(self._task and self._task.cancel())
 
     async def close(self) -> None:
-        if self._request and self.abandon():
+        if self.abandon():
             with suppress(ConcordError):  # the report expires instead
                 await self._transport.send(replace(self._request, method="DELETE", body=b""), timeout=PATIENCE)
 
-    async def _run(self, request: Request) -> None:
-        assert not isinstance(request.body, bytes)
+    async def _run(self) -> None:
         warned = False
         while True:
             self._changed.clear()
             try:
-                await self._transport.send(replace(request, body={**request.body, **self._state}), timeout=_RENEWAL_SECONDS)
+                await self._transport.send(replace(self._request, body=dict(self._state)), timeout=_RENEWAL_SECONDS)
             except ConcordError as error:
                 if not warned:
                     log.warning("cannot report the state of the configuration: %s", error)
