@@ -165,12 +165,16 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		delete(p.record.keys, key)
 	}
 	owned, adopted := current == nil || p.record.claim(key, current), false
-	if !owned && !p.NoRecord {
+	wroteLast := listed.Version == applyrecord.VersionOf(current)
+	untouched := current == nil || owned && wroteLast
+	corrected := false // by hand, after this configuration has created the key
+	if !untouched && !p.NoRecord {
 		others, err := p.others.entries(ctx, key)
 		if err != nil {
 			return err
 		}
-		adopted = describes(others, current) || listed.Version == applyrecord.VersionOf(current)
+		adopted = !owned && (describes(others, current) || wroteLast)
+		corrected = owned && !describes(others, current)
 	}
 	takenOver := p.adopt && current != nil && !adopted && p.record.keys[key].Version != applyrecord.VersionOf(current)
 	if takenOver {
@@ -183,7 +187,7 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Changes = append(p.Changes, change)
 	} else {
 		p.Unchanged++
-		if takenOver { // without a write, which would restart the programs that watch the key
+		if takenOver || corrected { // without a write, which would restart the programs that watch the key
 			p.record.adopt(current)
 			p.compare = append(p.compare, unchanged(key, current.ModRevision))
 		}

@@ -163,3 +163,15 @@ func TestApplyMakesKeysPermanent(t *testing.T) {
 		}
 	}
 }
+
+func TestCorrectionInTheFileIsPruned(t *testing.T) {
+	store := kvtest.NewModel(kv.Limits{})
+	pruning(t, store, "one p/ a=1 k=1")
+	put(t, store, "p/k", "2")
+	if p := pruning(t, store, "one p/ a=1 k=2"); len(p.Changes) > 0 {
+		t.Errorf("got the changes %+v, which would restart the programs", p.Changes)
+	}
+	if p := pruning(t, store, "one p/ a=1"); keysOf(t, store) != "p/a" {
+		t.Errorf("got the keys %q after %+v, want p/a", keysOf(t, store), p)
+	}
+}
