@@ -150,6 +150,15 @@ func CheckKey(what, key string) error {
 	)
 }
 
+// CheckNoPattern rejects the prefix of a rule if one of its levels ends with *. Such a rule would match no ordinary key.
+func CheckNoPattern(prefix string) error {
+	if !strings.Contains(prefix+"/", "*/") {
+		return nil
+	}
+	return clierr.Usage(fmt.Errorf("the prefix %q would match only keys that contain the character *; nothing was changed", prefix),
+		"A prefix is no pattern. Omit the * at its end, or run the command once for each prefix.")
+}
+
 // CheckNotEmpty rejects empty arguments, which often come from unset shell variables.
 func CheckNotEmpty(name string, args []string) error {
 	if slices.Contains(args, "") {

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/text/duration"
 	"github.com/concord-kv/concord/kv"
 )
@@ -157,12 +158,30 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		}
 		if err := printChanges(&env.Printer, p, 0); err != nil {
 			return err
-		} else if o.check && len(p.Changes) > 0 {
-			return clierr.Exit(clierr.ExitConflict)
+		}
+		if o.check || o.dryRun {
+			return o.judgePlan(ctx, env, s, p)
 		}
 		readers, err := startRollout(ctx, env, s, o, p) // a repeated pipeline must fail again
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
+}
+
+// judgePlan returns the result of --check or --dry-run.
+func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *client.Client, p *apply.Plan) error {
+	differs := len(p.Changes) > 0 || len(p.Retained) > 0
+	if o.check && differs {
+		return clierr.Exit(clierr.ExitConflict)
+	}
+	nothingToWrite := p.Empty() || o.check // without differences, --check must also work with a token that can only read
+	if nothingToWrite {
+		return nil
+	}
+	violations, err := rehearse(ctx, env.Err, c, p.Writes())
+	if err != nil {
+		return err
+	}
+	return reportViolations(env.Err, violations)
 }
 
 func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {
@@ -179,6 +198,10 @@ func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File)
 func explainPlan(std cmdutil.Streams, p *apply.Plan) {
 	for _, key := range p.Retained {
 		fmt.Fprintf(std.Err, "not deleted: %s, because another client has changed it\n", output.Printable([]byte(key)))
+	}
+	if len(p.Retained) > 0 {
+		fmt.Fprintln(std.Err, "note: programs still receive such a key, and --check fails; delete it with 'concord del', "+
+			"or apply a file that contains it with --adopt, and then this one")
 	}
 	for _, key := range p.Released {
 		fmt.Fprintf(std.Err, "not deleted: %s, because another configuration contains it\n", output.Printable([]byte(key)))
@@ -245,6 +268,9 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 }
 
 func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
+	if c.Old == nil && schemakey.Is([]byte(c.Key)) { // its lines would bury the changes of the settings
+		return "+ " + output.Printable([]byte(c.Key)) + ": a new schema\n"
+	}
 	if !c.Temporary || !bytes.Equal(c.Old, c.New) {
 		text = printer.ValueDiff([]byte(c.Key), c.Old, c.New)
 	}

@@ -46,7 +46,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 		return nil, fmt.Errorf("list the readers for --wait: %w; nothing was written", err)
 	}
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
-		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"), "'concord readers PREFIX' lists them.")
+		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
+			"'concord readers PREFIX' lists them. If the programs are down and this change repairs them, omit --undo-if.")
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
@@ -105,6 +106,19 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
+	// unread is true if no reader reads a changed key, so that the verdicts are about the other keys.
+	unread bool
+}
+
+// judgePlan judges the changed keys. If they have no reader, it judges the unchanged ones, as a repetition of the command would.
+func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
+	changed, unchanged := p.Versions(written)
+	v := r.judge(changed, written)
+	if v.accepted+len(v.problems) == 0 {
+		v = r.judge(unchanged, written)
+		v.unread = len(changed) > 0
+	}
+	return v
 }
 
 func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v verdicts) {
@@ -122,7 +136,7 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		case reader.Revision >= needed:
+		case reader.Revision >= needed && reader.Rejected == 0: // a revision above a rejected one is from an earlier cluster
 			v.accepted++
 			continue
 		case reader.Ended: // after an earlier change
@@ -156,15 +170,14 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
-	versions := p.Versions(written)
-	v, known := r.judge(versions, written), time.Now()
+	v, known := r.judgePlan(p, written), time.Now()
 	for (v.pending > 0 || v.accepted+len(v.problems) == 0) && !v.undo && retry.Sleep(limited, pollReaders) {
 		if err := r.refresh(limited); err != nil && limited.Err() == nil && !retry.Temporary(err) {
 			return fmt.Errorf("the change remains, but its readers are unknown: %w", err)
 		} else if err == nil {
 			known = time.Now()
 		}
-		v = r.judge(versions, written)
+		v = r.judgePlan(p, written)
 	}
 	if age := time.Since(known).Round(time.Second); age > time.Second {
 		fmt.Fprintf(r.env.Err, "warning: the cluster has not responded for %v, so the readers may have accepted the change\n", age)
@@ -193,6 +206,9 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 	}
 	if err := p.StillCurrent(ctx, r.client, written); err != nil {
 		return fmt.Errorf("the readers may use other values: %w", err)
+	}
+	if v.unread {
+		fmt.Fprintln(r.env.Err, "note: no program reads the changed keys; the result is that of the other keys in the files")
 	}
 	fmt.Fprintf(r.env.Err, "accepted by %s\n", total)
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/config/keyfiles"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -113,9 +114,10 @@ func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader
 	}
 }
 
-// dumpEntries writes the keys to the directory dir, or to standard output if dir is empty.
+// dumpEntries writes the settings to the directory dir, or to standard output if dir is empty.
 func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.PrefixReader, dir string, typed bool) error {
 	var entries []configfile.Entry
+	var omitted []string
 	temporary := 0
 	for {
 		res, err := r.Next(ctx)
@@ -127,18 +129,21 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			if len(k.Key) == len(r.Prefix) {
-				if !isFolder(k) {
-					return namelessError(k)
-				}
-				fmt.Fprintf(printer.Err, "note: the empty key %s is equal to the prefix, and is omitted\n", output.Printable(k.Key))
+			if !keyclass.IsSetting(string(r.Prefix), k) {
+				omitted = append(omitted, output.Printable(k.Key))
 				continue
+			}
+			if len(k.Key) == len(r.Prefix) {
+				return namelessError(k)
 			}
 			if k.Lease != 0 || k.Expires != 0 {
 				temporary++
 			}
 			entries = append(entries, configfile.Entry{Key: string(k.Key[len(r.Prefix):]), Value: k.Value})
 		}
+	}
+	if len(omitted) > 0 {
+		fmt.Fprintf(printer.Err, "note: only -o jsonl contains locks, queues and empty folders; omitted: %s\n", someOf(omitted))
 	}
 	if len(entries) == 0 {
 		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + output.Printable(r.Prefix), Err: kv.ErrKeyNotFound}

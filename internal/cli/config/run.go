@@ -200,7 +200,9 @@ type runner struct {
 	failed   map[string]string
 	failure  error
 	restarts bool // the running process must end for new values
-	loop     *reload.Loop
+	// wasChanged is true after the first change of a running program. If it then ends early, it has failed, whatever its exit code.
+	wasChanged bool
+	loop       *reload.Loop
 	// revision and cluster are those of the last read.
 	revision kv.Revision
 	cluster  kv.ClusterID

@@ -1,16 +1,15 @@
 package config
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/config/configfile"
 	"github.com/concord-kv/concord/internal/keys/keymirror"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -27,7 +26,7 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot
 	return entries, snapshot, err
 }
 
-// entriesOf returns the keys of all prefixes, those of a later prefix last. The Source of an entry
+// entriesOf returns the settings of all prefixes, those of a later prefix last. The Source of an entry
 // is its complete key. A prefix can be empty, but not all of them.
 func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
 	var all []configfile.Layer
@@ -41,9 +40,9 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 			return nil, err
 		}
 		layer := configfile.Layer{Name: prefix, Directory: true}
-		for _, k := range cmdutil.WithoutReserved(slices.Clone(keys), []byte(prefix)) {
+		for _, k := range keys {
 			switch name := string(k.Key[len(prefix):]); {
-			case isFolder(&k):
+			case !keyclass.IsSetting(prefix, &k):
 			case name == "":
 				r.nameless = append(r.nameless, prefix)
 			default:
@@ -90,9 +89,6 @@ func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err 
 	}
 	return entries, nil
 }
-
-// isFolder reports whether a key is a folder of Consul, which only groups other keys.
-func isFolder(k *kv.KeyValue) bool { return len(k.Value) == 0 && bytes.HasSuffix(k.Key, []byte("/")) }
 
 // prefixOf returns the prefix of an entry from [runner.read].
 func prefixOf(e configfile.Entry) string { return strings.TrimSuffix(e.Source, e.Key) }

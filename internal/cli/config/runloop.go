@@ -93,16 +93,20 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 		return true, nil
 	case failure != nil:
 		return true, r.returnToOld(ctx, failure)
-	case status.Code == 0 && r.loop.Settling():
+	case status.Code == 0 && r.loop.Settling() && !r.wasChanged: // a job that has finished
 		if failure = r.loop.CheckReady(ctx); failure != nil {
 			return true, r.returnToOld(ctx, failure)
 		}
 	case r.loop.Settling():
 		failure = fmt.Errorf("the program has failed with exit code %d", status.Code)
+		if status.Code == 0 {
+			failure = errors.New("the program has ended just after the change, with exit code 0")
+		}
 		r.loop.Reject(failure.Error())
 		if r.settle > 0 && r.returnToOld(ctx, failure) == nil {
 			return true, nil
 		}
+		r.loop.Reporter.Close(true)
 	}
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
@@ -145,7 +149,11 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	r.failed, r.failure = r.received(r.entries), cause
 	r.loop.Reject(cause.Error())
-	return r.loadOld(ctx, cause)
+	if err := r.loadOld(ctx, cause); err != nil {
+		return err
+	}
+	fmt.Fprintln(r.std.Err, "note: if the cause was temporary, restart 'concord run' to try the same values again")
+	return nil
 }
 
 // update reads the keys, and passes valid new values to the program.
@@ -182,7 +190,9 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	if err := r.prepareFiles(entries, revision); err != nil {
 		return reject(reasonFiles, err, true)
 	}
-	if r.entries, r.revision, r.restarts = entries, revision, r.signal == ""; r.restarts {
+	r.entries, r.revision = entries, revision
+	r.restarts, r.wasChanged = r.signal == "", true
+	if r.restarts {
 		fmt.Fprintf(r.std.Err, "concord run: restart after a change at revision %d\n", revision)
 	} else {
 		select {

@@ -72,6 +72,9 @@ func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledS
 	if !strings.HasSuffix(s.Prefix, "/") {
 		return nil, clierr.Usagef("the prefix of a schema must end with a slash, as in app/")
 	}
+	if err := cmdutil.CheckNoPattern(s.Prefix); err != nil {
+		return nil, err
+	}
 	if s.Document, err = readSchema(std, path); err != nil {
 		return nil, err
 	}
@@ -132,14 +135,29 @@ func withoutValidator(ctx context.Context, c *client.Client) (names []string) {
 	return names
 }
 
+// rehearseSchema returns the error with which a member would refuse the caller or the prefix of a schema.
+func rehearseSchema(ctx context.Context, notes io.Writer, c *client.Client, s *kv.Schema) error {
+	level, err := c.Level(ctx)
+	if err == nil && level.Current < schemaKeyLevel {
+		fmt.Fprintf(notes, "note: below feature level %d, the permission to set the schema is not checked\n", schemaKeyLevel)
+		return nil
+	}
+	_, err = rehearse(ctx, notes, c, []kv.Op{schemakey.Op(s)}) // the caller lists all violations itself
+	return err
+}
+
 // setSchema checks the keys after it has stored the schema, so that no wrong write falls between the two steps.
 func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compiledSchema, dryRun bool) error {
-	result := "nothing was changed"
-	if !dryRun {
-		if err := c.SetSchema(ctx, s.Schema); err != nil {
-			return err
-		}
-		result = "OK"
+	var err error
+	result := "OK"
+	if dryRun {
+		result = "nothing was changed"
+		err = rehearseSchema(ctx, env.Err, c, &s.Schema)
+	} else {
+		err = c.SetSchema(ctx, s.Schema)
+	}
+	if err != nil {
+		return err
 	}
 	if names := withoutValidator(ctx, c); len(names) > 0 && !s.Warn {
 		fmt.Fprintf(env.Err, "warning: these members have no validator, and reject all writes below the schema: %s\n"+
@@ -162,8 +180,12 @@ func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compi
 		relations = append(relations, s.rules.Relations()...)
 	}
 	var refusal error
-	if dryRun && s.Strict && len(violations) > 0 {
+	switch tolerated := !dryRun || s.Warn || len(violations) == 0; {
+	case tolerated:
+	case s.Strict:
 		refusal = fmt.Errorf("%w: a strict schema needs a valid prefix", kv.ErrSchemaViolation)
+	default:
+		refusal = fmt.Errorf("%w in the existing keys", kv.ErrSchemaViolation)
 	}
 	if env.Format == "json" {
 		return cmp.Or(output.PrintJSON(env.Out, map[string]any{

@@ -15,6 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/configfile/apply"
 	"github.com/concord-kv/concord/internal/config/keyschema"
 	"github.com/concord-kv/concord/internal/keys/pager"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
@@ -30,7 +31,7 @@ func compileSchema(s kv.Schema) (*compiledSchema, error) {
 	return &compiledSchema{s, rules}, err
 }
 
-// readKeys returns the values of the prefix, by the rest of their keys.
+// readKeys returns the settings of the prefix, by the rest of their keys.
 func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]keyschema.Key, error) {
 	values := map[string]keyschema.Key{}
 	for page, err := range pager.Pages(ctx, store, pager.Prefix(s.Prefix)) {
@@ -38,6 +39,9 @@ func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]
 			return nil, err
 		}
 		for _, k := range page.KVs {
+			if !keyclass.IsSetting(s.Prefix, &k) {
+				continue
+			}
 			name := string(k.Key[len(s.Prefix):])
 			values[name] = keyschema.Key{Name: name, Value: k.Value, Expires: k.Lease != 0 || k.Expires != 0}
 		}
@@ -92,7 +96,6 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 	if o.schema != nil {
 		schemas = append(slices.DeleteFunc(schemas, func(s kv.Schema) bool { return s.Prefix == o.prefix }), *o.schema)
 	}
-	askMember := o.schema != nil
 	check := planCheck{notes, c, o.prefix, p, o.prune, file, map[string]bool{}}
 	keys := make([]string, 0, len(file.Entries)+len(p.Changes))
 	for _, e := range file.Entries {
@@ -112,21 +115,34 @@ func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *app
 			if err != nil {
 				return fmt.Errorf("check the schema of %q: %w", s.Prefix, err)
 			}
-			all, askMember = append(all, found...), askMember || s.Strict
+			all = append(all, found...)
 		}
 	}
-	if askMember && len(all) == 0 && (o.dryRun || o.check) && !kv.AuthorOf(ctx).OverrideSchema { // it also knows the limits and the rights
-		if all, err = c.CheckWrites(ctx, p.Writes()); isTooLarge(err) || errors.Is(err, kv.ErrPermissionDenied) {
-			fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
-		} else if err != nil {
-			return err
-		}
-	}
+	return reportViolations(notes, all)
+}
+
+// reportViolations prints violations, and returns an error if one of them prevents a write.
+func reportViolations(notes io.Writer, all []kv.Violation) error {
 	cmdutil.PrintViolations(notes, all)
 	if slices.ContainsFunc(all, func(v kv.Violation) bool { return !v.Warn }) {
 		return fmt.Errorf("%w; nothing was written", kv.ErrSchemaViolation)
 	}
 	return nil
+}
+
+// rehearse returns the error with which a member would refuse the writes. Only a member knows the permissions of the caller.
+// The violations are those that it would enforce.
+func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
+	violations, err := c.CheckWrites(ctx, writes)
+	cannotCheck := isTooLarge(err) || errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
+	switch {
+	case cannotCheck:
+		fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("the change would fail: %w", err)
+	}
+	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
 }
 
 // violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.

@@ -56,6 +56,9 @@ func newQuotaSetCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("prefix", change.Prefix); err != nil {
 			return err
 		}
+		if err := cmdutil.CheckNoPattern(change.Prefix); err != nil {
+			return err
+		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return setQuota(ctx, env, c, change) })
 	})
 }

@@ -167,11 +167,13 @@ func (c *checker) hasOtherRules(located, path []string) bool {
 // read returns the first reading of a key that the schema allows at path. Text is the last, unless the file contains text.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
+	var lenient *value // the number that the text means without the strict rules
 	if k.Type != Text {
 		parser := budget{maxSteps} // JSON above the limits is still text
 		all := slices.Collect(parser.readings(string(k.Value)))
 		c.spend(maxSteps - parser.steps)
 		if text := strings.TrimRight(string(k.Value), "\r\n"); c.schema.strict && len(all) > 1 && all[1].jsonType() == "number" {
+			lenient = scalar(all[1].data)
 			if all[1].notInteger = strings.ContainsAny(text, ".eE"); !json.Valid([]byte(text)) {
 				all = all[:1]
 			}
@@ -195,6 +197,10 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		if tried = tried || !f.otherType || f.at != v; best == nil || !f.wrongType(v) {
 			best = f
 		}
+	}
+	onlyNotation := lenient != nil && best != nil && best.rule == "type" && c.probe(path, lenient) == nil
+	if onlyNotation {
+		best.expected += " in plain decimal notation, such as 10000 for 10_000 or 0.5 for .5"
 	}
 	return nil, best
 }

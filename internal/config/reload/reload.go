@@ -52,7 +52,8 @@ type Loop struct {
 	unproven                        *keymirror.Snapshot
 	denied                          kv.Revision // see deniedState
 	accepted                        []keymirror.Read
-	revision, unprovenRevision      kv.Revision // for the report
+	revision, unprovenRevision      kv.Revision  // for the report
+	cluster                         kv.ClusterID // of these revisions
 }
 
 // Run makes attempts until one needs a restart, or ctx ends. It returns the error of Ready. A further call continues.
@@ -117,6 +118,9 @@ func (l *Loop) CheckReady(ctx context.Context) (err error) {
 
 // Record processes the result of an attempt. The caller makes the first attempt itself.
 func (l *Loop) Record(r Result) {
+	if r.Keys != nil {
+		l.noteCluster(r.Keys)
+	}
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) { // a repetition must not change the report
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -156,6 +160,17 @@ func (l *Loop) Record(r Result) {
 		l.Started()
 	} else if !l.Settling() {
 		l.Prove()
+	}
+}
+
+// noteCluster forgets the revisions of a cluster that was restored or created again. In the new one, they would count as the
+// acceptance of values with which the program has never run.
+func (l *Loop) noteCluster(s *keymirror.Snapshot) {
+	replaced := s.ClusterID() != l.cluster || s.Revision() < l.revision
+	l.cluster = s.ClusterID()
+	if replaced {
+		l.revision, l.unprovenRevision = 0, 0
+		l.Reporter.Update(func(state *kv.ConfigReader) { state.Revision = 0 })
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -67,8 +68,9 @@ func (e *execution) value(path string) (value string, exists bool, err error) {
 		e.warn("the name of a key is empty, so the key counts as missing")
 		return "", false, nil
 	}
-	keys, _, err := e.readPath(path, e.snapshot.Key)
-	if err != nil || len(keys) == 0 {
+	keys, path, err := e.readPath(path, e.snapshot.Key)
+	missing := len(keys) == 0 || !keyclass.IsSetting(path, &keys[0])
+	if err != nil || missing {
 		return "", false, cmp.Or(err, elsewhere)
 	}
 	return string(keys[0].Value), true, nil
@@ -117,7 +119,8 @@ func (e *execution) list(selects func(name string) bool, required bool) func(str
 		pairs := []*pair{}
 		for _, k := range keys {
 			path := string(k.Key)
-			if name := strings.TrimLeft(path[len(prefix):], "/"); selects(name) && (prefix != "" || !strings.HasPrefix(path, kv.ReservedPrefix)) {
+			name := strings.TrimLeft(path[len(prefix):], "/")
+			if selects(name) && keyclass.IsSetting(prefix, &k) {
 				pairs = append(pairs, &pair{
 					Path: path, Key: name, Value: string(k.Value), CreateIndex: uint64(k.CreateRevision), ModifyIndex: uint64(k.ModRevision),
 				})

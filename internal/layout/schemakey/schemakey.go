@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -54,12 +55,15 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits applies the rules that every strict schema has to the keys of its prefix.
+// CheckLimits applies the rules that every strict schema has to the keys of its prefix. Locks and jobs count towards the
+// size, because the state machine visits all keys of the prefix for each write.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {
 		op := &keys[i]
-		if size += len(op.Key) + len(op.Value); op.Lease != 0 || op.TTL != 0 {
+		size += len(op.Key) + len(op.Value)
+		temporary := op.Lease != 0 || op.TTL != 0
+		if temporary && keyclass.PutsSetting(op) {
 			return &kv.Violation{Key: string(op.Key), Rule: "strict", Expected: "a key without a lease or TTL"}
 		}
 	}

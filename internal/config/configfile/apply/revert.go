@@ -15,20 +15,20 @@ import (
 
 // The methods in this file are for a plan that was committed at the revision written. They do not need the history.
 
-// Versions returns the revision at which each changed key got its planned state. If none has changed, it returns all keys.
-func (p *Plan) Versions(written kv.Revision) map[string]kv.Revision {
-	versions := map[string]kv.Revision{}
+// Versions returns the revision at which each key got its planned state.
+func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
+	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
 		if !schemakey.Is([]byte(c.Key)) {
-			versions[c.Key] = written
+			changed[c.Key] = written
 		}
 	}
-	if len(versions) == 0 {
-		for key, k := range p.before { // the order has no effect
-			versions[key] = k.ModRevision
+	for key, k := range p.before { // the order has no effect
+		if _, isChanged := changed[key]; !isChanged {
+			unchanged[key] = k.ModRevision
 		}
 	}
-	return versions
+	return changed, unchanged
 }
 
 // StillCurrent returns an error if another client has written a key of the configuration since. Before the commit, written is 0.
