@@ -6,6 +6,7 @@ package schema
 
 import (
 	"github.com/concord-kv/concord/internal/config/keyschema"
+	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -18,6 +19,9 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 	return func(op *kv.Op) *kv.Violation {
 		if op.Kind == kv.OpTxn {
 			return checkAll(compiled, s.Prefix, op.Txn.Success)
+		}
+		if op.Kind == kv.OpPut && !keyclass.PutsSetting(op) {
+			return nil
 		}
 		var v *keyschema.Violation
 		optional := ""
@@ -35,12 +39,17 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 	}, nil
 }
 
-// checkAll returns the first violation of all keys of a prefix.
+// checkAll returns the first violation of all settings of a prefix.
 func checkAll(compiled *keyschema.Schema, prefix string, puts []kv.Op) *kv.Violation {
 	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
 	for i := range puts {
-		name := string(puts[i].Key[len(prefix):])
-		d.Keys[name] = keyschema.Key{Name: name, Value: puts[i].Value}
+		if keyclass.PutsSetting(&puts[i]) {
+			name := string(puts[i].Key[len(prefix):])
+			d.Keys[name] = keyschema.Key{Name: name, Value: puts[i].Value}
+		}
+	}
+	if len(d.Keys) == 0 { // a prefix with only a lock is empty
+		return nil
 	}
 	if all := compiled.CheckAll(d); len(all) > 0 {
 		return &kv.Violation{Key: prefix + all[0].Name, Rule: all[0].Rule, Expected: all[0].Expected}

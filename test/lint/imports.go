@@ -48,7 +48,7 @@ var mayImport = map[string]string{
 	"config":                  anyStore + "internal/config/lastgood",
 	"coord":                   anyStore,
 	"history":                 anyStore,
-	"schema":                  "kv internal/config/keyschema",
+	"schema":                  "kv internal/config/keyschema internal/layout/keyclass",
 	"service":                 anyStore + "service internal/registry/target",
 
 	// Above kv: the APIs, which do not import each other, their client and their server.

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
-	"github.com/concord-kv/concord/internal/layout/keyclass"
 	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -117,20 +115,15 @@ func (h *Host) compiles(s kv.Schema) error {
 
 // validateAll checks all keys of a strict schema together.
 func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
-	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil {
+	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil || len(keys) == 0 {
 		return v, nil
-	}
-	keys = slices.DeleteFunc(keys, func(put kv.Op) bool { return !keyclass.PutsSetting(&put) })
-	if len(keys) == 0 {
-		return nil, nil
 	}
 	return h.validate(ctx, s, &kv.Op{Kind: kv.OpTxn, Txn: &kv.Txn{Success: keys}})
 }
 
 // validate checks op against s, which can be nil. It returns an error if it cannot check an enforced schema.
 func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.Violation, error) {
-	exempt := op.Kind == kv.OpPut && !keyclass.PutsSetting(op)
-	if s == nil || exempt || ctx.Err() != nil {
+	if s == nil || ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	var check func(*kv.Op) *kv.Violation
