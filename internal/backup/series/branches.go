@@ -74,3 +74,11 @@ func (s *Series) start() time.Time {
 	}
 	return s.Fulls[0].From
 }
+
+// Follows reports whether the cluster of b began when that of earlier had ended, as after a restore. A copy that ran
+// next to the original does not follow it.
+func (b Branches) Follows(earlier Branches) bool {
+	began, earlierEnd := b[0].start(), earlier.Latest().Newest().To
+	isNewer := began.After(earlier[0].start()) && b.Latest().Newest().To.After(earlierEnd)
+	return isNewer && earlierEnd.Sub(began) < MaxSilence
+}

@@ -91,7 +91,7 @@ const tolerance = time.Second
 // Rebuild returns the last state at or before the time at, or the newest state if at is zero. It compares
 // the state hash at each mark.
 func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
-	target, ok := r.Series.target(at)
+	target, ok := r.target(ctx, at)
 	if !ok {
 		return nil, r.tooEarly("all backups are newer than this time")
 	}
@@ -113,7 +113,7 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 			continue
 		}
 		if err = r.advance(ctx, b, base, stop); err == nil && failure == nil {
-			b.Skipped, b.Time, b.UnknownUntil = skipped, stop.Time, r.unknownUntil(ctx, target, stop, at)
+			b.Skipped, b.Time, b.UnknownUntil = skipped, stop.Time, r.unknownUntil(ctx, target.Object, stop, at)
 			return b, nil
 		}
 		b.Close()
@@ -158,34 +158,15 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// target returns the object with the state whose time is nearest to at, but not later. Objects from a leader
-// with a wrong clock therefore hide no others.
-func (s *Series) target(at time.Time) (target Object, ok bool) {
-	if at.IsZero() {
-		return s.Newest(), true
-	}
-	var best time.Time
-	for _, o := range slices.Concat(s.Logs, s.Fulls) {
-		reaches := o.To
-		if reaches.After(at) {
-			reaches = at
-		}
-		if !o.From.After(at) && !reaches.Before(best) {
-			target, best, ok = o, reaches, true
-		}
-	}
-	return target, ok
-}
-
 // findStop returns the mark in target at which the replay ends. The hash of a full backup is 0. If the state
 // at the time at is unknown, findStop returns the reason, and the index up to which the replay can be tried.
-func (r *Reader) findStop(ctx context.Context, target Object, at time.Time) (stop Mark, err error) {
+func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
 		var marks []Mark
-		marks, err = r.marks(ctx, target)
+		marks, err = r.marks(ctx, target.Object)
 		for _, m := range marks {
-			if at.IsZero() || !m.Time.After(at) {
+			if at.IsZero() || m.Index <= target.index && !m.Time.After(at) {
 				stop = m
 			}
 		}
@@ -193,7 +174,7 @@ func (r *Reader) findStop(ctx context.Context, target Object, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	if logs := r.Series.chain().follow(target, target.Last+1); len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
+	if logs := r.Series.chain().follow(target.Object, target.Last+1); len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
 	}
 	return stop, nil
@@ -220,19 +201,21 @@ func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at 
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
 	}
-	objects := append([]Object{target}, r.Series.chain().follow(target, target.Last+1)...)
-	i := slices.IndexFunc(objects, func(o Object) bool { return o.To.After(at) })
-	if i < 0 || objects[i].Last == stop.Index {
+	var next moment // a clock that was ahead gives the next mark in the log a later time than this one has
+	for _, m := range r.timeline(ctx, r.Series.Chain(target), at) {
+		if m.index >= stop.Index && m.time.After(at) && (next.time.IsZero() || m.time.Before(next.time)) {
+			next = m
+		}
+	}
+	if next.time.IsZero() || next.index == stop.Index {
 		return time.Time{}
 	}
-	marks, err := r.marks(ctx, objects[i])
-	if err != nil { // the state does not need this upload
-		return objects[i].From
+	marks, _ := r.marks(ctx, next.Object) // the state does not need this upload
+	endsIdleTime := slices.ContainsFunc(marks, func(m Mark) bool { return m.Index == stop.Index && m.Time.Equal(next.time) })
+	if endsIdleTime {
+		return time.Time{}
 	}
-	if next := marks[slices.IndexFunc(marks, func(m Mark) bool { return m.Time.After(at) })]; next.Index > stop.Index {
-		return next.Time
-	}
-	return time.Time{}
+	return next.time
 }
 
 func (r *Reader) gap(index uint64) error {

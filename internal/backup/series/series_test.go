@@ -2,6 +2,7 @@ package series
 
 import (
 	"bytes"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -64,9 +65,79 @@ func TestTargetIgnoresWrongClocks(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	s := seriesOf([]Object{fullAt(1, 0), logAt(2, 2, year), logAt(3, 3, 10e9), logAt(4, 4, -year), logAt(5, 5, 20e9)}, nil, nil)
 	for at, want := range map[time.Duration]uint64{5e9: 1, 15e9: 3, 25e9: 5} {
-		if got, _ := s.target(start.Add(at)); got.Last != want {
+		if got, _ := (&Reader{Series: s}).target(t.Context(), start.Add(at)); got.Last != want {
 			t.Errorf("target at %v: got index %d, want %d", at, got.Last, want)
 		}
+	}
+}
+
+// uploadsWith stores one upload for each list of marks, after a full backup at index 1. It omits the entries.
+func uploadsWith(t *testing.T, uploads ...[]Mark) *Reader {
+	store, err := destination.Open(t.TempDir(), destination.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	objects := []Object{fullAt(1, 0)}
+	for _, marks := range uploads {
+		last := marks[len(marks)-1]
+		o := Object{Cluster: 1, First: objects[len(objects)-1].Last + 1, Last: last.Index, Term: 2, From: marks[0].Time, To: last.Time}
+		entry := func(index, _ uint64) ([]wal.Entry, error) { return []wal.Entry{{Index: index}}, nil }
+		if err := store.Put(t.Context(), o.Name(), func(w io.Writer) error { return WriteLog(w, o, marks, entry) }); err != nil {
+			t.Fatal(err)
+		}
+		objects = append(objects, o)
+	}
+	return &Reader{Store: store, Series: seriesOf(objects, nil, nil)}
+}
+
+func TestCorrectedClockDoesNotAffectOtherTimes(t *testing.T) {
+	const jump = 60 * 24 * 3600 // all times are in seconds
+	second := func(n int) time.Time { return start.Add(time.Duration(n) * time.Second) }
+	mark := func(index uint64, at int) Mark { return Mark{Index: index, Time: second(at)} }
+	ahead := uploadsWith(t,
+		[]Mark{mark(2, 10), mark(2, jump+11), mark(3, jump+14)},
+		[]Mark{mark(3, jump+30), mark(4, 40), mark(5, 43)},
+		[]Mark{mark(5, 50), mark(6, 51)},
+		[]Mark{mark(6, jump), mark(7, jump+1), mark(7, jump+60)},
+	)
+	behind := uploadsWith(t,
+		[]Mark{mark(2, 10), mark(3, 11), mark(4, 12-jump), mark(5, 20)},
+		[]Mark{mark(5, 21-jump), mark(6, 30)},
+		[]Mark{mark(7, 7200)},
+	)
+	for _, c := range []struct {
+		reader       *Reader
+		at           int
+		index        uint64
+		unknownUntil time.Time
+	}{
+		{reader: ahead, at: 35, index: 2, unknownUntil: second(40)},
+		{reader: ahead, at: 41, index: 4},
+		{reader: ahead, at: 47, index: 5},
+		{reader: ahead, at: 3600, index: 6},
+		{reader: ahead, at: jump + 15, index: 7},
+		{reader: behind, at: 5, index: 1, unknownUntil: second(10)},
+		{reader: behind, at: 11, index: 3},
+		{reader: behind, at: 31, index: 6},
+		{reader: behind, at: 3600, index: 6, unknownUntil: second(7200)},
+	} {
+		target, _ := c.reader.target(t.Context(), second(c.at))
+		stop, err := c.reader.findStop(t.Context(), target, second(c.at))
+		unknownUntil := c.reader.unknownUntil(t.Context(), target.Object, stop, second(c.at))
+		if err != nil || stop.Index != c.index || !unknownUntil.Equal(c.unknownUntil) {
+			t.Errorf("second %d: got index %d, unknown times until %v and the error %v, want index %d and %v",
+				c.at, stop.Index, unknownUntil, err, c.index, c.unknownUntil)
+		}
+	}
+}
+
+func TestOnlyALaterClusterFollows(t *testing.T) {
+	cluster := func(from, to time.Duration) Branches {
+		return Branches{{Fulls: []Object{fullAt(1, from*time.Minute)}, Logs: []Object{logAt(2, 2, to*time.Minute)}}}
+	}
+	original, restored, staging := cluster(0, 60), cluster(61, 62), cluster(30, 90)
+	if !restored.Follows(original) || original.Follows(restored) || original.Follows(original) || staging.Follows(original) {
+		t.Error("want only the restored cluster to follow the original")
 	}
 }
 
