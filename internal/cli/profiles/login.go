@@ -64,7 +64,7 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 			return clierr.Usagef("--sso cannot be combined with --refresh or with other credentials")
 		}
 		if *refresh {
-			return runRefresh(cmd.Context(), env, name, yes)
+			return runRefresh(cmd.Context(), env, &sso, name, yes)
 		}
 		if sso.enabled {
 			return sso.run(cmd.Context(), env, name, yes)
@@ -195,7 +195,7 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// A restore changes the ID. It also ends the login of a browser, so --refresh cannot help.
+	// A restore changes the ID, and ends the login of a browser.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err

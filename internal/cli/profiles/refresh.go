@@ -20,7 +20,7 @@ import (
 const probeTimeout = 3 * time.Second
 
 // runRefresh updates a profile with the data of its cluster.
-func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) error {
+func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name string, yes bool) error {
 	old, err := load(name)
 	if err != nil {
 		return err
@@ -33,16 +33,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	if err != nil {
 		return err
 	}
-	// The old cluster is preferred, because a restored copy can have one of its addresses.
-	members, err := update(ctx, cfg, p)
-	if err != nil && errors.Is(err, client.ErrOtherCluster) {
-		cfg.ClusterID = 0
-		if members, err = update(ctx, cfg, p); errors.Is(err, kv.ErrInvalidAuthToken) {
-			err = clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
-				"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
-					output.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
-		}
-	}
+	members, err := findCluster(ctx, env, sso, &cfg, p)
 	if err != nil {
 		return clierr.ProfileError(p.Name, err)
 	}
@@ -74,6 +65,36 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, name string, yes bool) er
 	}
 	_, err = fmt.Fprintf(env.Out, "Updated profile %s: %s\n", p.Name, strings.Join(p.Endpoints, ", "))
 	return err
+}
+
+// findCluster is like update, but also accepts a cluster with another ID. If the login of a browser has ended, as in
+// each restore and recovery, it repeats the login, and sets the new token in cfg and p.
+func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
+	[]client.MemberStatus, error,
+) {
+	// The old cluster is preferred, because a restored copy can have one of its addresses.
+	members, err := update(ctx, *cfg, p)
+	hasOtherID := errors.Is(err, client.ErrOtherCluster)
+	if hasOtherID {
+		cfg.ClusterID = 0
+		members, err = update(ctx, *cfg, p)
+	}
+	switch {
+	case !errors.Is(err, kv.ErrInvalidAuthToken):
+	case fromBrowser(p):
+		cfg.Token = ""
+		login, err := sso.logIn(ctx, env, *cfg)
+		if err != nil {
+			return nil, err
+		}
+		p.Token, cfg.Token = login.Token, login.Token
+		return update(ctx, *cfg, p)
+	case hasOtherID:
+		return nil, clierr.WithHint(fmt.Errorf("the cluster has another ID, and does not have the token; nothing was saved: %w", err),
+			"The cluster was created again, or restored from a backup without the token. Run 'concord profile rm "+
+				output.ShellQuote(p.Name)+"', and 'concord login' with a new code of 'concord token create --login'.")
+	}
+	return members, err
 }
 
 // update sets the description of the cluster in p, and returns its members.

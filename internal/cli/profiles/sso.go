@@ -76,32 +76,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	if p.Authorities != "" && p.ServerName == certs.MemberName { // the authority proves the cluster, whose ID changes in a restore
 		cfg.ClusterID = 0
 	}
-	c, err := client.New(cfg)
+	login, err := o.logIn(ctx, env, cfg)
 	if err != nil {
-		return err
-	}
-	defer c.Close()
-	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
-	if err != nil {
-		return clierr.WithHint(err, "End the other login, or specify another registered port with --sso-port.")
-	}
-	defer listener.Close()
-	login, err := c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
-		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") { // the opener would run other programs
-			return "", kv.Errorf(kv.FailedPrecondition, "the member has sent the invalid address %.100q", address)
-		}
-		fmt.Fprintf(env.Err, "Log in with your browser. If it does not open, visit:\n  %s\n", output.ReplaceUnprintable(address))
-		openBrowser(address)
-		return awaitBrowser(ctx, listener, state)
-	})
-	switch {
-	case kv.CodeOf(err) == kv.InvalidArgument:
-		return clierr.WithHint(err, "Specify it with --issuer.")
-	case errors.Is(err, client.ErrOtherProtocol) && cfg.LoadTLS == nil:
-		return clierr.WithHint(err, "If the member uses TLS, add --tls-ca or --profile, or start the address with https://.")
-	case errors.Is(err, kv.ErrLoginRefused):
-		return clierr.WithHint(err, "Try again, or send this message to an administrator.")
-	case err != nil:
 		return err
 	}
 	p.Token, cfg.Token = login.Token, login.Token
@@ -109,6 +85,39 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 		fmt.Fprintf(env.Err, "The login lasts %s.\n", kv.FormatDuration(time.Duration(login.TTLMillis)*time.Millisecond))
 	}
 	return err
+}
+
+// logIn lets the person log in with a browser at the cluster of cfg, which has no credentials.
+func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Config) (login client.ExternalLogin, _ error) {
+	c, err := client.New(cfg)
+	if err != nil {
+		return login, err
+	}
+	defer c.Close()
+	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
+	if err != nil {
+		return login, clierr.WithHint(err, "End the other login, or specify another registered port with --sso-port.")
+	}
+	defer listener.Close()
+	login, err = c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
+		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") { // the opener would run other programs
+			return "", kv.Errorf(kv.FailedPrecondition, "the member has sent the invalid address %.100q", address)
+		}
+		fmt.Fprintf(env.Err, "Log in with your browser. If it does not open, visit:\n  %s\n", output.ReplaceUnprintable(address))
+		openBrowser(address)
+		return awaitBrowser(ctx, listener, state)
+	})
+	// A member with TLS closes a plain connection, and its alert does not always arrive.
+	mayNeedTLS := errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
+	switch {
+	case kv.CodeOf(err) == kv.InvalidArgument:
+		return login, clierr.WithHint(err, "Specify it with --issuer.")
+	case mayNeedTLS && cfg.LoadTLS == nil:
+		return login, clierr.WithHint(err, "If the member uses TLS, add --tls-ca or --profile, or start the address with https://.")
+	case errors.Is(err, kv.ErrLoginRefused):
+		return login, clierr.WithHint(err, "Try again, or send this message to an administrator.")
+	}
+	return login, err
 }
 
 // openBrowser ignores errors, because the person can also open the printed address.
