@@ -21,12 +21,19 @@ type Access struct {
 	secrets secretkey.Rules
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
+
+	// These fields describe the state.
+	time     kv.Time
+	level    uint32
+	revision kv.Revision
 }
 
 // Access returns the credentials and the retired keys of the state.
 func (s *State) Access() (Access, error) {
-	a := Access{tables: s.machine.AuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
+	a := Access{tables: s.machine.DatedAuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	a.backups = s.machine.BackupSchedule().BackupSchedule
+	status := s.machine.Status()
+	a.time, a.revision, a.level = status.Time, status.Revision, s.machine.ClusterLevel()
 	view, prefix := s.machine.View(), []byte(revokedkey.Prefix)
 	defer view.Close()
 	res, err := view.Range(&kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true})
@@ -38,6 +45,33 @@ func (s *State) Access() (Access, error) {
 
 // OnlyKeys returns a without its credentials, so that it ends none.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
+
+// Continues reports whether the cluster of a was restored from that of earlier. A backup does not record this. A shared credential
+// alone proves nothing, because a new cluster can have the same root token, but only a restored one has a revision from the clock.
+func (a Access) Continues(earlier Access) bool {
+	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
+	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
+	return a.revision > minClock && knowsCredential
+}
+
+// TakeAccess replaces the users, roles, tokens, issuers and rules of the state with those of newest. Afterwards, no log entry
+// can be applied.
+func (s *State) TakeAccess(newest Access) error {
+	if level := s.machine.ClusterLevel(); newest.level > level { // the snapshot would omit limits and suspensions
+		return kv.Errorf(kv.FailedPrecondition, "the newest access needs feature level %d, but the restored state has level %d",
+			newest.level, level)
+	}
+	s.machine.ReplaceAccess(newest.tables, newest.time)
+	return nil
+}
+
+// Lacks returns one line of text for each part of the access in newest that the state does not grant.
+func (s *State) Lacks(newest Access, now time.Time) []string {
+	if !s.machine.AuthTables().Enabled() {
+		return nil
+	}
+	return s.machine.AuthTables().Lacks(newest.tables, now.UnixMilli())
+}
 
 // HasToken reports whether the state contains the access token with a secret.
 func (s *State) HasToken(secret string) bool {

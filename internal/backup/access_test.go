@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/member/backups"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -176,5 +177,44 @@ func TestEndedAccessNeverReturns(t *testing.T) {
 			}
 		}
 		m.n.stop()
+	}
+}
+
+func TestRecoveryEndsLogins(t *testing.T) {
+	dir, id := filepath.Join(t.TempDir(), "data"), kv.TokenID{3}
+	createMemberDir(t, dir, 7, []kv.Member{{ID: 7, Name: "x"}, {ID: 8, Name: "lost", Learner: true}})
+	n := startMember(t, dir)
+	n.propose(t, machine.EncodeAuth(nil, &auth.Change{Op: auth.AddUser, Name: "alice", Hash: "hash"}))
+	n.propose(t, machine.EncodeAuth(nil, &auth.Change{Op: auth.AddUser, Name: "root", Hash: "hash"}))
+	n.propose(t, machine.EncodeAuth(nil, &auth.Change{Op: auth.AddRole, Role: "root"}))
+	n.propose(t, machine.EncodeAuth(nil, &auth.Change{Op: auth.GrantRole, Name: "root", Role: "root"}))
+	n.propose(t, machine.EncodeAuth(nil, &auth.Change{Op: auth.Enable}))
+	caller := kv.Caller{User: "alice", AuthRevision: n.m.AuthTables().Revision()}
+	n.propose(t, machine.EncodeAddLoginToken(nil, &kv.LoginToken{ID: id, TTL: time.Hour, Caller: caller}))
+	if n.m.LoginToken(id.Mark()) == nil {
+		t.Fatal("the login does not work before the recovery")
+	}
+	n.stop()
+	_, err := Recover(dir, time.Now())
+	must(t, err)
+	if startMember(t, dir).m.LoginToken(id.Mark()) != nil {
+		t.Error("the login works after the recovery")
+	}
+}
+
+func TestNewClusterWithTheSameRootTokenContinuesNothing(t *testing.T) {
+	withRoot := func(id byte, revision kv.Revision) Access {
+		tables, err := auth.New().Bootstrap(kv.TokenID{id}, 0)
+		must(t, err)
+		return Access{tables: tables, revision: revision}
+	}
+	original, clock := withRoot(1, 500), kv.Revision(time.Now().UnixMicro())
+	if !withRoot(1, clock).Continues(original) || withRoot(1, 900).Continues(original) || withRoot(2, clock).Continues(original) {
+		t.Error("want only the restored cluster with the same token to continue the original")
+	}
+	replaced := withRoot(2, clock)
+	replaced.revoked = []string{revokedkey.Of(kv.TokenID{1})}
+	if !replaced.Continues(original) {
+		t.Error("a cluster that has revoked the only token of the original does not continue it")
 	}
 }

@@ -41,6 +41,7 @@ type Recovered struct {
 //   - Keys, leases, settings, the cluster ID and the member ID do not change. The backup schedule is paused.
 //   - If members are removed or the log has lost entries, and now is not zero, the revision increases as with [Plan].Now,
 //     because higher revisions may have been used. Otherwise, the revision and the old revisions do not change.
+//   - If members are removed or the log has lost entries, all logins end.
 //   - All other members are removed and can join only as new members. Data that only the
 //     lost members had is lost.
 //
@@ -261,6 +262,7 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 	if mayLackRevisions {
 		next = Plan{Now: r.now}.firstRevision(old)
 		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
+		m.EndLogins() // the lost entries can have ended some
 	}
 	author := &kv.Author{Interface: kv.InterfaceCluster, Message: "recovery from one member"}
 	change := m.AppendMembersAuthor(machine.EncodeMembers(nil, append(first, changes...)...), nil, author)

@@ -1,11 +1,13 @@
 package backupsource
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,92 +40,150 @@ type accessReport struct {
 }
 
 // loadWithoutEndedAccess returns the selected state, after its hash was verified.
-func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (_ *backup.State, err error) {
-	ending := backup.Ending{KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients}
-	for _, r := range s.earlier { // its last state lacks the credentials that were created after the fork
-		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
-			FormatTime(r.Series.Newest().To))
-		if l, err := readNewest(r, report); err == nil {
-			ending.Later = append(ending.Later, l.access.OnlyKeys())
-		}
-	}
-	var newest []laterState // read first, so that only one state is in memory
-	for _, r := range s.later {
-		if l, err := readNewest(r, report); err == nil {
-			newest = append(newest, l)
-		}
+func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
+	// The other states are read first, so that only one state is in memory.
+	var others []laterState
+	for _, r := range slices.Concat(s.earlier, s.later, s.following) {
+		others = append(others, readNewest(r, report))
 	}
 	state, err := s.Load()
 	if err != nil {
 		return nil, err
 	}
-	ending.Now, ending.Machines = time.Now(), o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
-	known, complete := s.time, len(newest) == len(s.later) && !o.keepAccess
-	for _, l := range newest {
-		if l.index < state.Status().Applied && l.time.Before(s.time) {
-			continue
-		}
-		if ending.Later = append(ending.Later, l.access); complete {
-			known, complete = l.time, l.complete
-		}
-	}
-	ended, err := state.EndAccess(ending)
-	if err != nil { // a quota or an alarm must not prevent a restore
-		fmt.Fprintf(report, "warning: remove revoked tokens from --root-token-file, because their revocation was not recorded: %v\n", err)
-	}
-	if len(ended.Changes) > 0 {
-		fmt.Fprintf(report, "This access has ended, and was not restored:\n  %s\n", strings.Join(ended.Changes, "\n  "))
-	}
-	if ending.Machines {
-		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
-	}
-	report.listCredentials(state, known)
-	if o.Machine != nil {
-		err = o.Machine.checkKeys(state, report)
-	} else {
-		err = report.addRootToken(state, ended.Root)
-	}
-	if err != nil {
+	if err := o.settleAccess(state, s, others, report); err != nil {
 		state.Close()
 		return nil, err
 	}
 	return state, nil
 }
 
-// laterState is the newest readable state of a branch.
+// settleAccess decides who can use the restored cluster. others contains the newest state of each other series in s.
+func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
+	ending := backup.Ending{
+		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
+	}
+	for i, r := range s.earlier { // its last state lacks the credentials that were created after the fork
+		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
+			FormatTime(r.Series.Newest().To))
+		ending.Later = append(ending.Later, others[i].access.OnlyKeys())
+	}
+	later, known, err := s.continuation(state, others[len(s.earlier):], report)
+	if err != nil {
+		return err
+	}
+	if o.keepAccess {
+		known = s.time
+	}
+	if o.newestAccess && len(s.later)+len(later) > 0 {
+		if err := takeNewestAccess(state, later); err != nil {
+			return clierr.WithHint(err, "Omit --newest-access. The restore then lists who can no longer get in.")
+		}
+	}
+	for i, access := range later {
+		if o.newestAccess && i < len(later)-1 { // it lacks the newest credentials
+			access = access.OnlyKeys()
+		}
+		ending.Later = append(ending.Later, access)
+	}
+	ending.Machines = o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
+	ended, err := state.EndAccess(ending)
+	if err != nil { // a quota or an alarm must not prevent a restore
+		fmt.Fprintf(report, "warning: remove revoked tokens from --root-token-file, because their revocation was not recorded: %v\n", err)
+	}
+	report.list("This access has ended, and was not restored:", ended.Changes)
+	if len(later) > 0 {
+		report.list("This access is newer than the restored state, and no longer works; a restore with --newest-access keeps it:",
+			state.Lacks(later[len(later)-1], ending.Now))
+	}
+	if ending.Machines {
+		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
+	}
+	report.listCredentials(state, known)
+	if o.Machine != nil {
+		return o.Machine.checkKeys(state, report)
+	}
+	return report.addRootToken(state, ended.Root)
+}
+
+func takeNewestAccess(state *backup.State, later []backup.Access) error {
+	if len(later) == 0 {
+		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
+	}
+	return state.TakeAccess(later[len(later)-1])
+}
+
+// continuation returns the access of the states that continue the selected one, and the time up to which they show all revocations.
+// newest contains the newest states of s.later and s.following.
+func (s *Selected) continuation(state *backup.State, newest []laterState, notes io.Writer) (
+	later []backup.Access, known time.Time, _ error,
+) {
+	own, err := state.Access()
+	if err != nil {
+		return nil, known, err
+	}
+	known = s.time
+	complete := true
+	for i, l := range newest {
+		isOlder := l.index < state.Status().Applied && l.time.Before(s.time)
+		if !l.readable || isOlder {
+			complete = complete && l.readable
+			continue
+		}
+		if i >= len(s.later) {
+			if !l.access.Continues(own) && !slices.ContainsFunc(later, l.access.Continues) {
+				fmt.Fprintf(notes, "warning: the later cluster %v does not seem to continue this one, so its revocations do not count\n", l.cluster)
+				continue
+			}
+			fmt.Fprintf(notes, "The later cluster %v continues this one, so its newest state counts for the access.\n", l.cluster)
+		}
+		later = append(later, l.access)
+		if complete {
+			known, complete = l.time, l.complete
+		}
+	}
+	return later, known, nil
+}
+
+// laterState is the newest readable state of a series.
 type laterState struct {
+	cluster  kv.ClusterID
+	readable bool // the other fields are set
 	access   backup.Access
 	index    kv.Index
 	time     time.Time
-	complete bool // the branch has no newer state
+	complete bool // the series has no newer state
 }
 
-func readNewest(r series.Reader, warnings io.Writer) (l laterState, _ error) {
+func readNewest(r series.Reader, warnings io.Writer) laterState {
+	l := laterState{cluster: r.Series.Cluster}
 	b, err := r.NewestReadable(context.Background())
-	if l.complete = err == nil; !l.complete {
+	if b != nil {
+		defer b.Close()
+		access, accessErr := b.Access()
+		err = cmp.Or(err, accessErr)
+		l.readable, l.complete = accessErr == nil, err == nil
+		l.access, l.index, l.time = access, b.Status().Applied, b.Time
+	}
+	if err != nil {
 		fmt.Fprintf(warnings, "warning: cannot read the newest changes of access: %v\n", err)
 	}
-	if b == nil {
-		return l, err
-	}
-	defer b.Close()
-	l.index, l.time = b.Status().Applied, b.Time
-	l.access, err = b.Access()
-	return l, err
+	return l
 }
 
-// listCredentials lists all credentials, because no source knows the last seconds of its cluster, or a restored successor.
-func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
-	lines := state.Credentials().Lines()
-	if len(lines) == 0 {
-		return
+// list adds the lines below a title, unless there are none.
+func (r *accessReport) list(title string, lines []string) {
+	if len(lines) > 0 {
+		fmt.Fprintf(r, "%s\n  %s\n", title, strings.Join(lines, "\n  "))
 	}
+}
+
+// listCredentials lists all credentials, because no source knows the last seconds of its cluster.
+func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 	since := "the backup"
 	if !known.IsZero() {
 		since = FormatTime(known)
 	}
-	fmt.Fprintf(r, "These credentials were restored. Repeat any revocation that you made after %s:\n", since)
-	fmt.Fprintf(r, "  %s\n", strings.Join(lines, "\n  "))
+	r.list("These credentials were restored. Repeat any revocation that you made after "+since+":", state.Credentials().Lines())
 }
 
 func (r *accessReport) addRootToken(state *backup.State, needed bool) error {

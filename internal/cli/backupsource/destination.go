@@ -58,6 +58,7 @@ func (o *Options) List(ctx context.Context, location string) (_ destination.Stor
 		return nil, nil, 0, err
 	}
 	all, err := series.ListAll(ctx, store)
+	o.clusters = all
 	switch {
 	case err != nil:
 		return nil, nil, 0, err

@@ -23,6 +23,8 @@ import (
 func (o *Options) AddRestoreFlags(flags *pflag.FlagSet) {
 	o.AddStateFlags(flags)
 	flags.BoolVar(&o.keepAccess, "keep-access", false, "with --at, also restore the tokens, passwords and permissions that were ended later")
+	flags.BoolVar(&o.newestAccess, "newest-access", false,
+		"with --at, take the tokens, users, roles, issuers and rules from the newest state, and only the data from that time")
 	flags.Int64Var(&o.bump, "bump-revision", 0,
 		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
 }
@@ -38,6 +40,9 @@ func (o *Options) Selection() string {
 	if o.keepAccess {
 		words = append(words, "--keep-access")
 	}
+	if o.newestAccess {
+		words = append(words, "--newest-access")
+	}
 	return strings.Join(words, " ")
 }
 
@@ -46,6 +51,12 @@ func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Mem
 	defer childprocess.ExitOnSignal(nil)() // the next restore removes an incomplete one
 	if o.bump < 0 || o.bump > 1<<40 {
 		return restored, clierr.Usagef("invalid value %d for --bump-revision: must be 0 to %d", o.bump, int64(1)<<40)
+	}
+	if o.newestAccess && o.keepAccess {
+		return restored, clierr.Usagef("--newest-access cannot be combined with --keep-access")
+	}
+	if o.newestAccess && !IsDestination(location) {
+		return restored, clierr.Usagef("--newest-access needs the destination of scheduled backups, but %s is none", location)
 	}
 	plan := backup.Plan{Members: []kv.Member{self}, Bump: kv.Revision(o.bump)}
 	if !o.changed("bump-revision") {
@@ -84,6 +95,8 @@ type Selected struct {
 	time       time.Time // of the state after Load; zero for a single backup
 	// earlier contains the branches before that of the state, and later those that continue after the state.
 	earlier, later []series.Reader
+	// following contains the clusters that began when that of the state had ended, the newest one last.
+	following []series.Reader
 }
 
 // Select finds the state in a backup file of any format, or in a destination. task is the verb for errors and for the progress.
@@ -111,6 +124,11 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 			s.earlier = append(s.earlier, other)
 		} else if branch != r.Series || !at.IsZero() {
 			s.later = append(s.later, other)
+		}
+	}
+	for _, cluster := range o.clusters {
+		if cluster.Follows(o.branches) {
+			s.following = append(s.following, series.Reader{Store: r.Store, Series: cluster.Latest(), Keys: r.Keys, Progress: r.Progress})
 		}
 	}
 	s.Load = func() (*backup.State, error) {

@@ -32,15 +32,17 @@ type Options struct {
 	// Machine is nil except for a restore by 'concord init --start'.
 	Machine *Machine
 
-	bump       int64
-	keepAccess bool
-	s3         destination.Options
-	cluster    string
-	identities []string
-	keys       archive.Identities // of identities; set by OpenSeries
-	branches   series.Branches    // of the selected cluster; set by OpenSeries
-	at         string
-	flags      *pflag.FlagSet // set by AddStateFlags
+	bump         int64
+	keepAccess   bool
+	newestAccess bool
+	s3           destination.Options
+	cluster      string
+	identities   []string
+	keys         archive.Identities // of identities; set by OpenSeries
+	branches     series.Branches    // of the selected cluster; set by OpenSeries
+	clusters     []series.Branches  // all in the destination, the newest one last; set by List
+	at           string
+	flags        *pflag.FlagSet // set by AddStateFlags
 }
 
 // AddStoreFlags adds the flags for a destination. Their variables are those of 'concord serve'.

@@ -196,29 +196,3 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 func (r *rule) selectsLike(other *rule) bool {
 	return r.Issuer == other.Issuer && slices.Equal(r.Claims, other.Claims)
 }
-
-// limitTrust keeps only the issuers and rules that a later state also has.
-func (t *Tables) limitTrust(later *Tables, ended *Ended) {
-	t.cutoffs = later.cutoffs
-	for _, i := range t.issuers {
-		if l := later.findIssuer(i.Name); l == nil || !l.SameAs(i.Issuer) {
-			ended.add(false, "issuer %q: changed or removed; add it again if you need it", i.Name)
-			t.putIssuer(i.Name, nil)
-		} else {
-			t.putIssuer(i.Name, new(*l)) // without the keys that the issuer has withdrawn
-		}
-	}
-	t.editRules(func(r *rule) bool {
-		l := later.findRule(r.Name)
-		if l == nil || !l.selectsLike(r) || t.findIssuer(r.Issuer) == nil {
-			ended.add(r.grantsRoot(), "rule %q: changed or removed; add it again if you need it", r.Name)
-			return false
-		}
-		roles := commonRoles(r.Roles, l.Roles)
-		if len(roles) < len(r.Roles) {
-			ended.add(r.grantsRoot(), "rule %q: lost a role", r.Name)
-		}
-		r.Roles, r.TTL = roles, min(r.TTL, l.TTL)
-		return true
-	})
-}

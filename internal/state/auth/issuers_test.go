@@ -54,9 +54,9 @@ func TestExternalLoginsLeaveNothing(t *testing.T) {
 
 func TestRestoreRevivesNoRule(t *testing.T) {
 	backup := withRule(t)
-	narrower, moved := *backup.Rules()[0], backup.Issuers()[0]
-	narrower.Claims, moved.Audience = []string{"sub=a", "ref=main"}, "b"
-	for _, c := range []TrustChange{{Op: DeleteRule, Rule: narrower}, {Op: SetRule, Rule: narrower}, {Op: DeleteIssuer, Issuer: moved}, {Op: SetIssuer, Issuer: moved}} {
+	changed, moved := *backup.Rules()[0], backup.Issuers()[0]
+	changed.Claims, moved.Audience = []string{"sub=b"}, "b"
+	for _, c := range []TrustChange{{Op: DeleteRule, Rule: changed}, {Op: SetRule, Rule: changed}, {Op: DeleteIssuer, Issuer: moved}, {Op: SetIssuer, Issuer: moved}} {
 		if restored, _ := backup.End(Ending{Later: changeTrust(t, backup, c)}); len(restored.Rules()) > 0 {
 			t.Errorf("the rule has returned after %+v", c)
 		}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/concord-kv/concord/kv"
 )
@@ -69,7 +70,7 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 		a.expires = min(a.expires, e.Time+kv.Time(a.deadline-e.Now))
 	}
 	former := e.Machines && (e.Except == nil || e.Except.findAccessToken(a.id) == nil)
-	if token := a.export(); former && (token.MachineName() != "" || token.OfFirstMachine() || token.IsJoinToken()) {
+	if token := a.export(); former && belongsToMachine(&token) {
 		return "belongs to the former machines", false
 	}
 	if e.Later == nil {
@@ -111,6 +112,132 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	}
 	t.users = users
 }
+
+// limitTrust keeps only the issuers and rules that a later state also has.
+func (t *Tables) limitTrust(later *Tables, ended *Ended) {
+	t.cutoffs = later.cutoffs
+	for _, i := range t.issuers {
+		common := i.commonWith(later.findIssuer(i.Name))
+		if common == nil {
+			ended.add(false, "issuer %q: changed or removed; add it again if you need it", i.Name)
+		}
+		t.putIssuer(i.Name, common)
+	}
+	t.editRules(func(r *rule) bool {
+		l := later.findRule(r.Name)
+		sameIssuer := l != nil && l.Issuer == r.Issuer && t.findIssuer(r.Issuer) != nil
+		switch {
+		case !sameIssuer, !containsAll(r.Claims, l.Claims) && !containsAll(l.Claims, r.Claims):
+			ended.add(r.grantsRoot(), "rule %q: changed or removed; add it again if you need it", r.Name)
+			return false
+		case len(l.Claims) > len(r.Claims):
+			ended.add(r.grantsRoot(), "rule %q: has a further condition", r.Name)
+			r.Claims = l.Claims
+		}
+		roles := commonRoles(r.Roles, l.Roles)
+		if len(roles) < len(r.Roles) {
+			ended.add(r.grantsRoot(), "rule %q: lost a role", r.Name)
+		}
+		r.Roles, r.TTL = roles, min(r.TTL, l.TTL)
+		return true
+	})
+}
+
+// commonWith returns the issuer that admits the callers that both i and later admit, or nil. A scope only adds claims. Any other
+// setting decides whose JWTs count: a thief may have set the later one, and the old one may be withdrawn.
+func (i *issuer) commonWith(later *issuer) *issuer {
+	if later == nil {
+		return nil
+	}
+	common := *later // without the keys that the issuer has withdrawn
+	common.Scopes = i.Scopes
+	if !common.SameAs(i.Issuer) {
+		return nil
+	}
+	laterScopes := strings.Fields(later.Scopes)
+	scopes := slices.DeleteFunc(strings.Fields(i.Scopes), func(scope string) bool { return !slices.Contains(laterScopes, scope) })
+	common.Scopes = strings.Join(scopes, " ")
+	return &common
+}
+
+// Lacks returns one line of text for each credential and role with which a later state grants more than t. It omits the
+// tokens of machines, which a join creates again, and those that have expired at the wall-clock time now.
+func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
+	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
+	for _, token := range later.AccessTokens() {
+		name, deadline := cmp.Or(token.Name, token.ID.String()), later.Deadline(token.ID.Mark())
+		switch own := t.findAccessToken(token.ID); {
+		case belongsToMachine(&token), deadline != 0 && deadline <= now:
+		case own == nil:
+			add("token", name, "missing")
+		case !containsAll(own.roles, token.Roles):
+			add("token", name, "lacks a role")
+		case own.limits.Suspended && !token.Limits.Suspended:
+			add("token", name, "still suspended")
+		}
+	}
+	for _, u := range later.users {
+		switch own := t.findUser([]byte(u.name)); {
+		case own == nil:
+			add("user", u.name, "missing")
+		case own.hash != u.hash:
+			add("user", u.name, "lacks its password")
+		case !containsAll(own.roles, u.roles):
+			add("user", u.name, "lacks a role")
+		}
+	}
+	for _, r := range later.roles {
+		if _, lacks := t.computeGrants([]string{r.name}, nil).limit(r.permissions); lacks {
+			add("role", r.name, "lacks a permission")
+		}
+	}
+	for _, i := range later.issuers {
+		switch own := t.findIssuer(i.Name); {
+		case own == nil:
+			add("issuer", i.Name, fmt.Sprintf("missing (URL %s, audience %s)", i.URL, i.Audience))
+		case !own.SameAs(i.Issuer):
+			add("issuer", i.Name, fmt.Sprintf("has other settings (later: URL %s, audience %s, scopes %q)", i.URL, i.Audience, i.Scopes))
+		}
+	}
+	for _, r := range later.rules {
+		definition := fmt.Sprintf("issuer %s, claims %q, roles %q", r.Issuer, r.Claims, r.Roles)
+		switch own := t.findRule(r.Name); {
+		case own == nil:
+			add("rule", r.Name, "missing ("+definition+")")
+		case !containsAll(r.Claims, own.Claims), !containsAll(own.Roles, r.Roles):
+			add("rule", r.Name, "grants less (later: "+definition+")")
+		}
+	}
+	return lines
+}
+
+// SharesCredential reports whether both tables have the same access token or the same hash of a password.
+func (t *Tables) SharesCredential(other *Tables) bool {
+	hasToken := func(a *accessToken) bool { return other.findAccessToken(a.id) != nil }
+	hasPassword := func(u *user) bool {
+		same := other.findUser([]byte(u.name))
+		return same != nil && u.hash != "" && same.hash == u.hash
+	}
+	return slices.ContainsFunc(t.accessTokens.list, hasToken) || slices.ContainsFunc(t.users, hasPassword)
+}
+
+// Shifted returns the tables for a state whose cluster time is greater by offset. Tokens keep their age and their remaining time.
+func (t *Tables) Shifted(offset kv.Time) *Tables {
+	return t.editAccessTokens(func(a *accessToken) bool {
+		a.created = max(a.created+offset, 1)
+		if a.expires != 0 {
+			a.expires = max(a.expires+offset, 1)
+		}
+		return true
+	})
+}
+
+func belongsToMachine(token *kv.AccessToken) bool {
+	return token.MachineName() != "" || token.OfFirstMachine() || token.IsJoinToken()
+}
+
+// containsAll reports whether the sorted list has all the parts.
+func containsAll(list, parts []string) bool { return len(commonRoles(parts, list)) == len(parts) }
 
 func commonRoles(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(name string) bool {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/concord-kv/concord/kv"
@@ -78,5 +79,48 @@ func TestEndKeepsExactlyTheCommonAccess(t *testing.T) {
 	}
 	if reduced < 100 {
 		t.Errorf("access has ended in only %d cases", reduced)
+	}
+}
+
+func TestRestoreKeepsTheCommonPartOfAnIssuerAndARule(t *testing.T) {
+	wide := withRule(t)
+	rule, issuer := *wide.Rules()[0], wide.Issuers()[0]
+	issuer.Browser, issuer.AuthURL, issuer.TokenURL = true, "https://example.com/auth", "https://example.com/token"
+	wide = changeTrust(t, wide, TrustChange{Op: SetIssuer, Issuer: issuer})
+	rule.Claims, issuer.Scopes = []string{"ref=main", "sub=a"}, "groups"
+	narrow := changeTrust(t, changeTrust(t, wide, TrustChange{Op: SetRule, Rule: rule}), TrustChange{Op: SetIssuer, Issuer: issuer})
+	for _, c := range []struct {
+		old, later *Tables
+		lacks      string
+	}{{wide, narrow, `issuer "i": has other settings`}, {narrow, wide, `rule "r": grants less`}} {
+		restored, _ := c.old.End(Ending{Later: c.later})
+		if rules := restored.Rules(); len(rules) != 1 || !slices.Equal(rules[0].Claims, rule.Claims) || restored.Issuers()[0].Scopes != "" {
+			t.Fatalf("got the rules %v and the issuers %v, want both conditions and no scope", rules, restored.Issuers())
+		}
+		if lacks := restored.Lacks(c.later, 0); len(lacks) != 1 || !strings.HasPrefix(lacks[0], c.lacks) {
+			t.Errorf("got %q, want %q", lacks, c.lacks)
+		}
+	}
+}
+
+func TestMissingAccessIsListed(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		old := changeRandomly(r, New(), 40)
+		later := changeRandomly(r, old, 1+r.IntN(5))
+		restored, _ := old.End(Ending{Later: later})
+		if lacksAccess := len(facts(restored)) < len(facts(later)); lacksAccess && len(restored.Lacks(later, 0)) == 0 {
+			t.Errorf("seed %d: access is missing without a report", seed)
+		}
+		if lines := later.Lacks(later, 0); len(lines) > 0 {
+			t.Errorf("seed %d: equal tables lack %q", seed, lines)
+		}
+	}
+}
+
+func TestShiftedTokensKeepTheirTimes(t *testing.T) {
+	tables, _ := New().CreateAccessToken(&kv.AccessToken{ID: kv.TokenID{1}, Created: 5000, Expires: 9000})
+	if token := tables.Shifted(-4000).AccessTokens()[0]; token.Created != 1000 || token.Expires != 5000 {
+		t.Errorf("got %+v, want the times 1000 and 5000", token)
 	}
 }

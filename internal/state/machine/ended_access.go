@@ -83,11 +83,25 @@ func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 // after Restore and before Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
-	next, ended := m.AuthTables().WithDeadlines(e.Time, m.recorder.wall).End(e)
+	next, ended := m.DatedAuthTables().End(e)
 	m.access.set(next, auth.NewLoginTokens()) // a logout leaves no trace, and clients log in again by themselves
 	m.retire(retired)
 	return ended
 }
+
+// DatedAuthTables is like [Machine.AuthTables], but the tokens also have deadlines below feature level 4, if the state knows the time.
+func (m *Machine) DatedAuthTables() *auth.Tables {
+	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
+}
+
+// ReplaceAccess sets the tables to those of a state with the cluster time at, and ends all logins. It may only be called after
+// Restore and before Bootstrap.
+func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
+	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
+}
+
+// EndLogins ends all logins. Only a recovery may call it, before it writes the snapshot from which all members start.
+func (m *Machine) EndLogins() { m.access.set(m.AuthTables(), auth.NewLoginTokens()) }
 
 // ApplyOffline applies a command outside of the Raft log. It may only be called after Restore and before Bootstrap.
 func (m *Machine) ApplyOffline(command []byte) error {
