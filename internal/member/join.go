@@ -101,6 +101,12 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
+	for _, other := range n.machine.Members() { // also without a majority, whose loss this explains
+		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
+		if takesItsPlace && !other.Learner {
+			n.RecordEmptyStart(other)
+		}
+	}
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
 		return membersResponse{}, err
 	}

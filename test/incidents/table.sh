@@ -30,6 +30,12 @@ incident_lost_majority() {
 	first 'n[23].* ended: ' --since "$((SECONDS - began))s"
 }
 incident_peer_port() { drop 3 tcp dport 2380 && drop 3 tcp sport 2380 && expect 'n3 runs.*peer port' unblock 3; }
+incident_new_connections() { drop 3 tcp dport 2380 tcp flags == syn && expect 'n3 runs.*new connection to its peer port' unblock 3; }
+incident_lost_disks() {
+	stop 2 KILL && stop 3 KILL && rm -r n3/data && start 3
+	await first 'n3 has lost its data' >found
+	grep 'next: start n2 again' output
+}
 incident_client_port() { drop 3 tcp dport 2379 && expect 'n3 runs.*client port' unblock 3; }
 incident_gossip_port() { drop 3 th dport 7946 && expect 'n3 runs.*gossip port' unblock 3; }
 incident_cut_machine() { drop 3 && expect 'n3 has not responded' unblock 3; }

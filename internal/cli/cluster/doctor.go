@@ -26,8 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-const doctorHelp = `Print the problems of the cluster, the worst first, each with its evidence and a next step.
-The command works without a leader, and needs the role concord:telemetry.
+const doctorHelp = `Print the problems of the cluster, the worst first, each with its evidence, a next step and its
+symptoms. The command works without a leader, and needs the role concord:telemetry.
 
 The exit code is 0 without a current problem above the severity info, 1 with one, and 5 if
 no leader works. With --events, --slow, --keys or --archive, problems do not
@@ -136,13 +136,39 @@ func (o *doctorOptions) print(w io.Writer, d *kv.Diagnosis) error {
 	return output.PrintTable(w, rows[0], rows[1:])
 }
 
+// describeTimes returns when, how often and how long a problem has occurred, or "" if no record has it yet.
+func describeTimes(f kv.Finding) string {
+	if f.Began == 0 {
+		return ""
+	}
+	text := "first seen " + localTime(f.Began)
+	if f.Ended != 0 {
+		text = "ended: " + text + ", last seen " + localTime(f.Ended)
+	}
+	lasted := (time.Duration(f.Millis) * time.Millisecond).Round(time.Second)
+	switch {
+	case f.Count > 1 && lasted > 0:
+		return fmt.Sprintf("%s; %d times, %s in total", text, f.Count, kv.FormatDuration(lasted))
+	case f.Count > 1:
+		return fmt.Sprintf("%s; %d times", text, f.Count)
+	case lasted > 0:
+		return text + "; for " + kv.FormatDuration(lasted)
+	}
+	return text
+}
+
 func printFindings(w io.Writer, d *kv.Diagnosis) error {
 	for _, f := range d.Findings {
+		if f.Symptom {
+			fmt.Fprintf(w, "  symptom: %s\n", output.OneLine(f.Problem))
+			if times := describeTimes(f); times != "" {
+				fmt.Fprintf(w, "    %s\n", times)
+			}
+			continue
+		}
 		fmt.Fprintf(w, "%s: %s\n", f.Severity, output.OneLine(f.Problem))
-		if f.Ended != 0 {
-			fmt.Fprintf(w, "  ended: first seen %s, last seen %s\n", localTime(f.Began), localTime(f.Ended))
-		} else if f.Began != 0 {
-			fmt.Fprintf(w, "  first seen %s\n", localTime(f.Began))
+		if times := describeTimes(f); times != "" {
+			fmt.Fprintf(w, "  %s\n", times)
 		}
 		fmt.Fprintf(w, "  next: %s\n", output.OneLine(f.Next))
 	}

@@ -13,6 +13,7 @@ import (
 	"runtime/pprof"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -100,7 +101,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 		return all, err
 	}
 	health := o.Health()
-	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(&o), Missing: []string{}}
+	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(ctx, &o), Missing: []string{}}
 	responses, errs := make([]*Response, len(o.Members)), make([]error, len(o.Members))
 	var group sync.WaitGroup
 	for i := range o.Members {
@@ -119,7 +120,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			merge(&all, m, response, r.Since)
 		}
 	}
-	all.Findings, all.Keys = append([]kv.Finding{}, kv.MergeFindings(all.Findings)...), mostUsed(all.Keys)
+	all.Findings, all.Keys = summarize(all.Findings), mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, "if it lasts, read the log of the leader and of the named members")
 	}
@@ -141,12 +142,12 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 	}
 	for _, f := range r.History.Findings {
 		event(f.Began, "begins: "+cmp.Or(f.FirstProblem, f.Problem))
-		if f.Began -= offset; f.Ended != 0 {
+		f.Millis = max(0, cmp.Or(f.Quiet, f.Ended, r.History.Saved)-f.Began)
+		f.Began -= offset
+		if f.Ended != 0 {
 			event(f.Ended, "ends: "+f.Problem)
-			f.Next = cmp.Or(f.FirstNext, f.Next)
-			if f.Ended -= offset; f.Kind == "member_down" {
-				f.Next = "the events (--events) show whether it was stopped, or has lost its link"
-			}
+			f.Ended -= offset
+			f.Problem, f.Next = f.inRetrospect()
 		}
 		all.Findings = append(all.Findings, f.Finding)
 	}
@@ -155,6 +156,18 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 		all.Slow = append(all.Slow, s)
 	}
 	all.Keys, all.Files = append(all.Keys, r.Keys...), append(all.Files, r.Files...)
+}
+
+// inRetrospect returns the texts of an episode that has ended. The last measurement of an absence shows only the return.
+func (e *episode) inRetrospect() (problem, next string) {
+	if e.Kind != "member_down" {
+		return e.Problem, cmp.Or(e.FirstNext, e.Next)
+	}
+	problem = e.Problem
+	if _, evidence, found := strings.Cut(e.FirstProblem, " ("); found {
+		problem = e.Subject + " has not responded (" + evidence
+	}
+	return problem, "the events (--events) show whether it was stopped, or has lost its link"
 }
 
 // hideKeys removes the names that the caller may not read.

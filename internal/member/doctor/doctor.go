@@ -53,6 +53,10 @@ type Doctor struct {
 	Sampler
 	host   Host
 	server atomic.Pointer[wiring.Examinations]
+	// runs is true after the start of Run. Only then does the member use the network of the machine.
+	runs atomic.Bool
+	// timerDelay is the result of [starvation] for the recent timers.
+	timerDelay atomic.Int64
 
 	mu      sync.Mutex
 	current map[string][]kv.Finding // by examination
@@ -82,6 +86,7 @@ func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToke
 
 // Run examines the member until ctx ends. Each examination has a goroutine, because a disk or a link can block it.
 func (d *Doctor) Run(ctx context.Context) error {
+	d.runs.Store(true)
 	dir := filepath.Join(d.host.Dir, datadir.DiagnosisDir)
 	d.setMembers(d.host.Machine.Members())
 	own := &ownExamination{Doctor: d, crashed: d.open(dir)}
@@ -89,6 +94,7 @@ func (d *Doctor) Run(ctx context.Context) error {
 	var group sync.WaitGroup
 	defer group.Wait()
 	group.Go(func() { d.watchPauses(ctx) })
+	group.Go(func() { d.watchTimers(ctx) })
 	for name, examine := range map[string]func(context.Context) []kv.Finding{ // the order has no effect
 		"own": own.run, "ports": d.portExamination(), "cluster": lingering(d.clusterExamination()), "data": d.dataExamination(),
 	} {
@@ -130,7 +136,7 @@ func (d *Doctor) found(examination string) []kv.Finding {
 	return d.current[examination]
 }
 
-// AddReport adds the findings that the status shows. A process that does not run cannot measure its disk.
+// AddReport adds the findings that the status shows. A process that lacks CPU time cannot measure its disk.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
 	r.Findings = slices.Clone(d.found("ports"))
 	for _, f := range d.found("own") {
@@ -138,25 +144,26 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 			r.Findings = append(r.Findings, f)
 		}
 	}
-	if len(d.found("pauses")) > 0 {
-		r.Wrong = slices.DeleteFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
+	i := slices.IndexFunc(r.Wrong, func(c kv.Condition) bool { return c.Name == "disk_latency" })
+	if cpu, lacks := d.lackOfCPU(); lacks && i >= 0 {
+		r.Wrong[i] = cpu
 	}
 }
 
 // streaks counts how often in a row each finding was measured.
-type streaks map[[2]string]int
+type streaks map[problem]int
 
 // needed lists the kinds that also occur for a moment in a healthy cluster, for example at a start.
 var needed = map[string]int{
-	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3,
-	"watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
+	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
+	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
 }
 
 func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 	before := *s
 	*s = streaks{}
 	return slices.DeleteFunc(kv.MergeFindings(found), func(f kv.Finding) bool {
-		id := [2]string{f.Kind, f.Subject}
+		id := problemOf(f)
 		(*s)[id] = before[id] + 1
 		return (*s)[id] < needed[f.Kind]
 	})
@@ -179,35 +186,41 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 		if last = time.Now(); err != nil || !o.Commits {
 			return nil
 		}
-		return seen.confirmed(d.findingsOf(&o))
+		return seen.confirmed(d.findingsOf(ctx, &o))
 	}
 }
 
 // lingering repeats each finding about a link for [wiring.Linger], because packet loss shows in only some measurements.
+// A repetition has the time of the last measurement in Ended.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
-	var recent []kv.Finding // Ended is the last measurement
+	type measurement struct {
+		kv.Finding
+		at time.Time
+	}
+	var recent []measurement
 	return func(ctx context.Context) []kv.Finding {
 		found := examine(ctx)
-		recent = slices.DeleteFunc(recent, func(f kv.Finding) bool {
-			return now()-f.Ended > wiring.Linger.Milliseconds() || slices.ContainsFunc(found, same(f))
+		recent = slices.DeleteFunc(recent, func(m measurement) bool {
+			isMeasured := slices.ContainsFunc(found, func(f kv.Finding) bool { return problemOf(f) == problemOf(m.Finding) })
+			return isMeasured || time.Since(m.at) > wiring.Linger
 		})
 		all := slices.Clone(found)
-		for _, f := range recent {
-			f.Ended, f.Problem = 0, f.Problem+" (not in the latest measurement)"
-			all = append(all, f)
+		for _, m := range recent {
+			m.Ended, m.Problem = m.at.UnixMilli(), m.Problem+" (not in the latest measurement)"
+			all = append(all, m.Finding)
 		}
 		for _, f := range found {
 			stopped := strings.Contains(f.Problem, "connection refused")
-			if f.Ended = now(); !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
-				recent = append(recent, f)
+			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
+				recent = append(recent, measurement{f, time.Now()})
 			}
 		}
 		return all
 	}
 }
 
-func (d *Doctor) findingsOf(o *kv.Overview) []kv.Finding {
-	found := o.Findings()
+func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
+	found := append(o.Findings(), d.closedToNewConnections(ctx, o)...)
 	for i, f := range found { // a member reports the faults of its disk itself
 		if f.Kind == "member_fault" && strings.HasSuffix(f.Problem, " the leader") {
 			found[i].Problem += ", and reports no fault of its disk"

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/member/stats"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -39,19 +41,20 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	} else if lacksDescriptors(err) {
 		e.add("descriptors", h.Name, "raise its limit of open files (LimitNOFILE)", "%s has too many open files", h.Name)
 	}
-	if size, free := stats.DiskSpace(h.Dir); size > 0 && free < min(size/10, 1<<30) {
+	if stats.LacksInodes(h.Dir) {
+		e.add("disk_low", h.Name, "delete files on this disk ('df -i')", "the disk of %s has no free inode", h.Name)
+	} else if size, free := stats.DiskSpace(h.Dir); size > 0 && free < min(size/10, 1<<30) {
 		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)
+	}
+	for _, name := range h.Reports.EmptyStarts(wiring.Linger) {
+		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is persistent",
+			"%s has started with an empty data directory, and asks to join as a new member", name)
 	}
 	e.changes = appendBounded(e.changes, int(wiring.Linger/interval), max(r.Figures.LeaderChanges, 1))
 	if n := e.changes[len(e.changes)-1] - e.changes[0]; n >= 4 {
 		e.add("elections", "", "the events (--events) show the reasons", "the leader has changed %d times in %v", n, wiring.Linger)
 	}
-	for _, p := range r.Peers {
-		if name := e.nameOf(p.Member.String()); p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond) {
-			e.add("slow_link", name, "check the network between them; for distant members, raise election-timeout",
-				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
-		}
-	}
+	e.checkLinks(r.Peers)
 	e.checkWatches()
 	e.checkTasks()
 	if r.Role == kv.LeaderRole {
@@ -61,6 +64,22 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+// checkLinks blames the network only if this process runs in time, because a round trip includes its own delays.
+func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
+	h := &e.host
+	cpu, lacksCPU := e.lackOfCPU()
+	for _, p := range peers {
+		isSlow := p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond)
+		if isSlow && lacksCPU {
+			e.add(cpu.Name, h.Name, cpu.Next, "%s: %s", h.Name, cpu.Reason)
+		} else if isSlow {
+			name := e.nameOf(p.Member.String())
+			e.add("slow_link", name, "check the network between them; for distant members, raise election-timeout",
+				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
+		}
+	}
 }
 
 func (e *ownExamination) checkTasks() {
@@ -95,6 +114,46 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 	}
 }
 
+const cpuAdvice = "check the CPU limit, the load and the swapping of its machine, and whether something suspends it"
+
+// lackOfCPU returns the condition that replaces a slow disk or link while the timers of this process are late.
+func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
+	delay := time.Duration(d.timerDelay.Load())
+	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
+	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
+}
+
+// starvation returns the longest delay of the timers if they can explain a write or a round trip of 100 ms, and otherwise 0.
+// Such an operation waits for the CPU several times.
+func starvation(delays []time.Duration) time.Duration {
+	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
+	count := 0
+	for _, delay := range delays {
+		if delay >= late {
+			count++
+		}
+	}
+	if worst := slices.Max(delays); count >= minLate || worst >= paused {
+		return worst
+	}
+	return 0
+}
+
+// watchTimers measures the delays of the timers in the last 20 s, which is also the time for the latency of the disk.
+func (d *Doctor) watchTimers(ctx context.Context) {
+	const step, samples = time.Second / 4, 80
+	var delays []time.Duration
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case due := <-wakeup.After(step):
+			delays = appendBounded(delays, samples, time.Since(due))
+			d.timerDelay.Store(int64(starvation(delays)))
+		}
+	}
+}
+
 // watchPauses measures how late a timer fires. It reports one long pause, or many short ones.
 func (d *Doctor) watchPauses(ctx context.Context) {
 	const step, short, long, samples = time.Second / 4, 100 * time.Millisecond, time.Second, 40
@@ -121,8 +180,7 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 			d.host.Log.Warn("this process did not run: it was paused, or had no CPU time", "for", sum.Round(short))
 		}
 		reported, worst = time.Now(), max(worst, sum.Round(short))
-		f := kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst),
-			"check the CPU limit, the load and the swapping of its machine, and whether something suspends it")
+		f := kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst), cpuAdvice)
 		f.Began = before.UnixMilli()
 		d.publish("pauses", []kv.Finding{f})
 	}

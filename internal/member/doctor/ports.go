@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
+	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -105,6 +106,37 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 		return found
 	}
 	return nil
+}
+
+// closedToNewConnections tests the peer ports of the members that have sent no report. A firewall can keep established
+// connections, so that the cluster works until a member restarts.
+func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []kv.Finding {
+	if !d.runs.Load() || d.host.Transport == nil {
+		return nil
+	}
+	heardWithin := func(id kv.MemberID, limit time.Duration) bool {
+		return slices.ContainsFunc(d.host.Transport.Peers(), func(p transport.PeerStatus) bool {
+			return kv.MemberID(p.ID) == id && p.Connected && p.Silent < limit
+		})
+	}
+	found := make([][]kv.Finding, len(o.Members))
+	var group sync.WaitGroup
+	for i, m := range o.Members {
+		if m.Report != nil || !heardWithin(m.ID, peercall.Timeout(d.host.ElectionTimeout)) {
+			continue
+		}
+		group.Go(func() {
+			began := time.Now()
+			err := connect(ctx, d.host.Peers.Addrs(m.Member))
+			if err != nil && !errors.Is(err, errUntested) && heardWithin(m.ID, time.Since(began)) {
+				found[i] = []kv.Finding{kv.NewFinding("peer_port", m.Label(),
+					fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%v)", m.Label(), d.host.Name, err),
+					"open this port in the firewall before a member restarts; only the established connections work")}
+			}
+		})
+	}
+	group.Wait()
+	return slices.Concat(found...)
 }
 
 // sharesAddress reports whether another member can accept the connections to a client address of m, as with a load balancer.

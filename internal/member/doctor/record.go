@@ -3,7 +3,6 @@ package doctor
 import (
 	"cmp"
 	"encoding/json"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,6 +32,8 @@ type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
+	// Quiet is the time since which a finding that still lingers was not measured, or 0.
+	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
 // Record contains the past of one member. Only open, save and close wait for the disk.
@@ -41,9 +42,52 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
+	// started is the first time of this run, and checked the last one. Only checked has a monotonic clock.
+	started int64
+	checked time.Time
 }
 
 func now() int64 { return time.Now().UnixMilli() }
+
+// maxClockStep is the largest step of the clock that the times in a record do not follow.
+const maxClockStep = 5 * time.Second
+
+// lock locks the record, and returns the current time.
+func (r *Record) lock() int64 {
+	r.mu.Lock()
+	t := time.Now()
+	if r.checked.IsZero() {
+		r.started = t.UnixMilli()
+	} else if step := t.Round(0).Sub(r.checked.Round(0)) - t.Sub(r.checked); step.Abs() > maxClockStep {
+		r.followClock(step.Milliseconds())
+	}
+	r.checked = t
+	return t.UnixMilli()
+}
+
+// followClock moves the times of this run by a step of the clock, so that they are right as soon as the clock is.
+func (r *Record) followClock(step int64) {
+	move := func(times ...*int64) {
+		for _, t := range times {
+			if *t >= r.started && *t <= r.checked.UnixMilli() {
+				*t += step
+			}
+		}
+	}
+	h := &r.history
+	for i := range h.Events {
+		move(&h.Events[i].Time)
+	}
+	for i := range h.Findings {
+		move(&h.Findings[i].Began, &h.Findings[i].Ended, &h.Findings[i].Quiet)
+	}
+	for i := range h.Slow {
+		move(&h.Slow[i].Time)
+	}
+	move(&h.Saved)
+	r.started += step
+	r.changed = true
+}
 
 func shorten(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxText)], "") }
 
@@ -55,7 +99,7 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 // addEvent lets a repeated warning replace its latest repetition, so that it cannot displace the cause.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
-	r.mu.Lock()
+	now := r.lock()
 	defer r.mu.Unlock()
 	events, count, last := r.history.Events, 0, 0
 	for i := max(0, len(events)-recent); i < len(events) && repeats; i++ {
@@ -66,40 +110,42 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
-	r.history.Events, r.changed = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now(), Text: shorten(message + details)}), true
+	r.history.Events, r.changed = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now, Text: shorten(message + details)}), true
 }
 
 // RecordSlow adds a request.
 func (r *Record) RecordSlow(s kv.SlowRequest) {
-	r.mu.Lock()
+	r.lock()
 	defer r.mu.Unlock()
 	s.Caller = shorten(s.Caller)
 	r.history.Slow, r.changed = appendBounded(r.history.Slow, maxSlow, s), true
 }
 
-func same(a kv.Finding) func(kv.Finding) bool {
-	return func(b kv.Finding) bool {
-		return a.Kind == b.Kind && shorten(a.Subject) == shorten(b.Subject) && b.Ended == 0
-	}
-}
-
-// setCurrent begins and ends findings.
+// setCurrent begins and ends findings. A finding whose field Ended is set lingers: it is current, but no longer measured.
 func (r *Record) setCurrent(current []kv.Finding) {
-	r.mu.Lock()
+	now := r.lock()
 	defer r.mu.Unlock()
 	all := r.history.Findings
-	for i, f := range all {
-		if f.Ended == 0 && !slices.ContainsFunc(current, same(f.Finding)) {
-			all[i].Ended, r.changed = now(), true
+	for i, e := range all {
+		if e.Ended == 0 && !slices.ContainsFunc(current, func(f kv.Finding) bool { return problemOf(f) == problemOf(e.Finding) }) {
+			all[i].Ended, r.changed = cmp.Or(e.Quiet, now), true
 		}
 	}
 	for _, f := range current {
-		f.Subject, f.Problem, f.Began = shorten(f.Subject), shorten(f.Problem), cmp.Or(f.Began, now())
-		room := false
-		if i := slices.IndexFunc(all, func(e episode) bool { return same(f)(e.Finding) }); i >= 0 {
-			all[i].Problem, all[i].Next = f.Problem, f.Next
-		} else if all, room = makeRoom(all, f.Kind); room {
-			all, r.changed = append(all, episode{f, f.Problem, f.Next}), true
+		lingers := f.Ended != 0
+		f.Subject, f.Problem, f.Began, f.Ended = shorten(f.Subject), shorten(f.Problem), min(cmp.Or(f.Began, now), now), 0
+		i := slices.IndexFunc(all, func(e episode) bool { return e.Ended == 0 && problemOf(e.Finding) == problemOf(f) })
+		switch {
+		case i < 0:
+			var room bool
+			all, room = makeRoom(all, f.Kind)
+			if room {
+				all, r.changed = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstNext: f.Next}), true
+			}
+		case lingers:
+			all[i].Problem, all[i].Quiet = f.Problem, cmp.Or(all[i].Quiet, now)
+		default:
+			all[i].Problem, all[i].Next, all[i].Quiet = f.Problem, f.Next, 0
 		}
 	}
 	r.history.Findings = all
@@ -120,18 +166,30 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, max(i, 0), i+1), i >= 0
 }
 
-// since returns a copy of the recent history, and all current findings.
+// recurrence is the time in which the earlier episodes of a current problem always count, so that a loop of crashes shows.
+const recurrence = 10 * time.Minute
+
+// since returns a copy of the recent history, and all current findings. It omits the times in the future, which an earlier
+// run has recorded with a wrong clock.
 func (r *Record) since(d time.Duration) (h history) {
-	r.mu.Lock()
+	now := r.lock()
 	defer r.mu.Unlock()
-	h, first := r.history, now()-d.Milliseconds()
-	if d == 0 {
-		h.Events, h.Slow, first = nil, nil, math.MaxInt64
+	within := func(d time.Duration, t int64) bool {
+		return d > 0 && t >= now-d.Milliseconds() && t <= now+maxClockStep.Milliseconds()
 	}
-	h.Saved = now()
-	h.Events = slices.DeleteFunc(slices.Clone(h.Events), func(e kv.ClusterEvent) bool { return e.Time < first })
-	h.Slow = slices.DeleteFunc(slices.Clone(h.Slow), func(s kv.SlowRequest) bool { return s.Time < first })
-	h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), func(f episode) bool { return f.Ended != 0 && f.Ended < first })
+	current := map[problem]bool{}
+	for _, f := range r.history.Findings {
+		if f.Ended == 0 {
+			current[problemOf(f.Finding)] = true
+		}
+	}
+	h.Saved = now
+	h.Events = slices.DeleteFunc(slices.Clone(r.history.Events), func(e kv.ClusterEvent) bool { return !within(d, e.Time) })
+	h.Slow = slices.DeleteFunc(slices.Clone(r.history.Slow), func(s kv.SlowRequest) bool { return !within(d, s.Time) })
+	h.Findings = slices.DeleteFunc(slices.Clone(r.history.Findings), func(f episode) bool {
+		hasRecurred := current[problemOf(f.Finding)] && within(recurrence, f.Ended)
+		return f.Ended != 0 && !within(d, f.Ended) && !hasRecurred
+	})
 	return h
 }
 
@@ -139,7 +197,9 @@ func (r *Record) since(d time.Duration) (h history) {
 func (r *Record) Counts() map[string]int {
 	counts := map[string]int{}
 	for _, f := range r.since(0).Findings {
-		counts[f.Kind]++
+		if f.Ended == 0 {
+			counts[f.Kind]++
+		}
 	}
 	return counts
 }
@@ -154,7 +214,8 @@ func (r *Record) open(dir string) (crashed bool) {
 		old = history{}
 	}
 	for i := range old.Findings {
-		old.Findings[i].Ended = cmp.Or(old.Findings[i].Ended, old.Saved)
+		f := &old.Findings[i]
+		f.Ended = max(f.Began, cmp.Or(f.Ended, f.Quiet, old.Saved))
 	}
 	_, err := os.Stat(filepath.Join(dir, runningName))
 	_ = os.Mkdir(dir, 0o700) // without the directory, the history lasts until the stop
@@ -169,16 +230,15 @@ func (r *Record) open(dir string) (crashed bool) {
 // save writes a changed history. A lasting finding is written each minute, so that its end is known after a crash.
 func (r *Record) save(dir string) {
 	lasts := len(r.Counts()) > 0
-	r.mu.Lock()
-	due := r.changed || lasts && now()-r.history.Saved > time.Minute.Milliseconds()
-	if r.changed = false; due {
-		r.history.Saved = now()
-	}
-	r.mu.Unlock()
+	now := r.lock()
+	due := r.changed || lasts && now-r.history.Saved > time.Minute.Milliseconds()
 	if !due {
+		r.mu.Unlock()
 		return
 	}
-	data, _ := json.Marshal(r.since(math.MaxInt64)) // texts and numbers
+	r.changed, r.history.Saved = false, now
+	data, _ := json.Marshal(r.history) // texts and numbers
+	r.mu.Unlock()
 	path := filepath.Join(dir, fileName)
 	// A sync would compete with those of the log.
 	if os.WriteFile(path+".tmp", data, 0o600) != nil || os.Rename(path+".tmp", path) != nil {

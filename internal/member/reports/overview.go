@@ -56,6 +56,8 @@ type memberStatus struct {
 	Verdict       *verdict      `json:"verdict,omitempty"`
 	// Failures contains the errors with which other members have ended.
 	Failures map[kv.MemberID]string `json:"failures,omitempty"`
+	// WithoutData contains the members whose machines ask to join with an empty data directory.
+	WithoutData []kv.MemberID `json:"without_data,omitempty"`
 }
 
 // leads reports whether the member was a working leader.
@@ -107,6 +109,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	s := &memberStatus{
 		Now:    now.UnixMilli(),
 		Report: r, Commits: rep.history.Commits(now), Members: rep.host.Machine.Members(), Verdict: rep.verdict(), Failures: rep.knownFailures(),
+		WithoutData: rep.withoutData(),
 	}
 	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
 		s.Fault = fault.String()
@@ -255,6 +258,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			if view.Report = &s.Report; o.Tolerance == nil && s.Fault != "" {
 				view.Fault, view.Unacknowledged = s.Fault, true
 			}
+			view.LostData = s.Fault == replica.FaultNoDirectory.String()
 			if leader != nil && leader.Report.Committed > s.Report.Applied && m.ID != o.Leader {
 				view.Lag = leader.Report.Committed - s.Report.Applied
 				view.Behind = stats.Delay(leader.Commits, s.Report.Applied)
@@ -265,6 +269,7 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			view.Silent = silentFor(byID, m.ID)
 			for _, s := range byID {
 				view.Failure = max(view.Failure, s.Failures[m.ID])
+				view.LostData = view.LostData || slices.Contains(s.WithoutData, m.ID)
 			}
 		}
 		o.Members = append(o.Members, view)

@@ -50,9 +50,10 @@ type Host struct {
 
 // Reporter creates the reports. It changes no replicated state, and is safe for concurrent use.
 type Reporter struct {
-	host     Host
-	history  stats.History
-	failures sync.Map // of failure, by member ID
+	host        Host
+	history     stats.History
+	failures    sync.Map // of failure, by member ID
+	emptyStarts sync.Map // of emptyStart, by the ID of the member whose data is lost
 
 	// Set by the server or the program around the member.
 	serverStats   atomic.Pointer[func() kv.ServerStats]

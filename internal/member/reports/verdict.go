@@ -92,3 +92,39 @@ func (rep *Reporter) knownFailures() map[kv.MemberID]string {
 	}
 	return causes
 }
+
+type emptyStart struct {
+	name string
+	at   time.Time
+}
+
+// RecordEmptyStart stores that a process without data asks to join with the name and the address of the member m.
+func (rep *Reporter) RecordEmptyStart(m kv.Member) {
+	rep.emptyStarts.Store(m.ID, emptyStart{m.Name, time.Now()})
+}
+
+// EmptyStarts returns the names of the members for which RecordEmptyStart was called within the time d.
+func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
+	for id, stored := range rep.emptyStarts.Range {
+		if start := stored.(emptyStart); time.Since(start.at) < d {
+			names = append(names, start.name)
+		} else if rep.host.Machine.Removed(id.(kv.MemberID)) {
+			rep.emptyStarts.Delete(id)
+		}
+	}
+	return names
+}
+
+// withoutData returns the members that have not run since a process without data has taken their place.
+func (rep *Reporter) withoutData() (ids []kv.MemberID) {
+	if rep.host.Transport == nil {
+		return nil
+	}
+	for _, p := range rep.host.Transport.Peers() {
+		stored, _ := rep.emptyStarts.Load(kv.MemberID(p.ID))
+		if start, ok := stored.(emptyStart); ok && time.Since(start.at) <= p.Silent {
+			ids = append(ids, kv.MemberID(p.ID))
+		}
+	}
+	return ids
+}

@@ -14,4 +14,7 @@ func TestDiskWithoutInodesIsFull(t *testing.T) {
 	if size, free := DiskSpace(dir); size != 64<<20 || free != 0 {
 		t.Errorf("%d of %d bytes are free", free, size)
 	}
+	if !LacksInodes(dir) {
+		t.Error("the lack of inodes is not reported")
+	}
 }

@@ -12,3 +12,6 @@ func DiskFree(string) int64 { return -1 }
 
 // DiskSpace returns -1 for both results, which means unknown.
 func DiskSpace(string) (size, free int64) { return -1, -1 }
+
+// LacksInodes returns false, because the number of inodes is unknown.
+func LacksInodes(string) bool { return false }

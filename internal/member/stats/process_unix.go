@@ -30,8 +30,16 @@ func DiskSpace(dir string) (size, free int64) {
 	if err := unix.Statfs(dir, &s); err != nil {
 		return -1, -1
 	}
-	if s.Files > 0 && s.Ffree == 0 { // without an inode, no file can use the space
+	if lacksInodes(&s) { // without an inode, no file can use the space
 		s.Bavail = 0
 	}
 	return int64(s.Blocks) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize)
 }
+
+// LacksInodes reports whether the file system of dir has no free inode.
+func LacksInodes(dir string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(dir, &s) == nil && lacksInodes(&s)
+}
+
+func lacksInodes(s *unix.Statfs_t) bool { return s.Files > 0 && s.Ffree == 0 }

@@ -100,7 +100,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		e.Problem = fmt.Sprintf("%d requests took more than %v, the last one of %s", e.count, l.slowAfter, s.describe())
+		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter) // their callers can be the victims
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
 	})

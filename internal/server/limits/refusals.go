@@ -74,7 +74,7 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	return found
 }
 
-// refusalTexts contains the cause and the next step. The errors themselves can contain keys.
+// refusalTexts contains the cause and the next step. The last match counts. The errors themselves can contain keys.
 var refusalTexts = []struct {
 	err         error
 	cause, next string
@@ -86,6 +86,7 @@ var refusalTexts = []struct {
 	{kv.ErrPermissionDenied, "a permission is missing", "'concord doctor --keys' shows the keys, and 'concord can' the permission"},
 	{kv.ErrTokenSuspended, "the token is suspended", "stop the program, or run 'concord token resume'"},
 	{kv.ErrSchemaViolation, "the values violate a schema", "'concord doctor --keys' shows the keys"},
+	{kv.ErrNoSpace, "a member has no memory or disk space", "'concord cluster status' names the member, and 'concord du' the largest keys"},
 	{kv.ErrQuotaExceeded, "a quota is reached", "'concord quota ls' shows the prefix"},
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }

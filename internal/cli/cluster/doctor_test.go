@@ -1,0 +1,21 @@
+package cluster
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+func TestSymptomsArePrintedBelowTheirCause(t *testing.T) {
+	var out strings.Builder
+	err := printFindings(&out, &kv.Diagnosis{Summary: "fine", Findings: []kv.Finding{
+		{Severity: "critical", Problem: "crashed", Next: "read the log", Began: 1000, Ended: 90_000, Count: 5},
+		{Severity: "critical", Problem: "absent", Next: "check the link", Began: 1000, Ended: 80_000, Count: 2, Millis: 46_000, Symptom: true},
+	}})
+	want := `^critical: crashed\n  ended: .*; 5 times\n  next: read the log\n  symptom: absent\n    ended: .*; 2 times, 46s in total\nnow: fine\n$`
+	if err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
+		t.Errorf("got the error %v and:\n%s", err, &out)
+	}
+}

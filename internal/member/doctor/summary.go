@@ -1,0 +1,119 @@
+package doctor
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/kv"
+)
+
+// problem identifies the findings that describe the same problem.
+type problem struct{ kind, subject string }
+
+func problemOf(f kv.Finding) problem { return problem{f.Kind, shorten(f.Subject)} }
+
+// period is a time in milliseconds since 1970.
+type period struct{ from, to int64 }
+
+// occurrences lists the kinds that report what happened up to [wiring.Linger] ago. The time of such a finding is no duration.
+var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
+
+const (
+	absence     = "unresponsive member_fault member_down no_report behind learner link slow_link client_port gossip_port"
+	slowStorage = "member_fault behind learner disk_latency disk_low"
+	instability = "leader elections slow_requests"
+)
+
+// effects contains, for the kind of a cause, the kinds that it explains at the same member and in the whole cluster.
+var effects = map[string]struct{ member, cluster string }{
+	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
+	"certificate_expired": {member: absence, cluster: instability},
+	"member_failed":       {member: absence, cluster: instability},
+	"descriptors":         {member: absence, cluster: instability},
+	"peer_port":           {member: absence, cluster: instability + " link"},
+	"unresponsive":        {member: absence, cluster: instability},
+	"member_fault":        {member: absence, cluster: instability},
+	"member_down":         {member: absence, cluster: instability},
+	"crash":               {member: absence, cluster: instability},
+	"pause":               {member: absence + " cpu disk_latency", cluster: instability},
+	"cpu":                 {member: "slow_link disk_latency behind no_report", cluster: instability},
+	"slow_link":           {member: "member_fault behind no_report", cluster: instability},
+	"disk_space":          {member: slowStorage},
+	"disk_writes":         {member: slowStorage + " no_report", cluster: instability},
+	"disk_latency":        {member: "behind", cluster: "slow_requests"},
+	"memory":              {member: "member_fault behind learner"},
+}
+
+// summarize returns one finding for each problem, with its count and duration. The worst cause is first, and its symptoms follow it.
+// A finding from a record has the length of its episode in Millis.
+func summarize(all []kv.Finding) []kv.Finding {
+	periods := map[problem][]period{}
+	for _, f := range all {
+		if f.Began != 0 {
+			periods[problemOf(f)] = append(periods[problemOf(f)], period{f.Began, f.Began + f.Millis})
+		}
+	}
+	var groups [][]kv.Finding // each begins with its cause
+	for _, f := range kv.MergeFindings(all) {
+		id := problemOf(f)
+		periods[id] = join(periods[id])
+		f.Count, f.Millis = len(periods[id]), 0
+		if !slices.Contains(occurrences, f.Kind) {
+			for _, p := range periods[id] {
+				f.Millis += p.to - p.from
+			}
+		}
+		explainsIt := func(cause kv.Finding) bool { return mayCause(cause, f) && coincide(cause, f, periods) }
+		i := slices.IndexFunc(groups, func(group []kv.Finding) bool { return slices.ContainsFunc(group, explainsIt) })
+		if i < 0 {
+			groups = append(groups, []kv.Finding{f})
+			continue
+		}
+		f.Symptom = true
+		groups[i] = append(groups[i], f)
+	}
+	return append([]kv.Finding{}, slices.Concat(groups...)...)
+}
+
+// join combines the periods that overlap, because several members record the same problem.
+func join(periods []period) (joined []period) {
+	slices.SortFunc(periods, func(a, b period) int { return cmp.Compare(a.from, b.from) })
+	for _, p := range periods {
+		if last := len(joined) - 1; last >= 0 && p.from <= joined[last].to {
+			joined[last].to = max(joined[last].to, p.to)
+		} else {
+			joined = append(joined, p)
+		}
+	}
+	return joined
+}
+
+func mayCause(cause, effect kv.Finding) bool {
+	kinds := effects[cause.Kind].cluster
+	if cause.Subject == effect.Subject {
+		kinds += " " + effects[cause.Kind].member
+	}
+	return slices.Contains(strings.Fields(kinds), effect.Kind)
+}
+
+// coincide reports whether the cause was present at each time of the effect. A cause that has ended must not hide a current
+// problem. The tolerance allows for a member that reports its crash only after its absence.
+func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
+	if cause.Ended != 0 && effect.Ended == 0 {
+		return false
+	}
+	tolerance := wiring.Linger.Milliseconds()
+	causes := slices.Clone(periods[problemOf(cause)])
+	if cause.Ended == 0 {
+		causes = append(causes, period{now(), math.MaxInt64 - tolerance})
+	}
+	for _, e := range periods[problemOf(effect)] {
+		if !slices.ContainsFunc(causes, func(c period) bool { return c.from-tolerance <= e.to && e.from <= c.to+tolerance }) {
+			return false
+		}
+	}
+	return true
+}

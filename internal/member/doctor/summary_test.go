@@ -1,0 +1,139 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// diagnose returns the findings of the records, as the command doctor gets them.
+func diagnose(since time.Duration, records ...*Record) []kv.Finding {
+	var all kv.Diagnosis
+	for _, r := range records {
+		merge(&all, new(kv.MemberOverview), &Response{History: r.since(since)}, since)
+	}
+	return summarize(all.Findings)
+}
+
+func TestSymptomsFollowTheirCause(t *testing.T) {
+	ended := func(kind, subject string, minutesAgo int64) kv.Finding {
+		began := now() - minutesAgo*60_000
+		return kv.Finding{Kind: kind, Subject: subject, Began: began, Ended: began + 20_000, Millis: 20_000}
+	}
+	current := func(kind, subject string) kv.Finding { return kv.Finding{Kind: kind, Subject: subject} }
+	for want, all := range map[string][]kv.Finding{
+		"[cpu >slow_link >slow_requests quota]": {
+			current("slow_requests", ""), current("slow_link", "n1"), current("quota", "n1"), current("cpu", "n1"),
+		},
+		"[cpu slow_link]":        {current("cpu", "n1"), current("slow_link", "n2")},
+		"[peer_port >no_report]": {current("no_report", "n2"), current("peer_port", "n2")},
+		"[crash >member_down >leader]": {
+			ended("leader", "n1", 60), ended("member_down", "n2", 60), ended("crash", "n2", 60),
+		},
+		"[crash member_down]": {ended("member_down", "n2", 300), ended("member_down", "n2", 60), ended("crash", "n2", 60)},
+		"[pause member_down]": {ended("pause", "n2", 1), current("member_down", "n2")},
+	} {
+		var got []string
+		for _, f := range summarize(all) {
+			if f.Symptom {
+				f.Kind = ">" + f.Kind
+			}
+			got = append(got, f.Kind)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+func TestEachCrashCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "d")
+		var r *Record
+		for range 5 {
+			r = new(Record)
+			r.open(dir)
+			r.setCurrent([]kv.Finding{kv.NewFinding("crash", "n1", "", "")})
+			r.save(dir)
+			time.Sleep(6 * time.Second)
+		}
+		if got := diagnose(0, r); len(got) != 1 || got[0].Count != 5 || got[0].Ended != 0 || r.Counts()["crash"] != 1 {
+			t.Errorf("got %+v, want one current finding with the count 5", got)
+		}
+	})
+}
+
+func TestOutagesKeepTheirCauseAndDuration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var first, second Record
+		var found []kv.Finding
+		examine := lingering(func(context.Context) []kv.Finding { return found })
+		measure := func(seconds int, problems ...string) {
+			found = nil
+			for _, problem := range problems {
+				found = append(found, kv.NewFinding("member_down", "n3", problem, ""))
+			}
+			for range seconds {
+				current := examine(t.Context())
+				first.setCurrent(current)
+				second.setCurrent(current)
+				time.Sleep(time.Second)
+			}
+		}
+		for range 2 {
+			measure(20, "n3 has not responded for 2s (no route to host)")
+			measure(3, "n3 has not responded for 1s (this member is starting)")
+			measure(60)
+		}
+		got := diagnose(time.Hour, &first, &second)
+		if len(got) != 1 || got[0].Count != 2 || got[0].Millis != 46_000 || got[0].Problem != "n3 has not responded (no route to host)" {
+			t.Errorf("got %+v, want two outages of 46 s in total, with the first evidence", got)
+		}
+	})
+}
+
+func TestRecordFollowsACorrectedClock(t *testing.T) {
+	const step = 60 * 24 * time.Hour
+	synctest.Test(t, func(t *testing.T) {
+		var r Record
+		r.Logger(slog.New(slog.DiscardHandler)).Warn("an event")
+		r.setCurrent([]kv.Finding{kv.NewFinding("clock", "n1", "", "")})
+		began := now()
+		r.followClock(step.Milliseconds())
+		if h := r.since(time.Hour); len(h.Events) != 0 {
+			t.Errorf("got the events %v from the future", h.Events)
+		}
+		r.checked = r.checked.Add(step)
+		r.followClock(-step.Milliseconds())
+		r.checked = time.Now()
+		time.Sleep(time.Minute)
+		r.setCurrent(nil)
+		if got := diagnose(time.Hour, &r); len(got) != 1 || got[0].Began != began || got[0].Millis != 60_000 {
+			t.Errorf("got %+v, want one minute from %d", got, began)
+		}
+		time.Sleep(2 * time.Hour)
+		if h := r.since(time.Hour); len(h.Events)+len(h.Findings) > 0 {
+			t.Errorf("got %+v for a later hour", h)
+		}
+	})
+}
+
+func TestLackOfCPUBlamesNoDiskOrLink(t *testing.T) {
+	for delay, want := range map[time.Duration][]string{time.Millisecond: {"disk_latency", "slow_link"}, 60 * time.Millisecond: {"cpu", "cpu"}} {
+		e := &ownExamination{Doctor: New(Host{Name: "n1"}, new(Record))}
+		e.timerDelay.Store(int64(starvation(slices.Repeat([]time.Duration{0, 0, delay}, 10))))
+		report := kv.MemberReport{Wrong: []kv.Condition{{Name: "disk_latency"}}}
+		e.AddReport(&report)
+		e.checkLinks([]kv.PeerReport{{Connected: true, RoundTrip: 300 * time.Millisecond}})
+		if got := []string{report.Wrong[0].Name, e.all[0].Kind}; !slices.Equal(got, want) {
+			t.Errorf("timers that are %v late: got %v, want %v", delay, got, want)
+		}
+	}
+}
