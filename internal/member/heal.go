@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/member/membership"
 	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -33,6 +34,8 @@ const (
 	healPause = 24 * time.Hour
 	// healWait limits the search for the cluster, in election timeouts.
 	healWait = 12
+	// announceWait is like healWait for a member that only tells the others why it cannot start.
+	announceWait = 5
 )
 
 // damageError is a failed start that a new copy of the data would repair.
@@ -49,6 +52,8 @@ type (
 		Committed *wal.Position `json:"committed,omitempty"`
 		// Recovery identifies the history of the member.
 		Recovery uint64 `json:"recovery,string"`
+		// Addrs are the peer addresses of a member that cannot read its cluster and its ID. Both are then 0.
+		Addrs []string `json:"addrs,omitempty"`
 	}
 	failureResponse struct {
 		// Copy means that another process runs with the ID of the member.
@@ -88,6 +93,19 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	return false
 }
 
+// announceFailedStart lets the status of the other members show why a member that does not know its ID cannot start.
+// It only sends calls and takes no part in Raft, so a temporary ID is safe.
+func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
+	if !n.cfg.hasPeers() || n.startTransport(memberfile.File{ID: membership.RandomID()}, peers) != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, announceWait*n.cfg.ElectionTimeout)
+	defer cancel()
+	request := newFailureRequest(memberfile.File{}, cause)
+	request.Addrs = n.memberEntry().PeerAddrs
+	_, _ = n.sendFailure(ctx, request, peers) // the start fails with its own error
+}
+
 // askOthers finds out whether the other members can replace the damaged data.
 func (s *startup) askOthers(ctx context.Context, cause error) error {
 	n, id := s.node, s.facts.File
@@ -105,7 +123,7 @@ func (s *startup) askOthers(ctx context.Context, cause error) error {
 	request := newFailureRequest(id, cause)
 	request.Committed, request.Recovery = n.lastReadableCommit(), lastRecovery(branches.Recoveries)
 	n.log.Error("the data is damaged; asking the other members whether they can replace it", "error", request.Cause)
-	response, err := n.askToHeal(ctx, request, s.peers)
+	response, err := n.sendFailure(ctx, request, s.peers)
 	switch {
 	case err != nil:
 		s.facts.Answer, s.answerErr = start.MayBeNeeded, err
@@ -132,8 +150,8 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// askToHeal also tries the members that contact this one, because the damaged data contained their addresses.
-func (n *Node) askToHeal(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
+// sendFailure also tries the members that contact this one, because the damaged data contained their addresses.
+func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
 	for {
@@ -153,6 +171,14 @@ func (n *Node) askToHeal(ctx context.Context, request failureRequest, peers *pee
 
 // serveFailure records the cause of a failure. For a member that wants to heal, it succeeds only if that loses nothing.
 func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
+	if r.Cluster == 0 {
+		for _, m := range n.machine.Members() {
+			if membership.SharesAddr(m, kv.Member{PeerAddrs: r.Addrs}) {
+				n.RecordFailure(m.ID, r.Cause)
+			}
+		}
+		return response, nil
+	}
 	if r.Cluster != n.machine.Cluster() || r.Committed != nil && r.Recovery != lastRecovery(n.histories.Recoveries()) {
 		return response, kv.Errorf(kv.FailedPrecondition, "the other members belong to a new, restored or recovered cluster")
 	}

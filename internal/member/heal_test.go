@@ -69,6 +69,19 @@ func TestNewMemberHealsItsIdentity(t *testing.T) {
 	checkValue(t, c.nodes[2], "k", "1")
 }
 
+func TestMemberWithoutIdentityTellsWhy(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, 3, fastElections(), withHealing)
+	c.openAll()
+	c.close(2)
+	files, _ := filepath.Glob(filepath.Join(c.dirs[2], "member.json*"))
+	for _, file := range files {
+		checkErr(t, "delete", os.Remove(file), nil)
+	}
+	c.refusesStart(2, "but no member.json")
+	c.waitStatus(0, "but no member.json")
+}
+
 func TestHealingKeepsDataThatMayBeNeeded(t *testing.T) {
 	need.Long(t)
 	t.Parallel()

@@ -81,11 +81,11 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.initSecurity(); err != nil {
 		return nil, err
 	}
-	if err := n.lockDir(); err != nil {
-		return nil, err
-	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
 	s, err := n.inspect(peers)
+	if errors.Is(err, fs.ErrPermission) {
+		n.announceFailedStart(ctx, err, peers)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -22,8 +22,11 @@ type startup struct {
 	addrs []string
 }
 
-// inspect reads the locked data directory.
+// inspect locks and reads the data directory.
 func (n *Node) inspect(peers *peerHandler) (*startup, error) {
+	if err := n.lockDir(); err != nil {
+		return nil, err
+	}
 	facts, identityErr, err := start.Inspect(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
 		return nil, memberFileError(err)
@@ -54,6 +57,9 @@ func (s *startup) proceed(ctx context.Context) error {
 	}
 	switch d.Action {
 	case start.Refuse:
+		if d.State == start.LostIdentity && s.facts.Answer == start.NotAsked {
+			s.node.announceFailedStart(ctx, s.cause(d.State), s.peers)
+		}
 		return s.refusal(d.State)
 	case start.Discard:
 		return s.discard(d)
