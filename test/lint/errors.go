@@ -81,7 +81,7 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 
 // statusReports lists the functions that write the status report for operators, which is not an error.
-var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice"}
+var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice", "kv.majorityAdvice"}
 
 // checkCommandAdvice reports texts in embedded packages that name a command.
 func checkCommandAdvice(t *tree) (out []finding) {
