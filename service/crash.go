@@ -54,21 +54,20 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		return nil, err
 	}
 	var deletions []kv.Op
-	r := pager.Prefix(servicekey.ServicePrefix(name))
-	r.KeysOnly = true
-	for page, err := range pager.Pages(ctx, s, r) {
+	var before Catalog
+	for page, err := range pager.Pages(ctx, s, pager.Prefix(servicekey.ServicePrefix(name))) {
 		if err != nil {
 			return nil, err
 		}
 		for _, k := range page.KVs {
-			kind, ref := servicekey.Parse(string(k.Key))
+			before.Put(k)
+			kind, _ := servicekey.Parse(string(k.Key))
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
 			// The condition keeps a late copy of the request from hiding a later failure.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
-			ids = append(ids, ref.ID)
 		}
 	}
 	for batch := range slices.Chunk(deletions, repairBatch) {
@@ -76,6 +75,11 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			return nil, err
 		}
 	}
+	found := before.Service(name)
+	retained := found.filter(func(in *Instance) bool { return in.Retained }) // healthy instances also have a copy
+	for _, in := range slices.Concat(retained, found.Crashed) {
+		ids = append(ids, in.ID)
+	}
 	slices.Sort(ids)
-	return slices.Compact(ids), nil
+	return ids, nil
 }

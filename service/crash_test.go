@@ -77,8 +77,8 @@ func TestForgetEndsMassFailure(t *testing.T) {
 	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
 		s := c.Node(0)
 		put(t, s, ttl, 0, 1, 2, 3, 4)
-		after(ttl + time.Second)
 		put(t, s, time.Hour, 5, 6)
+		after(ttl + time.Second)
 		expect(t, s, "after the mass failure", "0! 1! 2! 3! 4! 5 6")
 		expectCrashed(t, s, "while the instances are retained")
 		ids, err := service.Forget(t.Context(), s, "web")
