@@ -50,7 +50,7 @@ func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, er
 			return machine.Mark{}, err
 		}
 		a := machine.DecodeAdmin(scan.record.Admin)
-		if a.Action == "user delete" && a.Target == v.Author.User ||
+		if a.Action == "user delete" && trust.UserName(a.Target) == v.Author.User ||
 			a.Action == "token create" && kv.TokenUser(kv.TokenID{}, a.Target) == v.Author.User {
 			return scan.record.Mark, nil
 		}

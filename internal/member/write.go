@@ -130,10 +130,20 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	if t.ReadOnly() {
 		return n.readTxn(ctx, t)
 	}
-	if err := cmp.Or(n.conflictError(), n.checkSpace(ctx, t, size)); err != nil {
+	if err := n.conflictError(); err != nil {
 		return kv.TxnResult{}, err
 	}
-	if t.Reserve != nil && returnsKeys(t) {
+	measures := t.Reserve != nil && returnsKeys(t)
+	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
+	if measures || registers { // both read keys with the rights of the member
+		if err := n.authorizeEarly(ctx, t); err != nil {
+			return kv.TxnResult{}, err
+		}
+	}
+	if err := n.checkSpace(ctx, t, size); err != nil {
+		return kv.TxnResult{}, err
+	}
+	if measures {
 		if err := n.reserveResult(t); err != nil {
 			return kv.TxnResult{}, err
 		}
@@ -144,7 +154,7 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	write := n.writeTxn
 	if size > machine.DirectBytes {
 		write = n.largeTxn
-	} else if servicekey.Registers(t.Success) || servicekey.Registers(t.Failure) {
+	} else if registers {
 		write = n.registerTxn
 	}
 	for { // a member that receives ErrSchemasChanged has applied the new schemas
@@ -208,6 +218,17 @@ func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	view := n.machine.ViewAs(n.Caller(ctx))
 	defer view.Close()
 	return view.AuthorizeTxn(t)
+}
+
+// authorizeEarly is like authorizeTxn, but its denial is final: this member may not have applied a new permission yet.
+func (n *Node) authorizeEarly(ctx context.Context, t *kv.Txn) error {
+	if n.authorizeTxn(ctx, t) == nil {
+		return nil
+	}
+	if err := n.barrier(ctx, kv.Strong); err != nil {
+		return err
+	}
+	return n.authorizeTxn(ctx, t)
 }
 
 func (n *Node) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error) {

@@ -252,7 +252,9 @@ const retryMillis = 1000
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
 	// A limit often counts the old connection of a stream that reconnects.
 	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
-	if kv.CodeOf(err) != kv.Unavailable && !limited || !AcceptsEvents(r) {
+	temporary := kv.CodeOf(err) == kv.Unavailable || limited
+	isStream := r.Method == http.MethodGet && AcceptsEvents(r) // the status 200 would tell a writer that it has succeeded
+	if !temporary || !isStream {
 		WriteError(w, err)
 		return
 	}

@@ -25,7 +25,7 @@ const maxIdempotencyKey = 255
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
-		user = c.User
+		user = trust.AuthorName(c)
 		if strings.HasPrefix(user, "token:") { // a later access token can have the same name and other permissions
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}

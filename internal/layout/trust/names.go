@@ -67,6 +67,27 @@ func IsExternal(c *kv.Caller) bool {
 	return c.AuthRevision == 0 && strings.HasPrefix(c.User, NamePrefix)
 }
 
+// UserName returns the name of a user in the history and in reports. A name that could be that of another kind of caller
+// gets the prefix "user:". Otherwise the user "token:admin" could act under the verified name of that token.
+func UserName(name string) string {
+	switch name[:strings.Index(name, ":")+1] {
+	case "token:", "user:", NamePrefix:
+		return "user:" + name
+	}
+	return name
+}
+
+// AuthorName returns the name of any caller in the history and in reports, or "" if c is nil or anonymous.
+func AuthorName(c *kv.Caller) string {
+	switch {
+	case c == nil:
+		return ""
+	case c.AuthRevision != 0: // only users have one
+		return UserName(c.User)
+	}
+	return c.User
+}
+
 // IsJWT reports whether text has the form of a signed JWT, whose first part encodes a JSON object.
 func IsJWT(text string) bool {
 	header, _, _ := strings.Cut(text, ".")

@@ -78,6 +78,12 @@ func (a *Access) tokenCaller(ctx context.Context, c *kv.Caller) *kv.Caller {
 	return c
 }
 
+// usesToken reports whether the caller has authenticated with the token id.
+func (a *Access) usesToken(ctx context.Context, id kv.TokenID) bool {
+	c := a.Caller(ctx)
+	return c != nil && c.Token == id.Mark()
+}
+
 // Authorize implements [kv.Authorizer]. For the rights to manage the cluster and to create backups,
 // Authorize first waits until this member has applied all acknowledged changes. It waits at most
 // one election timeout, and then uses the permissions that this member knows. Backups therefore

@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/revokedkey"
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -39,6 +40,7 @@ func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 		own, err = s.CheckReadAccessTokens()
 		return err
 	})
+	h.Time = max(h.Time, a.host.Machine.TimeAt(time.Now())) // in an idle cluster, the last entry can be old
 	switch {
 	case err != nil:
 		return nil, kv.Header{}, err
@@ -49,10 +51,29 @@ func (a *Access) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 }
 
 func (a *Access) RevokeAccessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
+	if err := a.checkRootRemains(ctx, id); err != nil {
+		return kv.Header{}, err
+	}
 	if err := a.recordRevocation(ctx, id); err != nil {
 		return kv.Header{}, err
 	}
 	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeRevokeAccessToken(dst, id) })
+}
+
+// checkRootRemains returns [kv.ErrLastRoot] if the revocation or suspension of a token would lock all administrators out.
+func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
+	var caller auth.Subject
+	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
+		caller = s
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if caller.IsRoot() && !tables.LeavesUsableRoot(id, &caller) { // the state machine denies other callers
+		return kv.ErrLastRoot
+	}
+	return nil
 }
 
 // recordRevocation writes the key [revokedkey.Of] if id is a root token without expiry, and the caller

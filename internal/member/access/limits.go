@@ -20,6 +20,12 @@ func (a *Access) ChangeToken(ctx context.Context, id kv.TokenID, c kv.TokenChang
 	if err := a.admitChange(ctx, kv.ManageAuth, "a limit or suspension of a token"); err != nil {
 		return t, h, err
 	}
+	suspendsOther := c.Suspended != nil && *c.Suspended && !a.usesToken(ctx, id) // a token cannot suspend itself
+	if suspendsOther {
+		if err := a.checkRootRemains(ctx, id); err != nil {
+			return t, h, err
+		}
+	}
 	if h, err = a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeTokenChange(dst, id, c) }); err != nil {
 		return t, h, err
 	}

@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/concord-kv/concord/internal/layout/secretkey"
 	"github.com/concord-kv/concord/internal/state/machine"
@@ -17,7 +18,12 @@ func (a *Access) SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []
 	if err := a.Authorize(ctx, kv.AnyUser); err != nil {
 		return secretkey.Rules{}, nil, err
 	}
-	return a.host.Machine.SecretKeys(), a.host.Machine.History().Exclude, nil
+	subject := a.host.Machine.Subject(a.Caller(ctx))
+	hidden, err := subject.HiddenPrefixes()
+	if err != nil {
+		return secretkey.Rules{}, nil, err
+	}
+	return a.host.Machine.SecretKeys(), slices.DeleteFunc(slices.Clone(a.host.Machine.History().Exclude), hidden), nil
 }
 
 func (a *Access) ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/replica"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
@@ -108,10 +109,7 @@ func (e *Events) Failed(ctx context.Context, op observe.Op, err error) {
 	if o.Auth == nil && o.Limit == nil {
 		return
 	}
-	user := ""
-	if caller := kv.CallerOf(ctx); caller != nil {
-		user = caller.User
-	}
+	user := trust.AuthorName(kv.CallerOf(ctx))
 	switch kv.CodeOf(err) {
 	case kv.PermissionDenied:
 		if o.Auth != nil {
@@ -135,7 +133,7 @@ func ClientOf(ctx context.Context) (name, address string) {
 		address = a.String()
 	}
 	if c != nil {
-		name = cmp.Or(c.User, "address:"+address)
+		name = cmp.Or(trust.AuthorName(c), "address:"+address)
 	}
 	return name, address
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/journal"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -85,7 +86,7 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		v.Author = *a
 	}
 	if caller != nil {
-		v.Author.User, v.Created = caller.User, subject.TokenCreated()
+		v.Author.User, v.Created = trust.AuthorName(caller), subject.TokenCreated()
 	}
 	switch {
 	case q.Audit:
@@ -143,7 +144,7 @@ func (s *Service) RevisionAtTime(ctx context.Context, t time.Time) (rev kv.Revis
 func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err error) {
 	err = s.query(ctx, kv.Strong, func() error {
 		subject := s.machine.Subject(s.host.Caller(ctx))
-		permitted, err := subject.Prefixes(false)
+		hidden, err := subject.HiddenPrefixes()
 		if err != nil {
 			return err
 		}
@@ -155,9 +156,7 @@ func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err 
 		if state.Started != 0 {
 			out.Started = time.UnixMilli(state.Started).UTC()
 		}
-		out.Exclude = slices.DeleteFunc(slices.Clone(out.Exclude), func(prefix string) bool {
-			return subject.CheckRight(kv.ManageCluster) != nil && !permitted(prefix)
-		})
+		out.Exclude = slices.DeleteFunc(slices.Clone(out.Exclude), hidden)
 		return nil
 	})
 	return out, err
@@ -189,7 +188,7 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 	if err == nil { // lower limits also delete the record of this change
 		h, author := s.machine.History(), cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 		s.host.Log.Info("changed the settings of the history", "enabled", h.Enabled, "max_age", h.MaxAge, "max_bytes", h.MaxBytes,
-			"user", cmp.Or(s.host.Caller(ctx), new(kv.Caller)).User, "author", author.Name, "reason", author.Message)
+			"user", trust.AuthorName(s.host.Caller(ctx)), "author", author.Name, "reason", author.Message)
 	}
 	return err
 }

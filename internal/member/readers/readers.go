@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -43,7 +44,7 @@ func asMember(ctx context.Context) (context.Context, func()) {
 	return own, func() { stop(); cancel() }
 }
 
-func (h *Host) user(ctx context.Context) string { return cmp.Or(h.Caller(ctx), new(kv.Caller)).User }
+func (h *Host) user(ctx context.Context) string { return trust.AuthorName(h.Caller(ctx)) }
 
 func (h *Host) keyOf(ctx context.Context, id string) []byte {
 	return []byte(keyPrefix + cmp.Or(url.PathEscape(h.user(ctx)), "%") + "/" + id)
@@ -131,8 +132,13 @@ func (h *Host) RemoveReader(ctx context.Context, id string) error {
 func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
 	own, cancel := asMember(ctx)
 	defer cancel()
-	stored, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix), End: kv.Prefix([]byte(keyPrefix))})
+	// The linearizable read of one key brings the permissions up to date.
+	_, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix)})
 	if err = cmp.Or(err, h.authorize(ctx, []string{prefix}, nil)); err != nil {
+		return nil, err
+	}
+	stored, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix), End: kv.Prefix([]byte(keyPrefix))})
+	if err != nil {
 		return nil, err
 	}
 	all := []kv.ConfigReader{}

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/schemakey"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
@@ -89,16 +91,47 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 		return nil, nil, err
 	}
 	for _, s := range e.Changes {
+		if err := authorizeStrict(view, s); err != nil {
+			return &e, nil, err
+		}
 		if err := h.compiles(s); err != nil {
 			return &e, nil, err
 		}
 	}
-	for i := 0; i < len(e.Strict) && !override; i++ {
-		if v, err := h.validateAll(ctx, e.Strict[i], view.After(&e, e.Strict[i].Prefix)); v != nil || err != nil {
+	if override {
+		return &e, nil, nil
+	}
+	for _, s := range e.Strict {
+		v, err := h.validateAll(ctx, s, view.After(&e, s.Prefix))
+		if v != nil && !mayKnow(view, &e, v.Key) {
+			v = &kv.Violation{Key: s.Prefix, Rule: "strict", Expected: "a valid prefix, but keys that you may not read violate the schema"}
+		}
+		if v != nil || err != nil {
 			return &e, v, err
 		}
 	}
 	return &e, nil, nil
+}
+
+// authorizeStrict requires the permission to read the prefix of a strict schema. Whether the keys meet a schema reveals
+// their values, one pattern after the other. An override needs it too, because each later write gives that answer.
+func authorizeStrict(view machine.View, s kv.Schema) error {
+	if !s.Strict {
+		return nil
+	}
+	if err := authorizePrefix(view, s.Prefix); err != nil {
+		return fmt.Errorf("%w: a strict schema needs the permission to read the prefix %q", err, s.Prefix)
+	}
+	return nil
+}
+
+func authorizePrefix(view machine.View, prefix string) error {
+	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
+}
+
+// mayKnow reports whether the caller may read the key or the map with this name, or has sent its value.
+func mayKnow(view machine.View, e *machine.Effect, name string) bool {
+	return e.SetsValue(name) || view.AuthorizeRange([]byte(name), nil) == nil || authorizePrefix(view, name+"/") == nil
 }
 
 func (h *Host) compiles(s kv.Schema) error {
@@ -144,7 +177,7 @@ func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.
 func (h *Host) warn(ctx context.Context, v *kv.Violation) {
 	h.Warnings.Add(1)
 	if now := time.Now().Unix(); h.loggedAt.Swap(now) != now {
-		h.Log.Warn("a write violates a schema that only warns", "violation", v.String(), "user", cmp.Or(h.Caller(ctx), new(kv.Caller)).User)
+		h.Log.Warn("a write violates a schema that only warns", "violation", v.String(), "user", trust.AuthorName(h.Caller(ctx)))
 	}
 }
 

@@ -39,9 +39,7 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 		return nil, err
 	}
 	subject := h.Machine.Subject(h.Caller(ctx))
-	permitted, err := subject.Prefixes(false)
-	manages := subject.CheckRight(kv.ManageCluster) == nil
-	return func(prefix string) bool { return !manages && !permitted(prefix) }, err
+	return subject.HiddenPrefixes()
 }
 
 // admit returns an error unless the caller can change the rule of a prefix. rule is the subject of the messages.

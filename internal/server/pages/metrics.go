@@ -2,6 +2,7 @@ package pages
 
 import (
 	"context"
+	"net/http"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,7 +18,13 @@ import (
 
 // AddMetrics adds the pages /metrics and /debug/vars.
 func AddMetrics(routes *router.Router, m *metrics.Metrics) {
-	routes.Public("/metrics", getOrHead(m.ServeHTTP))
+	routes.Public("/metrics", getOrHead(func(w http.ResponseWriter, r *http.Request) {
+		if routes.HasRole(r, kv.RootName, kv.ClusterRole, kv.TelemetryRole) {
+			m.ServeHTTP(w, r)
+		} else {
+			m.ServeRestricted(w, r)
+		}
+	}))
 	routes.RequireRight("/debug/vars", kv.ReadTelemetry, getOnly(serveVars))
 }
 

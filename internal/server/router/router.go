@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -95,6 +96,23 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
+// HasRole reports whether the caller of a public page has one of these roles, or authentication is off. Unlike the check
+// of a right, it counts no denial, and it does not wait long for a quorum.
+func (p *Router) HasRole(r *http.Request, roles ...string) bool {
+	caps := p.gate.Config().Capabilities
+	if caps.Auth == nil || !caps.Auth.Auth().Enabled {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+	defer cancel()
+	ctx, err := p.gate.Identify(ctx, p.routeCredentials(new(httpapi.Route), r))
+	if err != nil || caps.CallerPermissions == nil {
+		return false
+	}
+	own, _, _ := caps.CallerPermissions(ctx) // an invalid caller has no roles
+	return slices.ContainsFunc(own, func(role string) bool { return slices.Contains(roles, role) })
+}
+
 // LimitRate counts HTTP requests and applies the limits of their callers, except for health checks and the files of the console.
 // Requests to the JSON gateway are limited later, as gRPC calls.
 func (p *Router) LimitRate(next http.Handler) http.Handler {
@@ -106,7 +124,11 @@ func (p *Router) LimitRate(next http.Handler) http.Handler {
 		default:
 			if wait, err := p.limits.AdmitHTTP(r, client); err != nil {
 				w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
-				httpapi.WriteStreamError(w, r, err)
+				if p.IsEventPath(r.URL.Path) {
+					httpapi.WriteStreamError(w, r, err)
+				} else {
+					httpapi.WriteError(w, err)
+				}
 				return
 			}
 		}

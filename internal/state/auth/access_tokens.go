@@ -205,6 +205,19 @@ func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
 }
 
+// LeavesUsableRoot reports whether somebody can still log in as root without the access token id, if the caller by ends it.
+// The rule of the state machine also counts the user root without a password, which needs a client certificate. No member
+// knows whether the servers accept one, unless the caller has just used it.
+func (t *Tables) LeavesUsableRoot(id kv.TokenID, by *Subject) bool {
+	ended := t.findAccessToken(id)
+	embedded := by.tables == nil
+	if ended == nil || !ended.isPermanentRoot() || embedded || by.IsUser() {
+		return true
+	}
+	return slices.ContainsFunc(t.users, func(u *user) bool { return u.grants.root && u.hash != "" }) ||
+		slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != ended && a.isPermanentRoot() })
+}
+
 func (a *accessToken) isPermanentRoot() bool {
 	return a.grants.root && a.expires == 0 && !a.limits.Suspended
 }

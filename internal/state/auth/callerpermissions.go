@@ -48,3 +48,10 @@ func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool,
 		})
 	}, err
 }
+
+// HiddenPrefixes returns a function that reports whether the caller must not see the settings of a prefix, or its name.
+func (s *Subject) HiddenPrefixes() (hidden func(prefix string) bool, err error) {
+	permitted, err := s.Prefixes(false)
+	manages := s.CheckRight(kv.ManageCluster) == nil
+	return func(prefix string) bool { return !manages && !permitted(prefix) }, err
+}

@@ -74,6 +74,9 @@ func (s *Subject) Restricted() bool {
 	return s.tables != nil && (s.user == nil || !s.user.grants.root || s.invalidToken || s.outdated() || s.Limits().Suspended)
 }
 
+// IsUser reports whether the caller has authenticated as a user, and not with an access token or an external identity.
+func (s *Subject) IsUser() bool { return s.revision != 0 && s.accessToken == nil && s.external == nil }
+
 // outdated reports whether users, roles or permissions have changed since the caller
 // authenticated. It returns true if s.revision is 0.
 func (s *Subject) outdated() bool { return s.revision < s.tables.revision }

@@ -1,9 +1,11 @@
 package machine
 
 import (
+	"bytes"
 	"cmp"
 	"sync/atomic"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/kv"
@@ -88,6 +90,10 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	c := d.caller(flags)
 	*caller, m.recorder.user = m.access.published.Load().subject(c, m.applied.time), c.name
 	m.access.callerMark = c.token
+	m.recorder.shownUser = c.name
+	if caller.IsUser() && bytes.IndexByte(c.name, ':') >= 0 { // other names need no allocation
+		m.recorder.shownUser = []byte(trust.UserName(string(c.name)))
+	}
 	if !caller.Restricted() {
 		return nil
 	}
@@ -213,7 +219,13 @@ func (v View) AuthorizeTxn(t *kv.Txn) error {
 	if v.m.managesSchema(&v.caller, t) {
 		return nil
 	}
-	return authorizeTxnOps(&v.caller, t, func(op *kv.Op) error { return v.caller.CheckKeys(kv.WriteAccess, op.Key, nil) })
+	return authorizeTxnOps(&v.caller, t, func(op *kv.Op) error {
+		err := v.caller.CheckKeys(kv.WriteAccess, op.Key, nil)
+		if err == nil && op.PrevKV {
+			err = v.caller.CheckKeys(kv.ReadAccess, op.Key, nil)
+		}
+		return err
+	})
 }
 
 // authorizeLeases returns nil if the caller may read all keys of these leases. The keys can be

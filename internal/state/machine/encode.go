@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/concord-kv/concord/internal/layout/schemakey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -15,7 +16,8 @@ import (
 // EncodeTxn encodes a command that runs the transaction t. The result of the command is a
 // *kv.TxnResult or an error.
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
-	if len(t.Compare) == 0 && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut && t.ID.IsZero() && len(t.Failure) == 0 {
+	singlePut := len(t.Compare) == 0 && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut && t.ID.IsZero() && len(t.Failure) == 0
+	if singlePut && !schemakey.Is(t.Success[0].Key) { // only a transaction has the exception [Machine.managesSchema]
 		return appendPut(append(dst, byte(kindPut), 0), &t.Success[0], nil)
 	}
 	dst = appendRequestID(append(dst, byte(kindTxn), 0), len(dst)+1, t.ID)

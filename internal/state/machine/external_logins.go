@@ -5,9 +5,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/auth"
+	"github.com/concord-kv/concord/kv"
 )
 
 // The commands for external identities need level 4.
@@ -107,6 +109,15 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 		return token.WallDeadline
 	}
 	return m.AuthTables().Deadline(mark)
+}
+
+// TimeAt estimates the cluster time at a wall-clock time after the last entry. It returns 0 if entries have no such time.
+func (m *Machine) TimeAt(wall time.Time) kv.Time {
+	offset := m.wallOffset.Load()
+	if offset == 0 || m.ClusterLevel() < Level4 {
+		return 0
+	}
+	return kv.Time(wall.UnixMilli() - offset)
 }
 
 func (c *stateSnapshot) readTrust(s *sectionReader) {

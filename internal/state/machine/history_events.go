@@ -92,6 +92,8 @@ type recorder struct {
 	on bool
 	// user and trailer are the author of the current command.
 	user, trailer []byte
+	// shownUser is user as the journal stores it; see [trust.UserName]. The state does not depend on it.
+	shownUser []byte
 	// open describes the open transaction.
 	open changeKinds
 
@@ -124,7 +126,7 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 
 // setAuthor removes the author trailer from d, if flags announce one.
 func (r *recorder) setAuthor(d *decoder, flags byte) {
-	r.user, r.trailer = nil, nil
+	r.user, r.shownUser, r.trailer = nil, nil, nil
 	if flags&flagAuthor != 0 {
 		r.trailer = d.author()
 	} else if flags&callerFlags == 0 {
@@ -194,7 +196,7 @@ func (m *Machine) addEvent(series Series) {
 		events[at] |= eventTime
 		events = binary.AppendUvarint(binary.AppendUvarint(events, uint64(r.wall)), uint64(m.applied.time))
 	}
-	r.next = append(appendBytes(r.next[:0], r.user), r.trailer...)
+	r.next = append(appendBytes(r.next[:0], r.shownUser), r.trailer...)
 	if at == 0 || !bytes.Equal(r.next, r.author) {
 		events[at] |= eventAuthor
 		events = appendBytes(events, r.next)

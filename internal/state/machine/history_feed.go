@@ -205,7 +205,7 @@ type Disable struct {
 
 func (m *Machine) announceDisable() {
 	if f, r := m.feed, &m.recorder; f != nil {
-		author := DecodeAuthor(append(appendBytes(nil, r.user), r.trailer...))
+		author := DecodeAuthor(append(appendBytes(nil, r.shownUser), r.trailer...))
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.disables = append(f.disables, Disable{m.applied.index, m.store.Revision(), r.wall, author})

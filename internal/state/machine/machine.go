@@ -95,6 +95,7 @@ type Machine struct {
 	// Only the goroutine that applies entries writes these fields. Any goroutine may read them.
 	config      atomic.Pointer[config]
 	clusterTime atomic.Int64 // applied.time
+	wallOffset  atomic.Int64 // recorder.wall minus applied.time, or 0 if the wall-clock time is unknown
 	uploadBytes atomic.Int64 // uploads.reserved
 }
 
@@ -278,6 +279,9 @@ func (m *Machine) publish() {
 	m.shared.history.add(m.applied.time, revision, m.applied.writtenBytes)
 	m.mu.Unlock()
 	m.clusterTime.Store(int64(m.applied.time))
+	if m.recorder.wall != 0 {
+		m.wallOffset.Store(m.recorder.wall - int64(m.applied.time))
+	}
 	m.uploadBytes.Store(int64(m.uploads.reserved))
 }
 

@@ -29,6 +29,11 @@ type Effect struct {
 	writes []*kv.Op
 }
 
+// SetsValue reports whether the selected branches give a key a new value.
+func (e *Effect) SetsValue(key string) bool {
+	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return op.Kind == kv.OpPut && !op.IgnoreValue && string(op.Key) == key })
+}
+
 // strictFor appends the strict schemas in whose prefixes op writes.
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {

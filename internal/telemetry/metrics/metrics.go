@@ -57,8 +57,10 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	handler  http.Handler
-	descs    []*prometheus.Desc // descs[i] describes families[i]
+	// restricted is like handler, but names no keys.
+	handler, restricted http.Handler
+
+	descs []*prometheus.Desc // descs[i] describes families[i]
 
 	mu      sync.Mutex
 	methods []*Method
@@ -76,6 +78,7 @@ func New(source Source) *Metrics {
 	m.registry.MustRegister(m, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	options := promhttp.HandlerOpts{EnableOpenMetrics: true, CoalesceGather: true}
 	m.handler = promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, options))
+	m.restricted = promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(prometheus.GathererFunc(m.gatherRestricted), options))
 	return m
 }
 
@@ -85,6 +88,21 @@ func (m *Metrics) Events() *Events { return m.events }
 // ServeHTTP returns the current metrics. The Accept header selects Prometheus's text format,
 // OpenMetrics or protocol buffers. Only protocol buffers contain native histograms.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
+
+// ServeRestricted is like ServeHTTP for a client that may not know the prefixes of quotas.
+func (m *Metrics) ServeRestricted(w http.ResponseWriter, r *http.Request) {
+	m.restricted.ServeHTTP(w, r)
+}
+
+func (m *Metrics) gatherRestricted() ([]*dto.MetricFamily, error) {
+	all, err := m.Gather()
+	for _, f := range all {
+		if f.GetName() == quotaUsedRatio {
+			hidePrefixes(f)
+		}
+	}
+	return all, err
+}
 
 func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
 

@@ -1,6 +1,15 @@
 package metrics
 
-import "github.com/concord-kv/concord/kv"
+import (
+	"cmp"
+	"slices"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+const quotaUsedRatio = "concord_quota_used_ratio"
 
 var ruleFamilies = []Family{
 	{
@@ -13,7 +22,7 @@ var ruleFamilies = []Family{
 		},
 	},
 	{
-		Name: "concord_quota_used_ratio", Kind: Gauge, Topic: topicState, Labels: []string{"prefix", "limit"},
+		Name: quotaUsedRatio, Kind: Gauge, Topic: topicState, Labels: []string{"prefix", "limit"},
 		Help: "Use of a quota as a fraction of its limit for bytes or keys. At 1, the prefix cannot grow.",
 		values: func(s *sample, put func(v float64, labels ...string)) {
 			for _, q := range s.member.Quotas {
@@ -34,4 +43,20 @@ var ruleFamilies = []Family{
 			put(float64(s.member.SchemaWarnings), "warn")
 		},
 	},
+}
+
+// hidePrefixes keeps only the fullest quota for each kind of limit, without its prefix. An alert thus still fires.
+func hidePrefixes(f *dto.MetricFamily) {
+	slices.SortStableFunc(f.Metric, func(a, b *dto.Metric) int { return cmp.Compare(b.GetGauge().GetValue(), a.GetGauge().GetValue()) })
+	var fullest []*dto.Metric
+	for _, limit := range []string{"bytes", "keys"} {
+		hasLimit := func(l *dto.LabelPair) bool { return l.GetName() == "limit" && l.GetValue() == limit }
+		at := slices.IndexFunc(f.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, hasLimit) })
+		if at < 0 {
+			continue
+		}
+		labels := []*dto.LabelPair{{Name: new("limit"), Value: new(limit)}, {Name: new("prefix"), Value: new("(hidden)")}}
+		fullest = append(fullest, &dto.Metric{Label: labels, Gauge: f.Metric[at].Gauge})
+	}
+	f.Metric = fullest
 }
