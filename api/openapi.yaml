@@ -1407,6 +1407,34 @@ paths:
         default: {$ref: '#/components/responses/Error'}
         4XX: {$ref: '#/components/responses/Error'}
       operationId: getAuthIssuers
+  /v1/auth/logins:
+    get:
+      summary: List the current logins of external identities, at most 10,000.
+      description: Requires the role root or concord:auth.
+      parameters:
+        - {name: who, in: query, schema: {type: string}, description: 'Only the logins with this ID, email address, or oidc:ISSUER:SUBJECT.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/IssuerLogins'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: getAuthLogins
+  /v1/auth/logins/{name}:
+    delete:
+      summary: End one login of an external identity.
+      description: A caller can end its own login. Other logins need the role concord:auth, or root if they have the role root.
+      parameters:
+        - {name: name, in: path, required: true, schema: {type: string}, description: 'The ID of the login: the first 16 hexadecimal digits of the SHA-256 of its token.'}
+      responses:
+        "200":
+          description: Done.
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/IssuerLogin'}}
+        default: {$ref: '#/components/responses/Error'}
+        4XX: {$ref: '#/components/responses/Error'}
+      operationId: deleteAuthLoginsByName
   /v1/auth/issuers/{name}:
     put:
       summary: Add or replace an issuer, and read its keys. This needs the role root and feature level 4.
@@ -3241,8 +3269,9 @@ components:
       required: [who]
       properties:
         who: {type: string, description: 'user:NAME, token:NAME, machine:NAME, or a name for all three. It need not exist any more.'}
-        keep: {type: array, items: {type: string}, description: Users and tokens that remain.}
+        keep: {type: array, items: {type: string}, description: 'Users, tokens and rules that remain, with all that was created with them.'}
         dry_run: {type: boolean}
+        keep_before: {type: string, format: date-time, description: Also keep the credentials that the audit shows as unchanged since this time.}
     Offboarding:
       type: object
       required: [credentials]
@@ -3397,6 +3426,20 @@ components:
         roles: {type: array, items: {type: string}}
         ttl_ms: {type: integer, format: int64, description: 'The lifetime of a login; default: one hour, or eight with a browser.'}
         logins: {type: integer}
+    IssuerLogins:
+      type: object
+      required: [logins]
+      properties:
+        logins: {type: array, items: {$ref: '#/components/schemas/IssuerLogin'}}
+        more: {type: boolean, description: The list is incomplete.}
+    IssuerLogin:
+      type: object
+      required: [id, name, rules, expires_at]
+      properties:
+        id: {type: string}
+        name: {type: string, description: The name of the caller in the history.}
+        rules: {type: array, items: {type: string}, description: The rules that have matched.}
+        expires_at: {type: string, format: date-time}
     IssuerSettings:
       type: object
       required: [audience]

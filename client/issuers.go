@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
+	"net/url"
 
 	"github.com/concord-kv/concord/internal/api/wire"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -14,6 +17,8 @@ type (
 	IssuerSettings = wire.IssuerSettings
 	IssuerRule     = wire.IssuerRule
 	RuleSettings   = wire.RuleSettings
+	IssuerLogin    = wire.IssuerLogin
+	IssuerLogins   = wire.IssuerLogins
 	JWTResult      = wire.JWTResult
 	ExternalLogin  = wire.ExternalLogin
 )
@@ -43,6 +48,30 @@ func (c *Client) SetIssuerRule(ctx context.Context, name string, s RuleSettings)
 // DeleteIssuerRule deletes a rule, and ends its logins.
 func (c *Client) DeleteIssuerRule(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuerRule, name, nil, wire.None{})
+}
+
+// IssuerLogins returns the current logins of external identities. If who is not empty, it returns only those with this
+// ID, email address, or oidc:ISSUER:SUBJECT.
+func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, error) {
+	query := url.Values{}
+	if who != "" {
+		query.Set("who", who)
+	}
+	all, err := sendTo(ctx, c, &wire.ListIssuerLogins, "", query, wire.None{})
+	return all, sinceVersion(err, "0.5.0")
+}
+
+// EndIssuerLogin ends the login with this ID or this token. It sends only the ID. A caller can always end its own login.
+// The error for an unknown login wraps [kv.ErrTokenNotFound].
+func (c *Client) EndIssuerLogin(ctx context.Context, idOrToken string) (IssuerLogin, error) {
+	if id, isToken := trust.LoginID(idOrToken); isToken {
+		idOrToken = id.String()
+	}
+	login, err := sendTo(ctx, c, &wire.EndIssuerLogin, idOrToken, nil, wire.None{})
+	if errors.Is(err, kv.ErrTokenNotFound) {
+		return login, err
+	}
+	return login, sinceVersion(err, "0.5.0")
 }
 
 // CanJWT explains whether a JWT can log in, and whether it would have a permission.

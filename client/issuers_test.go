@@ -254,3 +254,64 @@ func TestRulesOfAnAdministrator(t *testing.T) {
 		t.Errorf("rules %+v, %v, want admins and web", all.Rules, err)
 	}
 }
+
+// browserLogin logs in at the issuer ci, which must be for browsers.
+func (f *trusting) browserLogin(c claims) (client.ExternalLogin, error) {
+	return f.root.BrowserLogin(f.Context(), "", "http://127.0.0.1/", func(address, state string) (string, error) {
+		request, err := url.Parse(address)
+		c["nonce"] = request.Query().Get("nonce")
+		return url.Values{"state": {state}, "code": {f.issuer.Sign(c)}}.Encode(), err
+	})
+}
+
+func TestClaimsOfPeople(t *testing.T) {
+	t.Parallel()
+	f := newTrusting(t)
+	f.ok(f.root.SetIssuer(t.Context(), "ci", client.IssuerSettings{URL: f.issuer.URL, Audience: "concord", Browser: true}))
+	f.ok(f.root.SetIssuerRule(t.Context(), "staff", client.RuleSettings{Issuer: "ci", Claims: []string{"email=*@b.c"}, Roles: []string{"app"}}))
+	for want, c := range map[string]claims{
+		"oidc:ci:guest <a@b.c>":            {"sub": "guest", "email": "a@b.c", "xms_edov": true},
+		"email is missing or not verified": {"sub": "guest", "email": "a@b.c", "xms_edov": false},
+		"oidc:ci:web (unverified a@b.c)":   {"email": "a@b.c", "email_verified": false},
+		"oidc:ci:web (unverified ann)":     {"preferred_username": "ann"},
+		"does not read the UserInfo":       {"sub": "guest"},
+	} {
+		if l, err := f.browserLogin(c); !strings.Contains(fmt.Sprint(l.Name, err), want) {
+			t.Errorf("%v: logged in as %q, %v; want %q", c, l.Name, err, want)
+		}
+	}
+}
+
+func TestOneLoginEnds(t *testing.T) {
+	t.Parallel()
+	f, ctx := newTrusting(t), t.Context()
+	logIn := func() (string, *client.Client) {
+		l, err := f.exchange(f.issuer.Sign(nil), "")
+		f.ok(nil, err)
+		return l.Token, f.open(client.Config{Token: l.Token})
+	}
+	first, firstClient := logIn()
+	second, secondClient := logIn()
+	f.ok(kv.Put(ctx, f.open(client.Config{User: "token", Password: first}), "a", "")) // as etcdctl sends it
+	next := f.watch(firstClient)
+	_, err := secondClient.EndIssuerLogin(ctx, first)
+	wantErr(t, "the login of another caller", err, kv.ErrPermissionDenied)
+
+	f.ok(firstClient.EndIssuerLogin(ctx, first))
+	f.ok(kv.Put(ctx, secondClient, "a", ""))
+	wantErr(t, "the watch", next(), kv.ErrInvalidAuthToken)
+	_, err = kv.Put(ctx, f.open(client.Config{User: "token", Password: first}), "a", "")
+	wantErr(t, "the ended login as a password", err, kv.ErrAuthFailed)
+	_, err = f.root.EndIssuerLogin(ctx, first)
+	wantErr(t, "a second end", err, kv.ErrTokenNotFound)
+
+	f.ok(f.setRule(f.root, "web", kv.AuthAdminRole, 0))
+	f.ok(f.setRule(f.root, "admins", kv.RootName, 0))
+	admin, _ := logIn()
+	_, err = secondClient.EndIssuerLogin(ctx, admin)
+	wantErr(t, "a login with the role root", err, kv.ErrPermissionDenied)
+	f.ok(f.root.EndIssuerLogin(ctx, second))
+	if all, err := f.root.IssuerLogins(ctx, "oidc:ci:web"); len(all.Logins) != 1 || len(all.Logins[0].Rules) != 2 {
+		t.Errorf("logins %+v, %v; want only that of the administrator", all, err)
+	}
+}

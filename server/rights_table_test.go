@@ -261,6 +261,8 @@ var pageRows = map[string]page{
 	"POST /v1/sso-start":                  {need: nothing, body: invalidBody},
 	"POST /v1/sso-finish":                 {need: nothing, body: invalidBody},
 	"POST /v1/auth/can-jwt":               {need: auth, body: invalidBody},
+	"GET /v1/auth/logins":                 {need: auth},
+	"DELETE /v1/auth/logins/{name}":       {need: auth, target: "/v1/auth/logins/0123456789abcdef"},
 	"GET /v1/auth/issuers":                {need: auth},
 	"PUT /v1/auth/issuers/{name}":         {need: auth, body: invalidBody},
 	"DELETE /v1/auth/issuers/{name}":      {need: root},

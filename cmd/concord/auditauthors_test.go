@@ -34,6 +34,7 @@ var auditedRoutes = []struct{ route, command, action string }{
 	{"delete /v1/auth/tokens/{name}", "token revoke a", "token revoke"},
 	{"put /v1/auth/issuers/{name}", "issuer set --audience a i ISSUER", "issuer set"},
 	{"put /v1/auth/issuer-rules/{name}", "issuer rule set r --issuer i --claim sub=a --role root", "rule set"},
+	{"delete /v1/auth/logins/{name}", "issuer login rm oidc:i:a", "login revoke"},
 	{"delete /v1/auth/issuer-rules/{name}", "issuer rule rm r", "rule delete"},
 	{"delete /v1/auth/issuers/{name}", "issuer rm i", "issuer delete"},
 	{"", "cluster invite", "token create"},
@@ -114,6 +115,10 @@ func TestAuditHasAVerifiedAuthorForEachRoute(t *testing.T) {
 	for _, r := range auditedRoutes {
 		args := strings.Fields(r.command)
 		args[len(args)-1] = strings.NewReplacer("DIR", s.dir, "N2", n2.clients, "ISSUER", issuer.URL).Replace(args[len(args)-1])
+		if r.action == "login revoke" {
+			s.saveSecret("jwt", issuer.Sign(fakeissuer.Claims{"aud": "a", "sub": "a"}))
+			n1.root(0, "", "get", "k", "--jwt-source", "file:jwt")
+		}
 		audited(s, at, r.action, "token:alice", func() { s.run(0, "", "", append(args, at...)...) })
 	}
 

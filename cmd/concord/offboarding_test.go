@@ -64,6 +64,93 @@ func TestOffboarding(t *testing.T) {
 	do(0, "users still exist.*bob.*These rules.*jobs", "cluster rotate-keys --now")
 }
 
+func TestOffboardingKeepsOlderCredentials(t *testing.T) {
+	s := newSite(t)
+	n1 := s.machine("n1")
+	n1.start(n1.initArgs()).await("Started n1")
+	do := func(code int, pattern, command string) string {
+		t.Helper()
+		return s.run(code, pattern, "sesame-1234\n", append(strings.Fields(command), "--profile", n1.home, "--timeout", "1m")...)
+	}
+	create := func(lines ...string) {
+		for _, line := range lines {
+			s.saveSecret(strings.Fields(line)[0], do(0, "", "token create --role root --name "+line))
+		}
+	}
+	issuer := fakeissuer.Start()
+	defer issuer.Close()
+	create("stolen", "alice --token-file stolen", "replaced --token-file stolen", "web --token-file alice")
+	for _, name := range []string{"kept", "changed"} {
+		do(0, "", "user add "+name+" --token-file stolen")
+		do(0, "", "issuer set "+name+" --audience "+name+" "+issuer.URL)
+		do(0, "", "issuer rule set "+name+" --issuer "+name+" --claim sub=web --role root --token-file stolen")
+	}
+	do(0, "", "cluster invite --token-file stolen")
+	do(0, "token:web +keep +from token:alice, which remains", "auth offboard stolen --keep alice --dry-run")
+
+	safe := time.Now().Add(time.Millisecond)
+	poll.Until(t, "the time of the theft", func() bool { return time.Since(safe) > time.Millisecond })
+	do(0, "", "token revoke replaced")
+	create("later --token-file alice", "thief --token-file stolen", "replaced --token-file thief")
+	do(0, "", "user passwd changed --token-file stolen")
+	do(0, "(?s)audience changes.*rule changed: sub=web grants root", "issuer set changed --audience other "+issuer.URL)
+	offboard := "auth offboard stolen --keep-before " + safe.Format(time.RFC3339Nano)
+	do(0, "Ended: rule:changed, token:join-[^,]*, token:replaced, token:stolen, token:thief, user:changed\n", offboard)
+	for token, code := range map[string]int{"alice": 0, "web": 0, "later": 0, "stolen": 6, "thief": 6, "replaced": 6} {
+		do(code, "", "put k v --token-file "+token)
+	}
+
+	do(0, "", "cluster history --disable")
+	do(4, "cannot tell the age.*disabled", offboard)
+	do(0, "", "cluster history --enable")
+	do(4, "cannot tell the age.*started after", offboard)
+}
+
+func TestLoginsEndOneByOne(t *testing.T) {
+	s := newSite(t)
+	n1 := s.machine("n1")
+	n1.start(n1.initArgs()).await("Started n1")
+	do := func(code int, pattern, command string) string {
+		t.Helper()
+		return n1.root(code, pattern, strings.Fields(command)...)
+	}
+	issuer := fakeissuer.Start()
+	defer issuer.Close()
+	do(0, "", "issuer set ci --audience concord "+issuer.URL)
+	do(0, "", "issuer rule set ann --issuer ci --claim email=ann@example.com --role root")
+	s.saveSecret("jwt", issuer.Sign(fakeissuer.Claims{"email": "ann@example.com"}))
+	s.saveSecret("laptop", do(0, "", "token create --name laptop --role root --jwt-source file:jwt"))
+	do(0, "", "put k v --jwt-source file:jwt")
+
+	do(0, "(?s)oidc:ci:web <ann@example.com> +ann.*oidc:ci:web", "issuer login ls ann@example.com")
+	do(0, "(?s)end 2 logins", "issuer login rm ann@example.com")
+	do(3, "no current login", "issuer login rm ann@example.com")
+	do(0, "", "put k v --token-file laptop")
+	do(0, "", "put k v --jwt-source file:jwt")
+	do(4, "has no login", "logout")
+	if out := s.run(3, "not found", "some-secret\n", "token", "revoke", "-", "--profile", n1.home); strings.Contains(out, "some-secret") {
+		t.Errorf("the error repeats standard input: %s", out)
+	}
+	do(0, "rule:ann +unknown +its condition email=ann@example.com still names", "auth offboard ann@example.com --dry-run")
+	do(0, `(?s)replace this rule.*logins: 1`, "issuer rule set ann --issuer ci --claim sub=web --role root")
+	do(0, "(?s)delete these rules.*rule ann: sub=web grants root", "issuer rm ci")
+}
+
+func TestAgeOfTokensAdvancesInAnIdleCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := concordtest.Start(t, 1).Node(0)
+		createToken(t, n, 0, kv.RootName, 0, "")
+		time.Sleep(30 * time.Second)
+		all, h, err := n.AccessTokens(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if age := h.Time.Sub(all[0].Created).Round(time.Second); age != 30*time.Second {
+			t.Errorf("the age is %v, want 30s", age)
+		}
+	})
+}
+
 func TestLoginExpiresDuringDowntime(t *testing.T) {
 	need.Long(t)
 	dir, id := t.TempDir(), kv.TokenID{1}

@@ -89,6 +89,7 @@ func commandCases(etcd, consul string) []commandCase {
 		}},
 		{authAdmin, []string{
 			"audit", "auth offboard nobody", "issuer ls", "issuer rule ls", "issuer rule rm none", "issuer rule set r --issuer none --claim a=b --role r",
+			"issuer login ls", "issuer login rm nobody",
 			"auth enable", "user add insider --no-password", "user get root", "user ls", "user del nobody", "user grant nobody none", "user revoke nobody none",
 			"role add inside", "role get root", "role ls", "role del none", "role grant none read k", "role revoke none k",
 			"token create --role nosuch", "token revoke nosuch", "token set nosuch --rate 1", "token suspend nosuch", "token resume nosuch",
@@ -261,7 +262,8 @@ func clientCommands(cmd *cobra.Command) (names []string) {
 	for _, sub := range cmd.Commands() {
 		names = append(names, clientCommands(sub)...)
 	}
-	if cmd.Runnable() && cmd.Flags().Lookup("endpoints") != nil && cmd.Parent().Name() != "pod" { // it needs Kubernetes
+	needsNoRight := cmd.Name() == "logout" // it works only with the login at an issuer, and ends it
+	if cmd.Runnable() && cmd.Flags().Lookup("endpoints") != nil && !needsNoRight && cmd.Parent().Name() != "pod" { // it needs Kubernetes
 		names = append(names, strings.TrimPrefix(cmd.CommandPath(), "concord "))
 	}
 	return names

@@ -103,7 +103,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 		}},
 		{"Backup and import:", constructors{backup.NewBackupCommand, backup.NewCheckCommand, backup.NewImportCommand}},
 		{"Authentication and permissions:", constructors{
-			profiles.NewLoginCommand, profiles.NewProfileCommand,
+			profiles.NewLoginCommand, auth.NewLogoutCommand, profiles.NewProfileCommand,
 			auth.NewAuthCommand, auth.NewUserCommand, auth.NewRoleCommand, auth.NewTokenCommand, auth.NewIssuerCommand,
 			auth.NewCanCommand,
 		}},

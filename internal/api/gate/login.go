@@ -17,8 +17,8 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 	if g.auth == nil {
 		return "", h, kv.ErrAuthNotEnabled
 	}
-	if id, err := kv.ParseSecretToken(password); err == nil {
-		if h, err = g.accessToken(ctx, id); errors.Is(err, kv.ErrAuthFailed) {
+	if id, isToken := passwordAsToken(password); isToken {
+		if h, err = g.checkToken(ctx, id); errors.Is(err, kv.ErrAuthFailed) {
 			g.cfg.CallerLimits.Failed(Client{TokenCredentials(password), from}, kv.ErrInvalidAuthToken)
 		}
 		if err != nil {
@@ -69,9 +69,17 @@ func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, err
 	return g.cfg.OIDC.Exchange(ctx, strings.TrimSpace(jwt), token)
 }
 
-// accessToken verifies an access token that a client sent as a password; the user name is ignored.
+// passwordAsToken returns the ID of a password that is an access token, or the token of an external login.
+func passwordAsToken(password string) (id kv.TokenID, isToken bool) {
+	if id, err := kv.ParseSecretToken(password); err == nil {
+		return id, true
+	}
+	return trust.LoginID(password)
+}
+
+// checkToken verifies a token that a client sent as a password; the user name is ignored.
 // This supports clients that can send only a user name and a password.
-func (g *Gate) accessToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
+func (g *Gate) checkToken(ctx context.Context, id kv.TokenID) (kv.Header, error) {
 	st, err := g.auth.AuthStatus(kv.WithoutCaller(ctx))
 	switch {
 	case err != nil:

@@ -131,7 +131,12 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if e, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		if status := e.Response.StatusCode; e.ErrorCode != "" && status < http.StatusTooManyRequests {
-			return "", issuerError(e.ErrorCode, e.ErrorDescription)
+			err := issuerError(e.ErrorCode, e.ErrorDescription)
+			if e.ErrorCode == "invalid_client" { // only this endpoint receives the secret
+				s.setRejectedSecret(i, &secret)
+				err = fmt.Errorf("%w; %s", err, checkSecret)
+			}
+			return "", err
 		}
 		err = fmt.Errorf("status %d", e.Response.StatusCode) // the body can repeat the secret
 	}
@@ -141,6 +146,7 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
 	}
+	s.setRejectedSecret(i, nil)
 	text, _ := token.Extra("id_token").(string)
 	if text == "" {
 		return "", refuse("the response of the issuer has no ID token")
@@ -148,14 +154,31 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	return text, nil
 }
 
+const checkSecret = "check the client secret in the directory issuer-secrets-dir of each member"
+
+func (s *Service) setRejectedSecret(i trust.Issuer, secret *string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.contactOf(i).rejectedSecret = secret
+}
+
+// hasRejectedSecret reports whether the issuer has rejected the client secret that this member has now, or its lack.
+func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
+	s.mu.Lock()
+	rejected := s.contactOf(i).rejectedSecret
+	s.mu.Unlock()
+	if rejected == nil {
+		return false
+	}
+	_, current, _ := s.clientFor(&i) // an unreadable file is a problem of the keys
+	return current == *rejected
+}
+
 // issuerError converts an error of RFC 6749, sections 4.1.2.1 and 5.2.
 func issuerError(code, description string) error {
 	text := fmt.Sprintf("the issuer reports %.50q: %.300q", code, description)
-	switch code {
-	case "server_error", "temporarily_unavailable":
+	if code == "server_error" || code == "temporarily_unavailable" {
 		return kv.Errorf(kv.Unavailable, "%s", text)
-	case "invalid_client":
-		text += "; check the client secret in the directory issuer-secrets-dir of each member"
 	}
 	return refuse("%s", text)
 }

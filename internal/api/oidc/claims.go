@@ -20,10 +20,19 @@ func parseClaims(payload []byte) (c claims, err error) {
 	d := json.NewDecoder(bytes.NewReader(payload))
 	d.UseNumber() // an ID can exceed the precision of a float
 	err = d.Decode(&c)
-	if _, stated := c["email_verified"]; stated && c.first("email_verified") != "true" { // anybody could have entered the address
-		delete(c, "email")
-	}
 	return c, err
+}
+
+// removeUnverifiedEmail removes and returns an address that anybody could have entered. Entra ID has its own claim for this.
+func (c claims) removeUnverifiedEmail() (email string) {
+	for _, name := range [...]string{"email_verified", "xms_edov"} {
+		if _, stated := c[name]; stated && c.first(name) != "true" {
+			email = c.first("email")
+			delete(c, "email")
+			break
+		}
+	}
+	return email
 }
 
 // values returns the text of a claim, or the texts in a list. A dot also separates the name of an object from that of its field.
@@ -54,7 +63,13 @@ func (c claims) values(name string) (texts []string) {
 func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
 
 // name returns the name of the caller, with the pod of Kubernetes, the run of GitHub Actions or the job of GitLab CI.
-func (c claims) name(issuer, subject string) string {
+// A person without a verified address has a name that the person may have chosen, so nothing selects a caller by it.
+func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
+	const maxStated = 64
+	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
+	if i.Browser && c.first("email") == "" && len(stated) <= maxStated {
+		return trust.Name(issuer, subject, "", "unverified", stated)
+	}
 	for _, instance := range [...][2]string{{"pod", "kubernetes.io.pod.name"}, {"run", "run_id"}, {"job", "job_id"}} {
 		if value := c.first(instance[1]); value != "" {
 			return trust.Name(issuer, subject, c.first("email"), instance[0], value)
@@ -118,6 +133,10 @@ func (id *identity) noRule(rules []*trust.Rule) error {
 				parts, described = append(parts, id.claims.describe(name)), append(described, name)
 			}
 		}
+	}
+	lacksClaim := slices.ContainsFunc(described, func(name string) bool { return id.claims.values(name) == nil })
+	if id.issuer.Browser && lacksClaim {
+		parts = append(parts, "the issuer must put each claim into the ID token, because Concord does not read the UserInfo endpoint")
 	}
 	return refuse("%s", strings.Join(parts, "; "))
 }

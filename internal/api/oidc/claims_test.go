@@ -12,6 +12,7 @@ import (
 func TestConditions(t *testing.T) {
 	c, _ := parseClaims([]byte(`{"id": 9007199254740993, "ok": true, "groups": ["a", "b c"], "empty": "", "null": null, "email": "a@b",
 		"email_verified": "false", "kubernetes.io": {"namespace": "shop"}, "kubernetes.io.namespace": "fake", "https://a.b/c": "d=e"}`))
+	c.removeUnverifiedEmail()
 	for condition, want := range map[string]bool{
 		"id=9007199254740993": true, "ok=true": true, "groups=b c": true, "kubernetes.io.namespace=s*p": true, "https://a.b/c=d=e": true,
 		"id=9007199254740992": false, "groups=A": false, "groups=b": false, "missing=*": false, "empty=*": false, "null=*": false,

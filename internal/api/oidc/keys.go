@@ -39,6 +39,7 @@ type contact struct {
 	problem             error // of the last finished fetch
 	current             bool  // the cluster has stored the result of that fetch
 	redemptions         *rate.Limiter
+	rejectedSecret      *string // the client secret of the last redemption, if the issuer has rejected it
 }
 
 // fetch is one request for keys. keys is set before done is closed, and is nil after a failure.
@@ -168,13 +169,16 @@ func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 	return len(c.keys), c.problem
 }
 
-// Findings returns a finding for each issuer that this member cannot reach.
+// Findings returns a finding for each issuer that this member cannot reach, or that rejects its client secret.
 func (s *Service) Findings(member string) (found []kv.Finding) {
 	for _, i := range s.store.Issuers() {
 		if _, problem := s.Status(i); problem != nil {
 			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
 				fmt.Sprintf("%s cannot read the keys of the issuer %s: %v", member, i.Name, problem),
 				"check that the issuer runs, and that the member can connect to it; logins use the stored keys"))
+		} else if s.hasRejectedSecret(i) {
+			found = append(found, kv.NewFinding("issuer", i.Name+" at "+member,
+				fmt.Sprintf("logins at %s fail, because the issuer %s rejects its client ID or secret", member, i.Name), checkSecret))
 		}
 	}
 	return found

@@ -129,10 +129,7 @@ func (s *Service) SetRule(ctx context.Context, r trust.Rule) error {
 	if at < 0 {
 		return trust.NoIssuer(r.Issuer)
 	}
-	if issuers[at].Browser {
-		r.TTL = cmp.Or(r.TTL, 8*time.Hour)
-	}
-	r.TTL = cmp.Or(r.TTL, time.Hour)
+	r.TTL = cmp.Or(r.TTL, trust.DefaultTTL(issuers[at].Browser))
 	if err := cmp.Or(r.Check(), checkConditions(r.Claims, &issuers[at])); err != nil {
 		return err
 	}

@@ -55,7 +55,8 @@ func (s *Service) verify(ctx context.Context, issuers []trust.Issuer, text strin
 	if err != nil {
 		return nil, err
 	}
-	id := &identity{issuer, all.name(issuer.Name, standard.Subject), all, max(0, standard.IssuedAt.Time().UnixMilli())}
+	unverifiedEmail := all.removeUnverifiedEmail()
+	id := &identity{issuer, all.name(&issuer, standard.Subject, unverifiedEmail), all, max(0, standard.IssuedAt.Time().UnixMilli())}
 	now := time.Now()
 	switch err := standard.Validate(jwt.Expected{Time: now}); {
 	case standard.Subject == "" || standard.Expiry == nil:

@@ -34,8 +34,10 @@ var (
 // OffboardRequest selects the credentials to end.
 type OffboardRequest struct {
 	Who    string   `json:"who" doc:"user:NAME, token:NAME, machine:NAME, or a name for all three. It need not exist any more."`
-	Keep   []string `json:"keep,omitempty" doc:"Users and tokens that remain."`
+	Keep   []string `json:"keep,omitempty" doc:"Users, tokens and rules that remain, with all that was created with them."`
 	DryRun bool     `json:"dry_run,omitempty"`
+
+	KeepBefore time.Time `json:"keep_before,omitzero" doc:"Also keep the credentials that the audit shows as unchanged since this time."`
 }
 
 // Offboarding lists the credentials that an offboarding concerns.

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -44,6 +45,17 @@ var (
 	DeleteIssuerRule = Endpoint[None, Issuers]{
 		Method: http.MethodDelete, Path: "/v1/auth/issuer-rules/{name}", Right: kv.ManageAuth, Wildcard: "The name of the rule.",
 		Summary: "Delete a rule, and end its logins and their watches.",
+	}
+	ListIssuerLogins = Endpoint[None, IssuerLogins]{
+		Method: http.MethodGet, Path: "/v1/auth/logins", Right: kv.ManageAuth,
+		Summary: "List the current logins of external identities, at most 10,000.",
+		Params:  []Param{{Name: "who", Description: "Only the logins with this ID, email address, or oidc:ISSUER:SUBJECT."}},
+	}
+	EndIssuerLogin = Endpoint[None, IssuerLogin]{
+		Method: http.MethodDelete, Path: "/v1/auth/logins/{name}", Right: kv.AnyUser,
+		Wildcard:    "The ID of the login: the first 16 hexadecimal digits of the SHA-256 of its token.",
+		Summary:     "End one login of an external identity.",
+		Description: "A caller can end its own login. Other logins need the role concord:auth, or root if they have the role root.",
 	}
 	CheckJWT = Endpoint[JWTQuestion, JWTResult]{
 		Method: http.MethodPost, Path: "/v1/auth/can-jwt", Right: kv.ManageAuth,
@@ -123,6 +135,20 @@ type IssuerRule struct {
 type Issuers struct {
 	Issuers []Issuer     `json:"issuers"`
 	Rules   []IssuerRule `json:"rules"`
+}
+
+// IssuerLogin is a current login of an external identity.
+type IssuerLogin struct {
+	ID        string    `json:"id"`
+	Name      string    `json:"name" doc:"The name of the caller in the history."`
+	Rules     []string  `json:"rules" doc:"The rules that have matched."`
+	ExpiresAt time.Time `json:"expires_at"`
+}
+
+// IssuerLogins lists logins by name.
+type IssuerLogins struct {
+	Logins []IssuerLogin `json:"logins"`
+	More   bool          `json:"more,omitempty" doc:"The list is incomplete."`
 }
 
 // JWTQuestion asks for a permission of a JWT.

@@ -26,6 +26,7 @@ func NewIssuerCommand(std cmdutil.Streams) *cobra.Command {
 			"in with --jwt-source, and people with 'concord login --sso' or in the console.",
 		newIssuerSetCommand(std), newTrustListCommand(std, "List the issuers", printIssuers),
 		newTrustDeleteCommand(std, "issuer", "Delete an issuer with its rules, and end their logins", (*client.Client).DeleteIssuer),
+		newIssuerLoginCommand(std),
 		cmdutil.NewGroup("rule", "Grant roles to the JWTs of an issuer", "",
 			newRuleSetCommand(std), newTrustListCommand(std, "List the rules, and count their logins", printRules),
 			newTrustDeleteCommand(std, "rule", "Delete a rule, and end its logins", (*client.Client).DeleteIssuerRule)))
@@ -53,6 +54,7 @@ func newIssuerSetCommand(std cmdutil.Streams) *cobra.Command {
 	scopes := f.StringSlice("scope", nil, "scope that a browser requests in addition to openid and email; can be repeated")
 	caFile := f.String("issuer-ca", "", "file with the certificate authority of the issuer (default: those of the system)")
 	cmdutil.RejectRepeated(f, "audience", "keys-url", "issuer-ca")
+	env.AddYesFlag(f)
 	return env.Command(cmd, trustFormats, func(ctx context.Context, args []string) (err error) {
 		s.URL, s.Scopes = strings.Join(args[1:], ""), strings.Join(*scopes, " ")
 		if s.Audience == "" {
@@ -64,6 +66,9 @@ func newIssuerSetCommand(std cmdutil.Streams) *cobra.Command {
 			}
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if err := confirmTrustChange(ctx, env, c, func(old client.Issuers) string { return issuerChange(old, args[0], s) }); err != nil {
+				return err
+			}
 			all, err := c.SetIssuer(ctx, args[0], s)
 			if err != nil {
 				return err
@@ -92,11 +97,15 @@ func newRuleSetCommand(std cmdutil.Streams) *cobra.Command {
 	f.StringArrayVar(&s.Roles, "role", nil, "role to grant; can be repeated")
 	f.Var(&ttl, "ttl", "lifetime of a login, 2s to 24h; programs renew it (default: 1h, or 8h with a browser)")
 	cmdutil.RejectRepeated(f, "issuer")
+	env.AddYesFlag(f)
 	return env.Command(cmd, trustFormats, func(ctx context.Context, args []string) error {
 		if s.TTLMillis = time.Duration(ttl).Milliseconds(); s.Issuer == "" || len(s.Claims) == 0 || len(s.Roles) == 0 {
 			return clierr.Usagef("a rule needs --issuer, --claim and --role")
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if err := confirmTrustChange(ctx, env, c, func(old client.Issuers) string { return ruleChange(old, args[0], s) }); err != nil {
+				return err
+			}
 			all, err := c.SetIssuerRule(ctx, args[0], s)
 			if err != nil {
 				return err
@@ -125,8 +134,12 @@ func newTrustDeleteCommand(
 	cmd := &cobra.Command{
 		Use: "rm NAME", Short: short, Args: cobra.ExactArgs(1), Aliases: []string{"delete"}, Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
+	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+			if err := confirmTrustChange(ctx, env, c, func(old client.Issuers) string { return deletion(old, what, args[0]) }); err != nil {
+				return err
+			}
 			all, err := remove(c, ctx, args[0])
 			if err != nil {
 				return err

@@ -24,6 +24,10 @@ passwords that NAME has set. NAME need not exist any more. Write user:NAME, toke
 machine:NAME to select only one of these. For an external identity, NAME is its email address
 or oidc:ISSUER:SUBJECT. The command also deletes the rules of issuers that NAME has written.
 
+After the theft of a machine, add --keep-before with a time at which it was still safe. A member
+stores only the hashes of the tokens that it creates, so older credentials can remain. What
+was created with a credential that --keep or --keep-before keeps also remains.
+
 The command first lists the credentials, and asks for confirmation on a terminal. It keeps
 the tokens of current members, your own credential, and the last root credential. It lists
 the credentials of unknown origin, and does not change them.`
@@ -33,14 +37,19 @@ func newOffboardCommand(std cmdutil.Streams) *cobra.Command {
 	var r client.OffboardRequest
 	cmd := &cobra.Command{
 		Use: "offboard NAME", Short: "End the credentials that somebody has, or has created", Long: offboardHelp, Args: cobra.ExactArgs(1),
-		Example:     "  concord auth offboard dave --dry-run\n  concord auth offboard dave --keep web\n  concord auth offboard machine:n3",
+		Example: "  concord auth offboard dave --dry-run\n  concord auth offboard dave --keep web\n" +
+			"  concord auth offboard machine:n3 --keep-before 'yesterday 17:00'",
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
 	cmd.Flags().StringArrayVar(&r.Keep, "keep", nil, "keep this user, token or rule:NAME; can be repeated")
+	var keepBefore cmdutil.PastTime
+	cmd.Flags().Var(&keepBefore, "keep-before", "keep the credentials that are unchanged since this time: "+cmdutil.TimeFormats)
+	cmdutil.RejectRepeated(cmd.Flags(), "keep-before")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "change nothing and list the credentials")
 	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, []string{"table", "json"}, func(ctx context.Context, args []string) error {
-		if r.Who = args[0]; r.Who == "" || strings.HasPrefix(r.Who, kv.TokenPrefix) {
+		r.Who, r.KeepBefore = args[0], keepBefore.Time
+		if r.Who == "" || trust.IsSecret(r.Who) {
 			return clierr.Usagef("NAME must be the name of a user, token or machine; 'concord token ls' lists the tokens")
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return runOffboard(ctx, env, c, r) })
@@ -59,7 +68,9 @@ func ending(steps []client.OffboardingStep) (names []string) {
 }
 
 func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r client.OffboardRequest) error {
-	steps, err := c.Offboard(ctx, client.OffboardRequest{Who: r.Who, Keep: r.Keep, DryRun: true})
+	plan := r
+	plan.DryRun = true
+	steps, err := c.Offboard(ctx, plan)
 	if err != nil {
 		return err
 	}
@@ -73,12 +84,16 @@ func runOffboard(ctx context.Context, env *cmdutil.Env, c *client.Client, r clie
 	if !slices.ContainsFunc(steps, isKnown) {
 		err := kv.Errorf(kv.NotFound, "no credential is known to belong to %q, or to come from it; nothing was changed", r.Who)
 		if strings.Contains(r.Who, "@") || strings.HasPrefix(r.Who, trust.NamePrefix) {
-			return clierr.WithHint(err, "Specify oidc:ISSUER:SUBJECT exactly as 'concord audit' shows it. If that finds nothing, "+
-				"the identity has no login and no token. Its JWTs then work until they expire, or until you change its rule.")
+			return clierr.WithHint(err, "Specify oidc:ISSUER:SUBJECT as 'concord issuer login ls' or 'concord audit' shows it. "+
+				"If that finds nothing, the identity has no login and no token. "+
+				"Its JWTs then work until they expire, or until you change its rule.")
 		}
 		return err
 	}
 	if count := len(ending(steps)); count > 0 && !r.DryRun {
+		if strings.HasPrefix(r.Who, "machine:") && r.KeepBefore.IsZero() {
+			fmt.Fprintln(env.Err, "With --keep-before TIME, the credentials that the machine has created before TIME remain.")
+		}
 		if err := env.Confirm(ctx, "end "+output.Count(count, "credential")); err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/cmdutil"
 	"github.com/concord-kv/concord/internal/cli/flagvalue"
 	"github.com/concord-kv/concord/internal/cli/output"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/setup/invitation"
 	"github.com/concord-kv/concord/kv"
 )
@@ -258,7 +259,8 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		Use: "revoke TOKEN|ID|NAME", Short: "Revoke an access token on all members",
 		Long: "Revoke an access token, which is specified by its name, its ID or its secret. The secret\n" +
 			"is not sent, only its hash. Use - to read the argument from standard input, where other\n" +
-			"users of this machine cannot see it. A login code or a join token is also accepted.\n\n" +
+			"users of this machine cannot see it. A login code, a join token, or the token of a login\n" +
+			"at an issuer is also accepted.\n\n" +
 			"All members then reject requests with the token and end its watches.",
 		Example:     "  concord token revoke web\n  concord token revoke - < leaked.token\n  concord token revoke --machine n3",
 		Args:        cobra.ExactArgs(1),
@@ -266,6 +268,7 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	machine := cmd.Flags().Bool("machine", false,
 		"the argument is the name of a machine: revoke all its root tokens, and the unused join tokens that it has created")
+	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		if *machine {
 			return revokeMachine(ctx, env, args[0])
@@ -277,12 +280,21 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		if strings.HasPrefix(text, invitation.JoinPrefix) {
 			return revokeJoinToken(ctx, env, text)
 		}
+		if _, isLogin := trust.LoginID(text); isLogin {
+			return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error { return endLogin(ctx, env, c, text) })
+		}
+		if trust.IsJWT(text) {
+			return clierr.Usagef("a JWT cannot be revoked; end the access of its subject with 'concord auth offboard'")
+		}
 		token, _, err := parseTokenArgument(text)
 		if err != nil {
 			return err
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			t, err := c.RevokeTokenByName(ctx, token)
+			if args[0] == "-" && errors.Is(err, kv.ErrTokenNotFound) { // the message repeats the text, which can be another secret
+				return kv.ErrTokenNotFound
+			}
 			if err != nil {
 				return err
 			}
@@ -311,7 +323,13 @@ func revokeMachine(ctx context.Context, env *cmdutil.Env, machine string) error 
 	if err != nil {
 		return err
 	}
-	revoked, remaining, err := cmdutil.RevokeTokens(ctx, c, cmdutil.CredentialsOf(machine, all), cfg.Token)
+	tokens := cmdutil.CredentialsOf(machine, all)
+	if len(tokens) > 0 {
+		if err := env.Confirm(ctx, "revoke "+cmdutil.NameList(cmdutil.TokenNames(tokens))); err != nil {
+			return err
+		}
+	}
+	revoked, remaining, err := cmdutil.RevokeTokens(ctx, c, tokens, cfg.Token)
 	if err != nil {
 		return fmt.Errorf("revoke %s: %w", cmdutil.NameList(cmdutil.TokenNames(remaining)), err)
 	}

@@ -63,8 +63,7 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	}
 	m, err := c.ClusterRemove(ctx, member)
 	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
-		return clierr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. To lock it out, run "+
-			"'concord auth offboard "+output.ShellQuote("machine:"+member)+"' and 'concord cluster rotate-keys --now'.")
+		return clierr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. "+lockOutAdvice(member))
 	}
 	if err != nil {
 		return err
@@ -98,8 +97,12 @@ func (r *removal) lockOut(ctx context.Context, cfg client.Config, machine string
 		r.note("Tokens of %s may still be valid: %v. Run 'concord token revoke --machine %s' with the role root.",
 			machine, err, output.ShellQuote(machine))
 	}
-	r.note("%s still has the data, the cluster secret and the key of the authority, and can join again. "+
-		"To lock it out, run 'concord auth offboard %s' and 'concord cluster rotate-keys --now'.", machine, output.ShellQuote("machine:"+machine))
+	r.note("%s still has the data, the cluster secret and the key of the authority, and can join again. %s", machine, lockOutAdvice(machine))
+}
+
+func lockOutAdvice(machine string) string {
+	return "To lock it out, run 'concord auth offboard " + output.ShellQuote("machine:"+machine) + " --keep-before TIME' " +
+		"with a time at which it was still safe, and 'concord cluster rotate-keys --now'."
 }
 
 func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string, members []kv.Member) error {

@@ -2,6 +2,7 @@ package wiring
 
 import (
 	"context"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/secretkey"
 )
@@ -9,8 +10,8 @@ import (
 // Access contains the functions for credentials and secret keys that package kv lacks. They check the rights of the caller.
 type Access interface {
 	Trust
-	// Offboard ends the credentials that who has or has created, except those in keep.
-	Offboard(ctx context.Context, who string, keep []string, dryRun bool) ([]OffboardingStep, error)
+	// Offboard ends the credentials that somebody has or has created.
+	Offboard(context.Context, Offboarding) ([]OffboardingStep, error)
 	// ExpiredTokens returns the access tokens that have expired in the last week.
 	ExpiredTokens(ctx context.Context) ([]ExpiredToken, error)
 	// SecretKeys returns the rules, and the prefixes that are secret because the history excludes them.
@@ -18,6 +19,16 @@ type Access interface {
 	ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error
 	// Audit records an action of the caller that changes no replicated state.
 	Audit(ctx context.Context, action, target, details string)
+}
+
+// Offboarding selects the credentials that Who has or has created.
+type Offboarding struct {
+	Who string
+	// The credentials in Keep remain, and those that are unchanged since KeepBefore, unless it is zero. So does all that
+	// was created with them.
+	Keep       []string
+	KeepBefore time.Time
+	DryRun     bool
 }
 
 // OffboardingStep says what happens to one credential.

@@ -30,4 +30,8 @@ type Trust interface {
 	SetRule(_ context.Context, _ trust.Rule, issuerURL string) error
 	DeleteRule(_ context.Context, name string) error
 	AddLogin(context.Context, trust.Login) (kv.Header, error)
+	// Logins returns the current logins. If who is not empty, it selects them by their ID, or as in [trust.Selects].
+	Logins(_ context.Context, who string) ([]trust.CurrentLogin, error)
+	// EndLogin ends the login with a [kv.TokenID.Mark]. A caller needs no right to end its own login.
+	EndLogin(_ context.Context, mark uint64) (trust.CurrentLogin, error)
 }

@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/base64"
 	"net/url"
 	"strings"
@@ -14,7 +15,7 @@ import (
 const NamePrefix, TokenPrefix = "oidc:", "concord_oidc_"
 
 // Name returns the name of a caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". The email address and the instance, which
-// is a pod or a job, are optional.
+// is a pod, a job, or the unverified name of a person, are optional.
 func Name(issuer, subject, email, kind, instance string) string {
 	name := NamePrefix + issuer + ":" + escape(subject)
 	if email != "" {
@@ -86,6 +87,17 @@ func AuthorName(c *kv.Caller) string {
 		return UserName(c.User)
 	}
 	return c.User
+}
+
+// LoginID returns the ID of the token of an external login. ok is false for any other text.
+func LoginID(token string) (id kv.TokenID, ok bool) {
+	return sha256.Sum256([]byte(token)), strings.HasPrefix(token, TokenPrefix)
+}
+
+// IsSecret reports whether text has the form of an access token, of the token of an external login, or of a JWT.
+// No message may repeat it.
+func IsSecret(text string) bool {
+	return strings.HasPrefix(text, kv.TokenPrefix) || strings.HasPrefix(text, TokenPrefix) || IsJWT(text)
 }
 
 // IsJWT reports whether text has the form of a signed JWT, whose first part encodes a JSON object.

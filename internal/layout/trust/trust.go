@@ -24,6 +24,14 @@ const (
 	maxText, maxCABytes, maxRuleEntries = 512, 32 << 10, 16
 )
 
+// DefaultTTL returns the lifetime of a login if its rule states none. A person cannot renew a login, so it lasts a working day.
+func DefaultTTL(browser bool) time.Duration {
+	if browser {
+		return 8 * time.Hour
+	}
+	return time.Hour
+}
+
 // IssuerSettings is what an administrator says about an issuer.
 type IssuerSettings struct {
 	URL        string `json:"url,omitempty" doc:"The claim iss of its JWTs. Omit it only with kubernetes."`
@@ -74,6 +82,17 @@ type Login struct {
 	IssuedAt int64
 	// Renews is true if the token must already be valid, with the same name.
 	Renews bool
+}
+
+// CurrentLogin describes a stored login.
+type CurrentLogin struct {
+	Token kv.TokenID
+	Name  string
+	// Rules contains the names of the rules that have matched. Root is true if one of them grants the role root.
+	Rules []string
+	Root  bool
+	// Deadline is the end of the login, in milliseconds since 1970.
+	Deadline int64
 }
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)

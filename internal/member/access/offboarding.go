@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -15,11 +16,14 @@ import (
 )
 
 // Offboard implements [wiring.Access]. It plans again after the changes, because the credentials can create new ones meanwhile.
-func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun bool) (all []wiring.OffboardingStep, _ error) {
+func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
-	o := &auth.Offboarding{Who: who, Keep: keep}
+	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
+		return nil, kv.Errorf(kv.InvalidArgument, "the time up to which credentials are kept is in the future; nothing was changed")
+	}
+	o := &auth.Offboarding{Who: r.Who, Keep: r.Keep}
 	for round := range maxRounds {
-		steps, err := a.planOffboarding(ctx, o, dryRun)
+		steps, err := a.planOffboarding(ctx, o, &r)
 		if err != nil {
 			return nil, err
 		}
@@ -33,7 +37,7 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 			if round == 0 || s.Ends() {
 				all = append(all, wiring.OffboardingStep{Credential: s.Credential, Action: s.Action, Reason: s.Reason, Root: s.Root})
 			}
-			if s.Ends() && !dryRun {
+			if s.Ends() && !r.DryRun {
 				changed = true
 				group.Go(func() error { return a.end(ctx, &s) })
 			}
@@ -42,10 +46,10 @@ func (a *Access) Offboard(ctx context.Context, who string, keep []string, dryRun
 			return all, err
 		}
 	}
-	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", who)
+	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, dryRun bool) ([]auth.Step, error) {
+func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller, o.Logins = s, a.host.Machine.ExternalLogins()
 		return s.CheckRight(kv.ManageAuth)
@@ -60,11 +64,59 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, dryRu
 	for _, m := range a.host.Machine.Members() {
 		o.Members = append(o.Members, m.Name)
 	}
+	var gap string
+	if !r.KeepBefore.IsZero() { // after the tables were read, so that the audit has the record of each credential in them
+		if o.Changed, gap, err = a.changedSince(ctx, r.KeepBefore); err != nil {
+			return nil, err
+		}
+	}
 	steps, err := tables.PlanOffboarding(*o)
-	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() }); i >= 0 && !dryRun && !o.Caller.IsRoot() {
+	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" { // a thief can erase the audit
+		return nil, kv.WithNextStep(
+			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; nothing was changed", steps[i].Credential, gap),
+			"omit the time, and name each credential to keep")
+	}
+	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() }); i >= 0 && !r.DryRun && !o.Caller.IsRoot() {
 		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[i].Credential, kv.ErrPermissionDenied)
 	}
 	return steps, err
+}
+
+// changingActions maps the actions in the audit that create a credential, or give it to others, to the prefix of its name.
+var changingActions = map[string]string{
+	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
+}
+
+// changedSince returns the value of [auth.Offboarding.Changed]. Only the audit knows the wall-clock times of credentials.
+// If it can lack a record since that time, gap says why.
+func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
+	changed = map[string]bool{}
+	q := kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Since: since, Limit: kv.MaxHistoryLimit}
+	for {
+		page, err := a.host.Records(ctx, q)
+		if errors.Is(err, kv.ErrHistoryDisabled) {
+			return changed, "the history is disabled", nil
+		}
+		if err != nil {
+			return nil, "", err
+		}
+		for _, r := range page.Records {
+			if r.Admin != nil && changingActions[r.Admin.Action] != "" {
+				changed[changingActions[r.Admin.Action]+r.Admin.Target] = true
+			}
+		}
+		if len(page.Gaps) > 0 {
+			gap = "the audit of this member lacks " + page.Gaps[0].String()
+		}
+		if page.Continue == "" {
+			break
+		}
+		q.Continue = page.Continue
+	}
+	if started := a.host.Machine.History().Started; started == 0 || started > since.UnixMilli() {
+		gap = "the audit has started after that time"
+	}
+	return changed, gap, nil
 }
 
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {

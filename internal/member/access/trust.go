@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/internal/state/auth"
@@ -86,4 +87,47 @@ func (a *Access) changeTrust(ctx context.Context, c auth.TrustChange) error {
 
 func (a *Access) AddLogin(ctx context.Context, l trust.Login) (kv.Header, error) {
 	return a.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeExternalLogin(dst, &l) })
+}
+
+func (a *Access) Logins(ctx context.Context, who string) ([]trust.CurrentLogin, error) {
+	t, _, err := a.readAuth(ctx, func(s auth.Subject) error { return s.CheckRight(kv.ManageAuth) })
+	if err != nil {
+		return nil, err
+	}
+	return t.CurrentLogins(a.host.Machine.ExternalLogins(), who, time.Now().UnixMilli()), nil
+}
+
+var errNoLogin = &kv.Error{Code: kv.NotFound, Message: "this login is unknown, or has already ended", Err: kv.ErrTokenNotFound}
+
+func (a *Access) EndLogin(ctx context.Context, mark uint64) (none trust.CurrentLogin, _ error) {
+	var own, isRoot bool
+	t, _, err := a.readAuth(ctx, func(s auth.Subject) error {
+		own, isRoot = s.IsExternal() && a.Caller(ctx).Token == mark, s.IsRoot()
+		if own {
+			return nil
+		}
+		return s.CheckRight(kv.ManageAuth)
+	})
+	if err != nil {
+		return none, err
+	}
+	token := a.host.Machine.ExternalLogins().ByMark(mark)
+	if token == nil {
+		return none, errNoLogin
+	}
+	login, valid := t.DescribeLogin(token)
+	switch {
+	case !valid:
+		return none, errNoLogin
+	case own:
+		_, err = a.RevokeToken(kv.WithoutCaller(ctx), token.ID)
+		return login, err
+	case login.Root && !isRoot:
+		return none, fmt.Errorf("only root can end a login with the role root: %w", kv.ErrPermissionDenied)
+	}
+	if _, err := a.RevokeToken(ctx, token.ID); err != nil {
+		return none, err
+	}
+	a.Audit(ctx, "login revoke", login.Name, "ID "+token.ID.String())
+	return login, nil
 }

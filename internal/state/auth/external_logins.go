@@ -111,3 +111,27 @@ func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	}
 	return counts
 }
+
+// CurrentLogins returns the external logins that are valid at the wall-clock time wall, sorted by name and deadline. If who
+// is not empty, it returns only those with this ID, or with a name that who selects.
+func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all []trust.CurrentLogin) {
+	for _, token := range logins.byMark.Values() {
+		selected := who == "" || who == token.ID.String() || trust.Selects(who, token.User)
+		if l, valid := t.DescribeLogin(token); selected && valid && wall < token.WallDeadline {
+			all = append(all, l)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b trust.CurrentLogin) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Deadline, b.Deadline))
+	})
+	return all
+}
+
+// DescribeLogin describes an external login. valid is false if one of its rules has ended.
+func (t *Tables) DescribeLogin(token *LoginToken) (l trust.CurrentLogin, valid bool) {
+	l = trust.CurrentLogin{Token: token.ID, Name: token.User, Deadline: token.WallDeadline, Root: t.loginIsRoot(token)}
+	for _, r := range t.resolve(token.rules) {
+		l.Rules = append(l.Rules, r.Name)
+	}
+	return l, l.Rules != nil
+}

@@ -1,8 +1,10 @@
 package auth
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
@@ -97,11 +99,14 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 			steps = append(steps, s)
 		}
 	}
-	counts := t.CountLogins(o.Logins)
+	counts, people := t.CountLogins(o.Logins), o.externalNames()
 	for _, r := range t.rules {
 		s := o.step(who, r.lineage.with(rulePrefix+r.Name), Step{Action: Remove, Rule: r.Name, Root: r.grantsRoot()})
 		if s.Ends() {
 			s.Reason += fmt.Sprintf("; unless you keep it, all its users lose access (logins: %d)", counts[r.Name])
+		} else if condition := conditionFor(r, people); condition != "" {
+			s.Action = cmp.Or(s.Action, UnknownOrigin)
+			s.Reason = "its condition " + condition + " still names this person; change or delete the rule"
 		}
 		steps = append(steps, s)
 	}
@@ -113,4 +118,30 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 		})
 	}
 	return steps
+}
+
+// externalNames returns the known names of the identities, and o.Who as an email address of any issuer.
+func (o *Offboarding) externalNames() []string {
+	names := slices.Clone(o.Identities)
+	if strings.Contains(o.Who, "@") {
+		names = append(names, trust.Name("", "", o.Who, "", ""))
+	}
+	for _, identity := range o.Identities {
+		for _, login := range o.Logins.of(identity) {
+			names = append(names, trust.Account(login.User))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// conditionFor returns a condition of r that has the subject or the email address in one of these names, or "".
+func conditionFor(r *rule, names []string) string {
+	for _, condition := range r.Claims {
+		_, value, _ := strings.Cut(condition, "=")
+		asSubject := trust.Name(r.Issuer, value, "", "", "")
+		if slices.ContainsFunc(names, func(name string) bool { return trust.Selects(value, name) || trust.Selects(asSubject, name) }) {
+			return condition
+		}
+	}
+	return ""
 }

@@ -24,6 +24,8 @@ type Step struct {
 	User, Rule, Identity       string
 	Token                      kv.TokenID
 	Root                       bool
+	// Old is true if the credential remains because it, or one of its creators, is not in [Offboarding.Changed].
+	Old bool
 }
 
 // Offboarding selects credentials. A name without the prefix "user:", "token:" or "machine:" stands for all three.
@@ -36,6 +38,11 @@ type Offboarding struct {
 	Logins  *LoginTokens // the external ones
 	// Identities is the result of [Tables.Identities] for Who.
 	Identities []string
+	// Changed contains the credentials and issuers that were created or changed since a time. If it is not nil, the others remain.
+	Changed map[string]bool
+
+	// Set by [Tables.PlanOffboarding]. The credentials that come from one in these sets remain, too.
+	old, kept map[string]bool
 }
 
 // forms returns the entries of a lineage that a name or the ID of a token selects.
@@ -58,6 +65,7 @@ func (t *Tables) forms(name string) []string {
 // PlanOffboarding returns the credentials of o.Who, those that it has created directly or indirectly, and those of unknown origin.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.forms(o.Who), t.tokenFinder()
+	o.old, o.kept = t.oldCredentials(o.Changed), t.keptCredentials(&o)
 	for _, a := range t.accessTokens.list {
 		token := a.export()
 		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
@@ -91,6 +99,38 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
+// oldCredentials returns the credentials that are not in changed, or nothing if changed is nil.
+func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
+	if changed == nil {
+		return nil
+	}
+	old := map[string]bool{}
+	for _, a := range t.accessTokens.list {
+		token := a.export()
+		forMachine := token.MachineName() != "" || token.IsJoinToken() // a machine stores this secret, and not only its hash
+		old[a.name] = !changed[a.name] && !forMachine
+	}
+	for _, u := range t.users {
+		old[userPrefix+u.name] = !changed[userPrefix+u.name]
+	}
+	for _, r := range t.rules { // other settings of its issuer let other people meet a rule
+		old[rulePrefix+r.Name] = !changed[rulePrefix+r.Name] && !changed[issuerPrefix+r.Issuer]
+	}
+	return old
+}
+
+// keptCredentials returns the existing credentials that o.Keep selects, and the rules of the caller.
+func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
+	kept, find := map[string]bool{}, t.tokenFinder()
+	for _, name := range slices.Concat(o.Keep, o.Caller.ruleNames()) {
+		for _, form := range t.forms(name) {
+			user, isUser := strings.CutPrefix(form, userPrefix)
+			kept[form] = strings.HasPrefix(form, rulePrefix) || find(form) != nil || isUser && t.findUser([]byte(user)) != nil
+		}
+	}
+	return kept
+}
+
 // Ends reports whether the step changes its credential.
 func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
@@ -103,16 +143,24 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		if !slices.Contains(who, name) && !slices.Contains(o.Identities, trust.Identity(name)) {
 			continue
 		}
-		if s.Reason = "its own"; i < len(l)-1 {
-			s.Reason = "from " + strings.Join(l[i:len(l)-1], " > ")
+		if i == len(l)-1 {
+			s.Reason = "its own"
+			return s
 		}
-		for _, later := range l[i+1:] { // whoever has invited a machine does not own all that is done there
-			if machine, ok := strings.CutPrefix(later, machinePrefix); ok && slices.Contains(o.Members, machine) {
+		s.Reason = "from " + strings.Join(l[i:len(l)-1], " > ")
+		for _, later := range l[i+1 : len(l)-1] {
+			machine, isMachine := strings.CutPrefix(later, machinePrefix)
+			switch {
+			case isMachine && slices.Contains(o.Members, machine): // whoever has invited a machine does not own all that is done there
 				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
-			} else if later != s.Credential && strings.HasPrefix(later, rulePrefix) &&
-				slices.Contains(slices.Concat(o.Keep, o.Caller.ruleNames()), later) {
+			case o.kept[later]:
 				s.Action, s.Reason = KeepCredential, "from "+later+", which remains"
+			case o.old[later] && s.Ends():
+				s.Action, s.Reason, s.Old = KeepCredential, "from "+later+", which remains", true
 			}
+		}
+		if s.Ends() && o.old[s.Credential] {
+			s.Action, s.Reason, s.Old = KeepCredential, "unchanged since the given time", true
 		}
 		return s
 	}

@@ -1165,6 +1165,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/auth/logins": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List the current logins of external identities, at most 10,000.
+         * @description Requires the role root or concord:auth.
+         */
+        get: operations["getAuthLogins"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/auth/logins/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /**
+         * End one login of an external identity.
+         * @description A caller can end its own login. Other logins need the role concord:auth, or root if they have the role root.
+         */
+        delete: operations["deleteAuthLoginsByName"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/auth/issuers/{name}": {
         parameters: {
             query?: never;
@@ -3302,9 +3342,14 @@ export interface components {
         OffboardRequest: {
             /** @description user:NAME, token:NAME, machine:NAME, or a name for all three. It need not exist any more. */
             who: string;
-            /** @description Users and tokens that remain. */
+            /** @description Users, tokens and rules that remain, with all that was created with them. */
             keep?: string[];
             dry_run?: boolean;
+            /**
+             * Format: date-time
+             * @description Also keep the credentials that the audit shows as unchanged since this time.
+             */
+            keep_before?: string;
         };
         Offboarding: {
             credentials: components["schemas"]["OffboardingStep"][];
@@ -3466,6 +3511,20 @@ export interface components {
              */
             ttl_ms?: number;
             logins: number;
+        };
+        IssuerLogins: {
+            logins: components["schemas"]["IssuerLogin"][];
+            /** @description The list is incomplete. */
+            more?: boolean;
+        };
+        IssuerLogin: {
+            id: string;
+            /** @description The name of the caller in the history. */
+            name: string;
+            /** @description The rules that have matched. */
+            rules: string[];
+            /** Format: date-time */
+            expires_at: string;
         };
         IssuerSettings: {
             /** @description The claim iss of its JWTs. Omit it only with kubernetes. */
@@ -6528,6 +6587,56 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Issuers"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    getAuthLogins: {
+        parameters: {
+            query?: {
+                /** @description Only the logins with this ID, email address, or oidc:ISSUER:SUBJECT. */
+                who?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["IssuerLogins"];
+                };
+            };
+            default: components["responses"]["Error"];
+            "4XX": components["responses"]["Error"];
+        };
+    };
+    deleteAuthLoginsByName: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The ID of the login: the first 16 hexadecimal digits of the SHA-256 of its token. */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Done. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["IssuerLogin"];
                 };
             };
             default: components["responses"]["Error"];

@@ -100,6 +100,8 @@ var requests = []request{
 	{"GET /v1/auth/roles", "", "", 200, ""},
 	{"GET /v1/auth/readers?key=a", "", "", 200, ""},
 	{"GET /v1/auth/issuers", "", "", 200, ""},
+	{"GET /v1/auth/logins", "", "", 200, ""},
+	{"DELETE /v1/auth/logins/0123456789abcdef", "", "", 404, ""},
 	{"POST /v1/auth/can-jwt", jsonBody, `{"jwt":"a.b.c","permission":{"access":"read","key":"k"}}`, 200, ""},
 	{"GET /v1/login", "", "", 200, ""},
 	{"DELETE /v1/login", "Concord-Cookie: true", "", 200, ""},

@@ -3,13 +3,13 @@ package adminapi
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/concord-kv/concord/internal/api/httpapi"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/wiring"
 	"github.com/concord-kv/concord/internal/layout/secretkey"
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -35,10 +35,10 @@ func (a *accessAPI) offboard(ctx context.Context, r *wire.OffboardRequest) (out 
 		return out, errNoCapability
 	case r.Who == "":
 		return out, kv.Errorf(kv.InvalidArgument, "missing name of a user, token or machine")
-	case slices.ContainsFunc(append(r.Keep, r.Who), func(name string) bool { return strings.HasPrefix(name, kv.TokenPrefix) }):
+	case slices.ContainsFunc(append(r.Keep, r.Who), trust.IsSecret):
 		return out, rejectSecret()
 	}
-	steps, err := a.Access.Offboard(ctx, r.Who, r.Keep, r.DryRun)
+	steps, err := a.Access.Offboard(ctx, wiring.Offboarding{Who: r.Who, Keep: r.Keep, KeepBefore: r.KeepBefore, DryRun: r.DryRun})
 	out.Steps = make([]wire.OffboardingStep, len(steps))
 	for i, s := range steps {
 		out.Steps[i] = wire.OffboardingStep(s)

@@ -74,7 +74,7 @@ func rejectSecret() error {
 // IDs first, because a user could otherwise hide a token by using its ID as the name of another
 // token.
 func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (found kv.AccessToken, err error) {
-	if strings.HasPrefix(text, kv.TokenPrefix) {
+	if trust.IsSecret(text) {
 		return found, rejectSecret()
 	}
 	all, _, err := store.AccessTokens(ctx)
@@ -97,7 +97,7 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 }
 
 func parseID(text string) (id kv.TokenID, err error) {
-	if strings.HasPrefix(text, kv.TokenPrefix) {
+	if trust.IsSecret(text) {
 		return id, rejectSecret()
 	}
 	return wire.ToTokenID(text)

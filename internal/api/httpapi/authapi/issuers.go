@@ -2,6 +2,7 @@ package authapi
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"math"
 	"net/http"
@@ -22,6 +23,7 @@ func (a *api) issuerRoutes() []httpapi.Route {
 		httpapi.Bind(&wire.ExchangeJWT, a.exchangeJWT), httpapi.Bind(&wire.CheckJWT, a.checkJWT),
 		httpapi.Bind(&wire.StartBrowserLogin, a.startBrowserLogin), httpapi.BindWriter(&wire.FinishBrowserLogin, a.finishBrowserLogin),
 		httpapi.Bind(&wire.ListIssuers, a.issuers),
+		httpapi.BindRequest(&wire.ListIssuerLogins, a.logins), httpapi.BindRequest(&wire.EndIssuerLogin, a.endLogin),
 		bindChange(a, &wire.SetIssuer, func(ctx context.Context, name string, s *wire.IssuerSettings) error {
 			return a.OIDC.SetIssuer(ctx, name, trust.IssuerSettings(*s))
 		}),
@@ -72,6 +74,31 @@ func (a *api) list(issuers []trust.Issuer, rules []*trust.Rule) wire.Issuers {
 	}
 	slices.SortFunc(out.Rules, func(a, b wire.IssuerRule) int { return strings.Compare(a.Name, b.Name) })
 	return out
+}
+
+func (a *api) logins(r *httpapi.Request, _ *wire.None) (wire.IssuerLogins, error) {
+	const maxListed = 10_000
+	all, err := a.OIDC.Store().Logins(r.Context(), r.Params.Text("who"))
+	out := wire.IssuerLogins{Logins: []wire.IssuerLogin{}, More: len(all) > maxListed}
+	for _, l := range all[:min(len(all), maxListed)] {
+		out.Logins = append(out.Logins, fromCurrentLogin(l))
+	}
+	return out, err
+}
+
+func (a *api) endLogin(r *httpapi.Request, _ *wire.None) (wire.IssuerLogin, error) {
+	var id kv.TokenID
+	start, err := hex.DecodeString(r.Name)
+	copy(id[:], start)
+	if err != nil || !strings.EqualFold(id.String(), r.Name) { // the message omits the text, which can be a token
+		return wire.IssuerLogin{}, kv.Errorf(kv.InvalidArgument, "invalid ID of a login: must be 16 hexadecimal digits")
+	}
+	l, err := a.OIDC.Store().EndLogin(r.Context(), id.Mark())
+	return fromCurrentLogin(l), err
+}
+
+func fromCurrentLogin(l trust.CurrentLogin) wire.IssuerLogin {
+	return wire.IssuerLogin{ID: l.Token.String(), Name: l.Name, Rules: l.Rules, ExpiresAt: time.UnixMilli(l.Deadline).UTC()}
 }
 
 func fromLogin(l oidc.Login) wire.ExternalLogin {

@@ -1,0 +1,49 @@
+package oidc
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/oauth2"
+
+	"github.com/concord-kv/concord/internal/keys/wiring"
+	"github.com/concord-kv/concord/internal/layout/trust"
+)
+
+type oneIssuer struct {
+	wiring.Trust
+	issuer trust.Issuer
+}
+
+func (s oneIssuer) Issuers() []trust.Issuer { return []trust.Issuer{s.issuer} }
+
+func TestRejectedClientSecretIsAFinding(t *testing.T) {
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusUnauthorized)
+		_, _ = io.WriteString(w, `{"error": "invalid_client"}`)
+	}))
+	defer provider.Close()
+	dir, i := t.TempDir(), trust.Issuer{Name: "company"}
+	s := New(oneIssuer{issuer: i}, dir, slog.New(slog.DiscardHandler))
+
+	_, err := s.redeem(t.Context(), i, &oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: provider.URL}}, "code", "verifier")
+	if found := s.Findings("n2"); err == nil || !strings.Contains(err.Error(), checkSecret) || len(found) != 1 {
+		t.Errorf("without a secret: %v, findings %v", err, found)
+	}
+	if err := os.WriteFile(filepath.Join(dir, i.Name), []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if found := s.Findings("n2"); found != nil {
+		t.Errorf("with a new secret: %v", found)
+	}
+	if err := issuerError("invalid_client", "no such scope"); strings.Contains(err.Error(), "secret") {
+		t.Errorf("the authorization endpoint receives no secret, but its error is %v", err)
+	}
+}
