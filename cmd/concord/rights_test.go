@@ -104,7 +104,7 @@ func commandCases(etcd, consul string) []commandCase {
 			"cluster rotate-keys",
 			// The script service.txtar tests tokens for one service.
 			"service ls", "service register web --port 1", "service deregister web nosuch", "service watch web", "service run web --port 1 -- true",
-			"service disable web nosuch", "service enable web nosuch",
+			"service disable web nosuch", "service enable web nosuch", "service forget web",
 		}},
 	} {
 		for _, args := range c.commands {
