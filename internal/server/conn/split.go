@@ -37,6 +37,7 @@ type Splitter struct {
 	cfg        Config
 	grpc, http *connQueue
 	rejected   atomic.Uint64 // connections with a TLS error
+	distrust   distrust
 	traffic    traffic
 	detecting  sync.WaitGroup
 }
@@ -135,7 +136,14 @@ func (s *Splitter) logRejection(remote net.Addr, err error) {
 		if invalid, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(invalid.UnverifiedCertificates) > 0 {
 			err = fmt.Errorf("the certificate %.64q: %w", invalid.UnverifiedCertificates[0].Subject.CommonName, err)
 		}
-		s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%.250v", err), "check the TLS settings and the certificates of this client")
+		record := func() {
+			s.cfg.Limits.RefusedConnection(remote, fmt.Sprintf("%.250v", err), "check the TLS settings and the certificates of this client")
+		}
+		if isAlertOfClient(err) {
+			s.distrust.recordUnlessRetried(remote, record)
+		} else {
+			record()
+		}
 		if n := s.rejected.Add(1); n&(n-1) == 0 {
 			level = slog.LevelWarn
 		}
@@ -165,6 +173,7 @@ func (s *Splitter) detectProtocol(ctx context.Context, c *conn, from *listener) 
 		if err := t.HandshakeContext(ctx); err != nil {
 			return err
 		}
+		s.distrust.retried(raw.RemoteAddr())
 		state := t.ConnectionState()
 		c.Conn, c.tls = t, &state
 	}

@@ -137,3 +137,32 @@ func TestRejectedCertificatesAreLogged(t *testing.T) {
 		t.Errorf("%d of 100 rejections were logged, want 7: %s", n, out.String())
 	}
 }
+
+// A client that aborts each handshake is a finding, unless it then connects, as a browser does.
+func TestRetriedHandshakeIsNoRefusal(t *testing.T) {
+	secure, trusting := identity(t, "alice")
+	trusting.Time = func() time.Time { return secure.Certificates[0].Leaf.NotBefore }
+	trusting.Certificates = nil
+	for retries, want := range map[bool]int{true: 0, false: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			s := NewSplitter(testConfig(secure), &net.TCPAddr{})
+			for range 10 {
+				client, raw := net.Pipe()
+				s.logRejection(raw.RemoteAddr(), &net.OpError{Op: "remote error", Err: errors.New("tls: unknown certificate")})
+				if retries {
+					s.admit(t.Context(), raw, &listener{tls: s.cfg.TLS, serving: Everything})
+					if err := tls.Client(client, trusting).Handshake(); err != nil {
+						t.Fatal(err)
+					}
+					go io.Copy(io.Discard, client) // the session ticket
+				}
+				time.Sleep(retryTime)
+				_ = client.Close()
+			}
+			s.Wait()
+			if found := s.cfg.Limits.Findings(); len(found) != want {
+				t.Errorf("with retries %v: got the findings %v, want %d", retries, found, want)
+			}
+		})
+	}
+}

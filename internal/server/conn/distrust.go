@@ -1,0 +1,66 @@
+package conn
+
+import (
+	"errors"
+	"net"
+	"sync"
+	"time"
+)
+
+// retryTime is how long after an aborted handshake a successful one from the same address counts as its retry.
+const retryTime = time.Second
+
+// distrust contains the addresses whose client has just aborted a TLS handshake. A browser whose user has accepted an unknown
+// certificate aborts each handshake, and repeats it at once. The findings must not report this working browser as refused.
+type distrust struct {
+	mu      sync.Mutex
+	retries map[string]*bool // by IP address: whether a handshake has succeeded since
+}
+
+// isAlertOfClient reports whether the client has aborted the handshake. Package tls has no type for this error.
+func isAlertOfClient(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
+}
+
+// recordUnlessRetried calls record after retryTime, unless a handshake from the same address succeeds before.
+func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.retries == nil {
+		d.retries = map[string]*bool{}
+	}
+	host := hostOf(remote)
+	retried := d.retries[host]
+	if retried == nil {
+		retried = new(bool)
+		d.retries[host] = retried
+	}
+	time.AfterFunc(retryTime, func() {
+		d.mu.Lock()
+		refused := !*retried
+		if d.retries[host] == retried {
+			delete(d.retries, host)
+		}
+		d.mu.Unlock()
+		if refused {
+			record()
+		}
+	})
+}
+
+// retried notes a successful handshake.
+func (d *distrust) retried(remote net.Addr) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	host := hostOf(remote)
+	if retried := d.retries[host]; retried != nil {
+		*retried = true
+		delete(d.retries, host)
+	}
+}
+
+func hostOf(a net.Addr) string {
+	host, _, _ := net.SplitHostPort(a.String()) // empty for a Unix socket
+	return host
+}
