@@ -104,6 +104,7 @@ test('a user operates services, locks, leases, tokens and versions', async (t) =
   await addSampleData(cluster);
   const page = await openPage(t, `${cluster.url}/ui/#/services`);
   await see(page, '503');
+  await click(page, 'checkout', 'link');
   await click(page, 'Disable checkout-1');
   await page.getByLabel('Reason').fill('kernel update');
   await confirm(page, 'Disable');

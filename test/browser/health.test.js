@@ -49,8 +49,8 @@ test('failing services and dead letters are on the first screen', async (t) => {
   const screens = {
     overview: ['2 services and 1 queue need attention', '2 of 22 instances down', 'search', 'refused', '1 dead letter'],
     services: ['Down 2', '0 of 1 up', '1 of 2 up'],
-    'services?state=down': ['hides 19 of 21 services', 'hides 1 of 2 instances'],
-    [`services?filter=:${port}&state=up`]: ['hides 1 of 2 instances'],
+    'services?state=down': ['hides 19 of 21 services'],
+    [`services?name=a9&filter=:${port}&state=up`]: ['hides 1 of 2 instances'],
     'services?filter=refused': ['hides 19 of 21 services'],
     queues: ['mail'],
     'services?filter=down': ['hides 19 of 21 services'],
@@ -60,17 +60,55 @@ test('failing services and dead letters are on the first screen', async (t) => {
     for (const text of texts) await onScreen(page.getByText(text).first());
   }
 
-  await visit(page, '#/services?filter=a0');
+  await visit(page, '#/services?name=a0');
   await click(page, 'Disable one');
   await confirm(page, 'Disable');
   await see(page, /Disabled by\s+token:test/);
   await click(page, 'Changes of a0', 'link');
   await see(page, 'one/maintenance');
+  await see(page.locator('.change .badge'), 'disabled');
+  await visit(page, '#/history?prefix=_concord/services/search/&all=1');
+  await see(page, 'went down');
   await page.getByText('Routine changes').waitFor({ state: 'detached' });
 
   await page.route(/\/v1\/(services|queues)/, (route) => route.fulfill({ status: 503, json: { message: 'no leader' } }));
   await visit(page, '#/');
   await page.getByText('Unknown: no leader').nth(1).waitFor();
+});
+
+test('the worst failure comes first, with its time and its cause', async (t) => {
+  const cluster = await startCluster(t);
+  const [port] = await freePorts(1);
+  const instance = { address: '127.0.0.1', port };
+  for (let i = 0; i < 300; i++) await cluster.api('PUT', `services/a${i}/one?ttl=1h`, instance);
+  await cluster.api('PUT', 'services/a7/bad', { ...instance, check: { url: '/ready', interval: '1s' } });
+  await assert.rejects(cluster.shell(`concord service run web --id w1 --port ${port} --endpoints ${cluster.url} -- ` +
+    'sh -c "echo no database >&2; exit 3"'));
+  await addJob(cluster, 'invoices', 'x', 'dead');
+  await addJob(cluster, 'invoices', 'y', 'dead');
+  await cluster.put(`mail/jobs/${(BigInt(Date.now() - 600_000) * 1_000_000n).toString(16)}-old-0`, 'x');
+  const page = await openPage(t, cluster.url);
+  await see(page.locator('.verdict.bad'), '2 services and 2 queues need attention');
+  const [services, queues] = [page.locator('.failures').first(), page.locator('.failures').last()];
+  assert.match(await services.innerText(), /^web\s+exit code 3\s+(just now|\d+ \w+ ago)\s+0 of 1 up\s+a7/);
+  assert.match(await queues.innerText(), /^mail\s+no worker takes them\s+1\d min ago\s+1 job stalled\s+invoices/);
+
+  await click(page, 'Services', 'link');
+  await click(page, 'a7', 'link');
+  await see(page.getByRole('row').filter({ hasText: '/ready' }), 'every 1s');
+  await click(page, 'All services', 'link');
+  await see(page, 'a299');
+  assert.equal(await page.locator('tbody tr').count(), 301);
+  await page.locator('tbody a').first().click();
+  for (const text of ['Service web', 'Crashed', 'no database']) await see(page, text);
+  await click(page, 'Deregister w1');
+  await confirm(page, 'Deregister');
+  await see(page, 'No instance is registered');
+
+  await visit(page, '#/queues?name=invoices');
+  await click(page, 'Retry all dead letters');
+  await confirm(page, 'Retry all');
+  assert.deepEqual((await cluster.api('GET', 'queues/invoices')).jobs.map(({ state }) => state), ['waiting', 'waiting']);
 });
 
 test('a restricted user retries and deletes dead letters', async (t) => {

@@ -118,7 +118,7 @@ test('no view shows a secret before a click', async (t) => {
   await cluster.api('POST', `locks/l?ttl=1h&owner=${encodeURIComponent('psql postgres://u:sesame@db')}`);
   await addJob(cluster, 'mail', 'token=sesame');
   const page = await openPage(t, cluster.url);
-  for (const address of ['keys', 'keys?key=db', 'keys?key=db&tab=history', 'services', 'locks', 'queues?name=mail']) {
+  for (const address of ['keys', 'keys?key=db', 'keys?key=db&tab=history', 'services?name=web', 'locks', 'queues?name=mail']) {
     await visit(page, `#/${address}`);
     await page.reload();
     await see(page, /hidden|suggests a secret/);

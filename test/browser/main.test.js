@@ -93,6 +93,7 @@ test('markup remains text, and copied commands work in a shell', async (t) => {
   await cluster.run(['put', 'noted', 'x', '--message', markup]);
   await cluster.api('POST', `locks/l?ttl=1h&owner=${encodeURIComponent(markup)}`);
   await cluster.api('PUT', 'services/web?ttl=1h', { address: '127.0.0.1', port: 1, meta: { note: markup } });
+  await cluster.api('PUT', `service-maintenance/web/127.0.0.1:1?reason=${encodeURIComponent(markup)}`);
   await cluster.api('POST', 'auth/tokens', { name: markup, permissions: [{ access: 'read', prefix: markup }] });
   await addJob(cluster, markup, markup, 'dead');
   const page = await openPage(t, cluster.url);

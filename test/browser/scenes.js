@@ -48,6 +48,8 @@ export const scenes = {
     await see(page, 'workers');
   },
   services: (page) => visit(page, '#/services').then(() => see(page, '1 of 2 up')),
+  service: (page) => click(page, 'checkout', 'link').then(() => see(page, '/readyz')),
+  deregister: (page) => click(page, 'Deregister checkout-2'),
   queues: (page) => visit(page, '#/queues').then(() => see(page, 'thumbnails')),
   jobs: (page) => visit(page, '#/queues?name=invoices').then(() => see(page, 'exit code 1')),
   'delete-job': (page) => page.getByRole('button', { name: /^Delete / }).first().click(),

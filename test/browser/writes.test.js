@@ -211,8 +211,8 @@ test('a token sees all services of its prefixes, also with the commands', async 
   const permissions = ['team-', 'web/'].map((name) => ({ access: 'read', prefix: `_concord/services/${name}` }));
   const page = await openPage(t, `${cluster.url}/ui/#/services`);
   await logInWithToken(page, (await cluster.api('POST', 'auth/tokens', { name: 'team', permissions })).secret);
-  await see(page, 'web-1');
-  assert.deepEqual(await page.locator('.card h2').allTextContents(), ['team-a', 'team-b', 'web']);
+  await see(page, '1 of 1 up');
+  assert.deepEqual(await page.locator('tbody a').allTextContents(), ['team-a', 'team-b', 'web']);
   for (const line of await page.locator('.page-foot code').allTextContents()) {
     assert.match(await cluster.shell(line), /team-a-1[^]*team-b-1[^]*web-1/);
   }

@@ -56,21 +56,26 @@ interface KeyList { keys: Item[]; more?: boolean; hint?: string; skipped?: numbe
 
 interface Service {
   name: string; instances: Instance[] | null; mass_failure: boolean;
-  invalid?: { key: string; reason: string }[]; stopped?: { id: string; reason: string }[];
+  invalid?: { key: string; reason: string }[]; stopped?: { id: string; reason: string }[]; crashed?: Instance[];
 }
 interface Instance {
   id: string; address: string; port: number; tags?: string[]; meta?: Record<string, string>; weight?: number;
-  state: string; reason?: string; retained?: boolean; disabled?: boolean;
+  state: string; reason?: string; retained?: boolean; disabled?: boolean; since?: string; output?: string;
+  /** The console sets these two fields for instances that are not registered at present. */
+  crashed?: boolean; stopped?: boolean;
 }
+interface Check { url: string; interval?: string }
 interface LockClient {
   name: string; held: boolean; mode: string; slots?: number; key: string; token: number; lease: string;
   started?: string; host?: string; address?: string; process?: string; pid?: number; value?: string; info?: { program?: unknown } | null;
 }
 type JobState = 'dead' | 'delayed' | 'running' | 'waiting';
-type Queue = { name: string } & Record<JobState, number>;
+interface Queue extends Record<JobState, number> {
+  name: string; failed?: number; idle_workers?: number; waiting_since?: string; dead_since?: string;
+}
 interface Job {
   id: string; entry: string; state: JobState; attempts: number; delay_ms?: number; reason?: string;
-  data?: string; data_base64?: string; size: number;
+  failed_at?: string; since?: string; worker?: string; data?: string; data_base64?: string; size: number;
 }
 interface Lease { id: string; ttl_ms: number; left_ms: number; key_count: number; keys: Item[]; internal?: boolean; creator?: string }
 interface TokenLimits { rate: number; watches: number; leases: number; suspended: boolean }

@@ -42,3 +42,9 @@ export function zonedTime(date) {
 
 /** Starts a message of the server with a capital letter, unless its first word may be a name. @param {string} text */
 export const sentence = (text) => (/^[a-z]+[ ,:]/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
+
+/** Orders tones, the worst first. @param {Tone} tone */
+export const rankOf = (tone) => ['bad', 'warn', 'good'].indexOf(tone);
+
+/** Orders times in the format of RFC 3339, the oldest first and unknown ones last. @param {string} [a] @param {string} [b] */
+export const byAge = (a, b) => (a && b ? Date.parse(a) - Date.parse(b) : Number(!a) - Number(!b));

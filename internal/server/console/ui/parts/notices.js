@@ -37,6 +37,9 @@ export const State = ({ tone, children }) => html`<span class="state"><span clas
 export const Since = ({ time }) =>
   html`<time datetime=${time} title=${zonedTime(new Date(time))}>${ago(memberTime() - Date.parse(time))}</time>`;
 
+/** Fills a cell without a value. */
+export const None = () => html`<span class="muted">–</span>`;
+
 /** Explains why a view has no content, and the first step. @param {{icon: string, title: string, children: Children}} props */
 export const Empty = ({ icon, title, children }) => html`
   <div class="empty"><span class="empty-icon"><${Icon} name=${icon} /></span><h2>${title}</h2>${children}</div>`;

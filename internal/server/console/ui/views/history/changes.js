@@ -15,6 +15,7 @@ import { Command } from '../../parts/copy.js';
 import { Icon } from '../../parts/icon.js';
 import { Badge, Empty, Loaded } from '../../parts/notices.js';
 import { readChange } from './data.js';
+import { ServiceEvent } from './serviceevent.js';
 
 const kinds = { create: ['created', 'good'], update: ['changed', 'info'], delete: ['deleted', 'bad'] };
 
@@ -24,6 +25,7 @@ const reasons = {
   changed: 'it has changed again', lease_ended: 'its lease has ended', ttl_ended: 'its TTL has ended', temporary: 'it has a lease or TTL',
   too_large: 'the change was too large to record', coordination: 'it belongs to a lock, a queue or a service',
   unverified: 'a gap in the history can hide a later change',
+  unchecked: 'its service instance would have no health check; register the instance again',
 };
 
 /** @param {{change: KeyChange}} props */
@@ -95,7 +97,7 @@ export function Change({ change, rev, expanded = false, links }) {
         <button type="button" class="disclosure" aria-expanded=${open} onClick=${() => setOpen(!open)}>
           <${Icon} name="chevron" /><${Kind} change=${change} /><span class="mono">${show(key)}</span>
         </button>
-        <${Traits} change=${change} />
+        <${ServiceEvent} change=${change} rev=${rev} /><${Traits} change=${change} />
         ${links && html`<a href=${link('keys', { key, tab: 'history' })} aria-label="Versions of ${show(key)}">Versions</a>`}
       </div>
       ${open && (rev ? html`<${RecordedDiff} change=${change} rev=${rev} />` : html`<${ValueDiff} change=${change} />`)}

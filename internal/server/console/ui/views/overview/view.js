@@ -16,14 +16,16 @@ import { ClearAlarm, labelOf, Members } from './members.js';
 import { Quotas } from './quotas.js';
 import { headlineOf, useWorkloads, WorkloadCard } from './workloads.js';
 
-/** @param {{cluster: Status, failures: string}} props failures is the headline for services and queues. */
-function Verdict({ cluster, failures }) {
+/** @param {{cluster: Status, workloads: import('./workloads.js').Workload[]}} props */
+function Verdict({ cluster, workloads }) {
+  const failures = headlineOf(workloads);
   const error = useStore(outage);
   const own = verdict(cluster, error);
   const onlyWorkloads = own.tone === 'good' && failures !== '';
   const findings = useFindings(cluster);
   const other = failures || (findings.some(({ severity }) => severity !== 'info') && 'Needs attention');
-  const { tone, word } = own.tone === 'good' && other ? { tone: 'warn', word: other } : own;
+  const otherTone = workloads.some((workload) => workload.outage) ? 'bad' : 'warn';
+  const { tone, word } = own.tone === 'good' && other ? { tone: otherTone, word: other } : own;
   const { summary, next, notes, serving, voters, voters_up: up } = cluster.health;
   // Each note has its own next step, which is more urgent than the advice to add voters.
   const secondary = onlyWorkloads || (serving && up === voters && notes.length > 0);
@@ -86,7 +88,7 @@ export function View() {
     <${Page} title="Overview"
       actions=${html`<span class="muted small">Cluster <strong>${clusterName}</strong> · <code>${cluster.cluster_id}</code></span>`}
       equivalent=${{ concord: concord('cluster status'), curl: curl('GET', 'cluster/status') }}>
-      <section class="card"><${Verdict} cluster=${cluster} failures=${headlineOf(workloads)} /><${Facts} cluster=${cluster} /></section>
+      <section class="card"><${Verdict} cluster=${cluster} workloads=${workloads} /><${Facts} cluster=${cluster} /></section>
       ${alarms}
       <div class="workloads">${workloads.map((workload) => html`<${WorkloadCard} ...${workload} />`)}</div>
       <${Members} cluster=${cluster} open=${open} />

@@ -4,7 +4,7 @@ import { html, useState } from '../../lib/preact.js';
 import { call, get } from '../../core/api.js';
 import { percentEncode, show, showText, toBytes } from '../../core/bytes.js';
 import { concord, curl } from '../../core/commands.js';
-import { duration, size } from '../../core/format.js';
+import { count, duration, size } from '../../core/format.js';
 import { useQuery } from '../../core/query.js';
 import { mayChange, prefixScope } from '../../core/rights.js';
 import { link } from '../../core/route.js';
@@ -12,7 +12,8 @@ import { looksSecret } from '../../core/secrets.js';
 import { Confirm, useDialog } from '../../parts/dialog.js';
 import { Icon } from '../../parts/icon.js';
 import { Page, Table, Tabs } from '../../parts/layout.js';
-import { Empty, Loaded, State, toast } from '../../parts/notices.js';
+import { Empty, Loaded, None, Notice, Since, State, toast } from '../../parts/notices.js';
+import { useQueues, workersOf } from './data.js';
 
 const maxDataBytes = 4096;
 
@@ -64,31 +65,68 @@ function ChangeJob({ queue, job, verb, reload, onClose }) {
     <//>`;
 }
 
-/** @param {Job} job */
-function stateOf({ state, delay_ms: delay }) {
-  const { name, tone } = jobStates.find((known) => known.state === state) ?? { name: state, tone: 'plain' };
-  return html`<${State} tone=${tone}>${state === 'dead' ? 'Dead' : name}${delay ? ` for ${duration(delay)}` : ''}<//>`;
+/** @param {{queue: Bytes, total: number, reload: () => void, onClose: () => void}} props */
+function RetryAll({ queue, total, reload, onClose }) {
+  /** The list is complete before the first retry, so that a job that fails again is not retried again. */
+  async function retry() {
+    const entries = [];
+    let after;
+    do {
+      /** @type {{jobs: Job[], next?: string}} */
+      const { jobs, next } = await get(pathOf('queues', queue), { state: 'dead', limit: 1000, 'data-bytes': 0, 'start-after': after });
+      entries.push(...jobs.map((job) => toBytes(job.entry)));
+      after = next && toBytes(next);
+    } while (after);
+    for (const entry of entries) {
+      await call('POST', pathOf('failed-jobs', queue), { params: { entry } }).catch((error) => {
+        if (error.reason !== 'JOB_NOT_FAILED') throw error; // otherwise another client was faster
+      });
+    }
+    toast(`Retried ${count(entries.length, 'job')}`);
+  }
+  return html`
+    <${Confirm} title="Retry ${count(total, 'dead letter')}" verb="Retry all" run=${() => retry().finally(reload)} onClose=${onClose}
+      equivalent=${{ concord: concord('queue retry', [queue], { all: true }) }}>
+      <p>The jobs return to the queue, and a worker runs them again.</p>
+    <//>`;
 }
 
-/**
- * @param {Bytes} name @param {Params} params @param {AbortSignal} signal
- * @returns {Promise<{jobs: Job[], next?: string, counts?: Queue}>}
- */
-async function readQueue(name, params, signal) {
-  const [page, { queues }] = await Promise.all([
-    get(pathOf('queues', name), { ...params, 'data-bytes': maxDataBytes }, signal), get('queues', { prefix: `${name}/` }, signal),
-  ]);
-  return { ...page, counts: queues.find((/** @type {Queue} */ queue) => toBytes(queue.name) === name) };
+/** @param {Job} job */
+function stateOf({ state, delay_ms: delay, since, worker }) {
+  const { name, tone } = jobStates.find((known) => known.state === state) ?? { name: state, tone: 'plain' };
+  return html`
+    <div>
+      <${State} tone=${tone}>${state === 'dead' ? 'Dead' : name}${delay ? ` for ${duration(delay)}` : ''}<//>
+      ${since && html`<p class="muted small"><${Since} time=${since} />${worker && `, on ${showText(worker)}`}</p>`}
+    </div>`;
+}
+
+/** The reason contains output of the program. @param {{job: Job}} props */
+function Failure({ job: { reason, failed_at: time } }) {
+  const [revealed, setRevealed] = useState(false);
+  if (!reason) return html`<${None} />`;
+  const button = html`<button type="button" class="small" onClick=${() => setRevealed(true)}>Show reason</button>`;
+  return html`
+    <div>
+      ${!revealed && looksSecret('', reason) ? button : reason}${time && html`<p class="muted small"><${Since} time=${time} /></p>`}
+    </div>`;
 }
 
 /** @param {{name: Bytes, state?: string, after?: Bytes}} props */
 export function Jobs({ name, state, after }) {
   const params = { state, 'start-after': after };
-  const query = useQuery((signal) => readQueue(name, params, signal), [params], { every: 2000, costly: true });
+  const read = (/** @type {AbortSignal} */ signal) => get(pathOf('queues', name), { ...params, 'data-bytes': maxDataBytes }, signal);
+  const query = useQuery(read, [params], { every: 2000, costly: true });
+  const summary = useQueues(2000, `${name}/`);
+  const queue = summary.data?.find((one) => toBytes(one.name) === name);
+  function reload() {
+    query.reload();
+    summary.reload();
+  }
   const [dialog, open] = useDialog();
   /** @param {Job} job @param {keyof changes} verb */
   const button = (job, verb) => mayChange(prefixScope(`${name}/`)) && html`
-    <button class="small" aria-label="${verb} ${job.id}" onClick=${() => open(ChangeJob, { queue: name, job, verb, reload: query.reload })}>
+    <button class="small" aria-label="${verb} ${job.id}" onClick=${() => open(ChangeJob, { queue: name, job, verb, reload })}>
       ${verb}
     </button>`;
   /** @type {import('../../parts/layout.js').Column<Job>[]} */
@@ -96,7 +134,7 @@ export function Jobs({ name, state, after }) {
     { name: 'State', cell: stateOf },
     { name: 'Job', kind: 'mono', cell: (job) => showText(job.id) },
     { name: 'Data', cell: (job) => html`<${Data} job=${job} />` },
-    { name: 'Reason', cell: (job) => job.reason || html`<span class="muted">–</span>` },
+    { name: 'Last failure', cell: (job) => html`<${Failure} job=${job} />` },
     { name: 'Attempts', kind: 'number', cell: (job) => job.attempts },
     {
       name: '',
@@ -105,7 +143,7 @@ export function Jobs({ name, state, after }) {
   ];
   const tabs = [{ name: 'All jobs', state: undefined }, ...jobStates].map((tab) => ({
     ...tab, href: link('queues', { name, state: tab.state }), current: tab.state === state,
-    count: tab.state && query.data && (query.data.counts?.[tab.state] ?? 0),
+    count: tab.state && summary.data && (queue?.[tab.state] ?? 0),
   }));
   /** @param {{jobs: Job[], next?: string}} page */
   const list = ({ jobs, next }) => (jobs.length === 0 && !after && !next ? html`
@@ -119,9 +157,16 @@ export function Jobs({ name, state, after }) {
           ${next && html`<a href=${link('queues', { name, state, after: toBytes(next) })}>Next page</a>`}
         </p>`}
     </div>`);
+  const actions = html`
+    ${queue && html`<span class="muted small">${count(workersOf(queue), 'worker')}</span>`}
+    ${Boolean(queue?.dead) && mayChange(prefixScope(`${name}/`)) && html`
+      <button onClick=${() => open(RetryAll, { queue: name, total: queue?.dead, reload })}>Retry all dead letters</button>`}
+    <a class="button" href=${link('queues')}><${Icon} name="back" />All queues</a>`;
   return html`
-    <${Page} title="Queue ${show(name)}" actions=${html`<a class="button" href=${link('queues')}><${Icon} name="back" />All queues</a>`}
+    <${Page} title="Queue ${show(name)}" actions=${actions}
       equivalent=${{ concord: concord('queue ls', [name]), curl: curl('GET', pathOf('queues', name), { params }) }}>
+      ${queue?.stalled && html`
+        <${Notice} tone="bad">No worker takes the jobs. The oldest one became available <${Since} time=${queue.since} />.<//>`}
       <${Tabs} label="State" tabs=${tabs} /><${Loaded} query=${query}>${list}<//>${dialog}
     <//>`;
 }

@@ -8,16 +8,18 @@ import { readablePrefixes, readsEverything } from '../../core/rights.js';
 import { Command } from '../../parts/copy.js';
 import { Filter, FilteredTable, passesFilter } from '../../parts/filter.js';
 import { Page } from '../../parts/layout.js';
-import { Badge, Empty, Loaded } from '../../parts/notices.js';
-import { queueLink, useQueues } from './data.js';
+import { Badge, Empty, Loaded, None, Since, State } from '../../parts/notices.js';
+import { queueLink, useQueues, workersOf } from './data.js';
 import { Jobs, jobStates } from './jobs.js';
 
-/** @type {import('../../parts/layout.js').Column<Queue>[]} */
+/** @typedef {import('./data.js').JudgedQueue} JudgedQueue */
+
+/** @type {import('../../parts/layout.js').Column<JudgedQueue>[]} */
 const columns = [
-  {
-    name: 'Queue', kind: 'mono',
-    cell: ({ name, dead }) => html`<a href=${queueLink(name, dead ? 'dead' : undefined)}>${showText(name)}</a>`,
-  },
+  { name: 'Queue', kind: 'mono', cell: ({ name, shown }) => html`<a href=${queueLink(name, shown)}>${showText(name)}</a>` },
+  { name: 'State', cell: ({ tone, problem }) => html`<${State} tone=${tone}>${problem ?? 'No failures'}<//>` },
+  { name: 'Oldest waiting job', cell: ({ waiting_since: time }) => (time ? html`<${Since} time=${time} />` : html`<${None} />`) },
+  { name: 'Workers', kind: 'number', cell: (queue) => number(workersOf(queue)) },
   ...jobStates.map(({ state, name, tone }) => ({
     name, kind: 'number',
     cell: (/** @type {Queue} */ queue) => (queue[state] === 0 ? html`<span class="badge muted">0</span>` : html`
@@ -25,7 +27,7 @@ const columns = [
   })),
 ];
 
-/** @param {Queue[]} all */
+/** @param {JudgedQueue[]} all */
 const list = (all) => (all.length === 0 ? html`
   <${Empty} icon="queues" title="No queue has jobs">
     <p>A queue appears here while it has jobs or dead letters.</p>
@@ -33,13 +35,13 @@ const list = (all) => (all.length === 0 ? html`
   <//>` : html`
   <div class="card">
     <${FilteredTable} kind="queues" noun="queue" total=${all.length} columns=${columns} id=${(/** @type {Queue} */ queue) => queue.name}
-      rows=${all.filter(({ name, dead }) => passesFilter(name, dead > 0 ? 'dead' : ''))} />
+      rows=${all.filter(({ name, dead, problem }) => passesFilter(name, problem, dead > 0 ? 'dead' : ''))} />
   </div>`);
 
 function Queues() {
   const query = useQueues(2000);
   const equivalent = sequence(readablePrefixes().map(({ name }) =>
-    ({ curl: curl('GET', 'queues', { params: { prefix: name || undefined } }) })));
+    ({ concord: name ? undefined : concord('queue ls'), curl: curl('GET', 'queues', { params: { prefix: name || undefined } }) })));
   return html`
     <${Page} title="Queues" partial=${!readsEverything()} actions=${html`<${Filter} label="Filter queues" />`} equivalent=${equivalent}>
       <${Loaded} query=${query}>${list}<//>
