@@ -2849,6 +2849,10 @@ components:
         running: {type: integer, format: int64}
         delayed: {type: integer, format: int64}
         dead: {type: integer, format: int64}
+        failed: {type: integer, format: int64, description: 'The waiting, running and delayed jobs of which an earlier attempt has failed.'}
+        idle_workers: {type: integer, format: int64, description: 'The workers that wait for a job, except those that use HTTP.'}
+        waiting_since: {type: string, format: date-time, description: The time since which the oldest waiting job is available.}
+        dead_since: {type: string, format: date-time, description: The time of the oldest dead letter.}
     Jobs:
       type: object
       required: [jobs]
@@ -2864,7 +2868,10 @@ components:
         state: {type: string, enum: [waiting, running, delayed, dead]}
         attempts: {type: integer, format: int64, description: The number of deliveries so far.}
         delay_ms: {type: integer, format: int64, description: The remaining delay.}
-        reason: {type: string, description: The error of the last attempt.}
+        reason: {type: string, description: The last failure. It remains until the job is done.}
+        failed_at: {type: string, format: date-time, description: The time of that failure; missing after the crash of a worker.}
+        since: {type: string, format: date-time, description: 'When a waiting job became available, or a running job was delivered.'}
+        worker: {type: string, description: The host and the process ID of a running job; missing for workers that use HTTP.}
         data: {type: string}
         data_base64: {type: string}
         size: {type: integer, description: The size of the complete data in bytes.}

@@ -2,6 +2,8 @@ package coord
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"iter"
 	"slices"
 	"time"
@@ -30,8 +32,16 @@ type JobInfo struct {
 	Data  []byte
 	// Attempts is the number of deliveries so far.
 	Attempts int64
-	// Reason is the error of the last attempt of a delayed or dead job.
+	// Reason is the last failure. It remains until the job is done, but at most for seven days without a further failure. The
+	// reason of a dead letter does not expire.
 	Reason string
+	// Failed is the time of that failure. It is zero if the time is unknown, as after the crash of a worker.
+	Failed time.Time
+	// Since is the time at which a waiting job became available, or a running job was delivered, by the clock of the
+	// producer or worker. It is zero if the time is unknown, and in the other states.
+	Since time.Time
+	// Worker names the host and the process of a running job. It is empty for workers that use HTTP or an older version.
+	Worker string
 	// Delay is the remaining delay of a delayed job.
 	Delay time.Duration
 
@@ -81,23 +91,87 @@ func (l *jobLister) list(ctx context.Context, yield func(JobInfo) bool) error {
 	if err != nil {
 		return err
 	}
-	err = l.each(ctx, queuekey.Jobs, func(entry string, k kv.KeyValue) bool {
-		if !l.queue.isJob(ctx, &k) {
-			return true
-		}
-		j := newJobInfo(entry, k, JobWaiting)
-		if claim, ok := claims[entry]; ok && claim.Lease != 0 {
-			j.State = JobRunning
-		} else if ok {
-			j.State, j.Reason, j.Delay = JobDelayed, string(claim.Value), time.Duration(max(0, claim.Expires-l.at.Time))*time.Millisecond
-		}
-		return yield(j)
-	})
+	err = l.listJobs(ctx, claims, yield)
 	if err != nil || l.stopped {
 		return err
 	}
 	l.after = ""
 	return l.listDead(ctx, yield)
+}
+
+func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue, yield func(JobInfo) bool) error {
+	prefix := len(l.queue.name + queuekey.Jobs)
+	for page, err := range l.pages(ctx, queuekey.Jobs) {
+		if err != nil {
+			return err
+		}
+		var jobs []JobInfo
+		for _, k := range page {
+			if l.queue.isJob(ctx, &k) {
+				jobs = append(jobs, l.describe(string(k.Key[prefix:]), k.Clone(), claims))
+			}
+		}
+		if err := l.addFailures(ctx, jobs); err != nil {
+			return err
+		}
+		for _, j := range jobs {
+			l.stopped = !yield(j)
+			if l.stopped {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// describe returns what the key of a job and its claim tell about it.
+func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
+	j := newJobInfo(entry, k, JobWaiting)
+	withoutResult := k.Version - 1 // each delivery increments the version, and each result replaces the key
+	switch claim, claimed := claims[entry]; {
+	case !claimed:
+		j.Since = queuekey.TimeOf(entry)
+	case claim.Lease == 0:
+		j.State, j.Reason, j.Delay = JobDelayed, string(claim.Value), timeLeft(&claim, l.at)
+		return j
+	default:
+		withoutResult--
+		var r claimRecord
+		_ = json.Unmarshal(claim.Value, &r) // empty for an older worker
+		j.State, j.Since = JobRunning, r.Started
+		if r.PID != 0 {
+			j.Worker = fmt.Sprintf("%s (%d)", r.Host, r.PID)
+		}
+	}
+	if withoutResult > 0 {
+		j.Reason = crashReason
+	}
+	return j
+}
+
+// addFailures reads the last failures of the jobs, unless a later one is already known.
+func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
+	var keys [][]byte
+	var failed []*JobInfo
+	for i := range jobs {
+		if key := l.queue.failureKey(jobs[i].entry); key != nil {
+			keys, failed = append(keys, key), append(failed, &jobs[i])
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	res, err := kv.GetKeys(ctx, l.queue.store, l.at.Revision, keys...)
+	if err != nil {
+		return err
+	}
+	for i, k := range res.KVs {
+		j := failed[i]
+		if k != nil && (j.Reason == "" || j.Reason == string(k.Value)) {
+			j.Reason, j.Failed = string(k.Value), time.Now().Add(timeLeft(k, l.at)-failureTTL).UTC().Truncate(time.Millisecond)
+		}
+	}
+	return nil
 }
 
 func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) error {
@@ -111,6 +185,7 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 		}
 		previous := dead
 		dead = newJobInfo(entry, k, JobDead)
+		dead.Failed = queuekey.TimeOf(entry)
 		return previous.State == "" || yield(previous)
 	})
 	if err == nil && !l.stopped && dead.State != "" {
@@ -121,21 +196,14 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 
 // each calls f for each key of one kind, until f returns false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
-	r := pager.Prefix(l.queue.name + kind)
-	r.Revision = l.at.Revision
-	prefix := len(r.Key)
-	if l.after != "" {
-		r.Key = []byte(l.queue.name + kind + l.after + "\x00")
-	}
-	for page, err := range pager.Pages(ctx, l.queue.store, r) {
+	prefix := len(l.queue.name + kind)
+	for page, err := range l.pages(ctx, kind) {
 		if err != nil {
 			return err
 		}
-		if l.at.Revision == 0 {
-			l.at = page.Header
-		}
-		for _, k := range page.KVs {
-			if l.stopped = !f(string(k.Key[prefix:]), k.Clone()); l.stopped {
+		for _, k := range page {
+			l.stopped = !f(string(k.Key[prefix:]), k.Clone())
+			if l.stopped {
 				return nil
 			}
 		}
@@ -143,12 +211,31 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
+// pages yields the keys of one kind.
+func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
+	return func(yield func([]kv.KeyValue, error) bool) {
+		r := pager.Prefix(l.queue.name + kind)
+		r.Revision = l.at.Revision
+		if l.after != "" {
+			r.Key = []byte(l.queue.name + kind + l.after + "\x00")
+		}
+		for page, err := range pager.Pages(ctx, l.queue.store, r) {
+			if l.at.Revision == 0 {
+				l.at = page.Header
+			}
+			if !yield(page.KVs, err) {
+				return
+			}
+		}
+	}
+}
+
 func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 	id, earlier := queuekey.ParseEntry(entry)
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
-// FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its Reason and Delay. If there is none, the
+// FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its failure and Delay. If there is none, the
 // error is [ErrNotFailed].
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if !queuekey.IsEntry(entry) {

@@ -332,7 +332,7 @@ func (j *Job) claim(ctx context.Context) error {
 			{Key: job.Key, Target: kv.CompareCreate, Relation: kv.NotEqual},
 		},
 		Success: []kv.Op{
-			{Kind: kv.OpPut, Key: l.place.key, Lease: j.lease},
+			{Kind: kv.OpPut, Key: l.place.key, Value: j.encodeClaim(), Lease: j.lease},
 			{Kind: kv.OpPut, Key: job.Key, IgnoreValue: true}, // increments the version, which counts the deliveries
 			{Kind: kv.OpRange, Range: &job},
 		},
@@ -407,6 +407,9 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 		Compare: []kv.Compare{j.lock.Held()},
 		Success: append(slices.Clip(more), kv.Op{Kind: kv.OpDelete, Key: j.key()}, kv.Op{Kind: kv.OpDelete, Key: j.lock.place.key}),
 		Failure: []kv.Op{{Kind: kv.OpRange, Range: &kv.Range{Key: j.key(), KeysOnly: true}}},
+	}
+	if failure := j.queue.failureKey(j.entry); failure != nil {
+		t.Success = append(t.Success, kv.Op{Kind: kv.OpDelete, Key: failure})
 	}
 	repeated := false
 	attempt := func() error {

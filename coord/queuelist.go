@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/concord-kv/concord/internal/keys/pager"
 	"github.com/concord-kv/concord/internal/layout/queuekey"
@@ -19,6 +20,14 @@ type QueueInfo struct {
 	Running int64  `json:"running"`
 	Delayed int64  `json:"delayed"`
 	Dead    int64  `json:"dead"`
+	// Failed counts the waiting, running and delayed jobs of which an earlier attempt has failed.
+	Failed int64 `json:"failed,omitempty" doc:"The waiting, running and delayed jobs of which an earlier attempt has failed."`
+	// IdleWorkers counts the workers that wait for a job, except those that use HTTP.
+	IdleWorkers int64 `json:"idle_workers,omitempty" doc:"The workers that wait for a job, except those that use HTTP."`
+	// WaitingSince is [JobInfo.Since] of the oldest waiting job, or zero.
+	WaitingSince time.Time `json:"waiting_since,omitzero" doc:"The time since which the oldest waiting job is available."`
+	// DeadSince is [JobInfo.Failed] of the oldest dead letter, or zero.
+	DeadSince time.Time `json:"dead_since,omitzero" doc:"The time of the oldest dead letter."`
 }
 
 // ListQueues returns the queues that have jobs or dead letters and whose keys start with prefix, sorted by name. It counts
@@ -38,13 +47,18 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter needs the keys in ascending order, in which each claim precedes its job.
+// jobCounter needs the keys in ascending order, in which each claim precedes its job, older entries precede newer ones,
+// and the idle workers are last.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key
 }
 
 func (c *jobCounter) add(k *kv.KeyValue) {
+	if lock, isLock := lockOf(k); isLock {
+		c.addIdleWorker(lock)
+		return
+	}
 	key := string(k.Key)
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
@@ -53,21 +67,37 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 	}
 	name, kind, entry := key[:start], key[start:end+1], key[end+1:]
 	q := c.queues[name]
+	_, deliveries := queuekey.ParseEntry(entry)
+	attempts := deliveries + k.Version - 1
 	switch lease, claimed := c.claims[name+queuekey.Claims+entry]; {
 	case kind == queuekey.Claims:
 		c.claims[key] = k.Lease
 		return
 	case kind == queuekey.Dead:
 		q.Dead++
+		q.DeadSince = cmp.Or(q.DeadSince, queuekey.TimeOf(entry))
 	case kind != queuekey.Jobs:
 		return
 	case !claimed:
 		q.Waiting++
+		q.WaitingSince = cmp.Or(q.WaitingSince, queuekey.TimeOf(entry))
 	case lease != 0:
 		q.Running++
+		attempts-- // the current one has not failed
 	default:
 		q.Delayed++
 	}
+	if kind == queuekey.Jobs && attempts > 0 {
+		q.Failed++
+	}
 	q.Name = name
 	c.queues[name] = q
+}
+
+func (c *jobCounter) addIdleWorker(lock string) {
+	name, idle := strings.CutSuffix(lock, queuekey.Waiting)
+	if q, known := c.queues[name]; idle && known {
+		q.IdleWorkers++
+		c.queues[name] = q
+	}
 }

@@ -61,6 +61,22 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
+// claimRecord is the JSON value of the claim of a running job. The claims of older versions are empty.
+type claimRecord struct {
+	Started time.Time `json:"started"`
+	Host    string    `json:"host,omitempty"`
+	PID     int       `json:"pid,omitempty"`
+}
+
+func (j *Job) encodeClaim() []byte {
+	r := claimRecord{Started: time.Now().UTC()}
+	if j.workerKey == nil { // the worker of a Proxy is another process
+		r.Host, r.PID = j.lock.lease.keeper.process.Host, j.lock.lease.keeper.process.PID
+	}
+	value, _ := json.Marshal(r) // never fails for these fields
+	return value
+}
+
 // thisProcess describes this process. It makes several system calls.
 func thisProcess() process {
 	p := process{PID: os.Getpid(), Address: hostAddress()}

@@ -74,7 +74,7 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	case p.hasDelay:
 		return j.requeue(ctx, j.Attempt, p.delay(j.Attempt), reason)
 	}
-	return j.requeue(ctx, j.Attempt, 0, "")
+	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
 // fail ends a job for which the function of [Queue.Work] has returned the error cause. It returns an error if the worker
@@ -114,10 +114,16 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
 	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
+	withFailure := append(j.keepFailure(ctx, entry, reason), ops...)
 	if delay == 0 {
-		return j.endMove(ctx, j.replace(ctx, ops), 0, reason)
+		err := j.replace(ctx, withFailure)
+		failureRefused := errors.Is(err, kv.ErrQuotaExceeded) || errors.Is(err, kv.ErrUnsupported)
+		if failureRefused && len(withFailure) > len(ops) {
+			err = j.replace(ctx, ops)
+		}
+		return j.endMove(ctx, err, 0, reason)
 	}
-	err := j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, reason)))
+	err := j.replace(ctx, append(withFailure, delayClaim([]byte(name+queuekey.Claims+entry), delay, reason)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota has room for the delay without its reason
 		err = j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, "")))
 	}

@@ -71,8 +71,58 @@ func TestRetriesEndInDeadLetter(t *testing.T) {
 		j, err := q.Next(t.Context())
 		wantError(t, "Next", err, nil)
 		wantError(t, "Retry of a running job", q.Retry(t.Context(), delayed), ErrNotFailed)
-		wantJobs(t, q, "bad running 2")
+		wantJobs(t, q, "bad running 2 broken")
 		wantError(t, "Done", j.Done(t.Context()), nil)
+	})
+}
+
+func TestLastFailureRemainsUntilTheJobIsDone(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s, ctx := c.Node(0), t.Context()
+		q := quietQueue(t, s, "bad", RetryDelay(time.Second, time.Second))
+		next := func() *Job {
+			j, err := q.Next(ctx)
+			wantError(t, "Next", err, nil)
+			return j
+		}
+		failed := time.Now()
+		wantError(t, "Fail", next().Fail(ctx, "broken"), nil)
+		time.Sleep(time.Minute)
+		wantJobs(t, q, "bad waiting 1 broken")
+		wantError(t, "Interrupt", next().Interrupt(ctx), nil)
+		if j := wantJobs(t, q, "bad waiting 1 broken")[0]; j.Failed.Sub(failed).Abs() > 2*time.Second {
+			t.Errorf("got a failure at %v after the stop of a worker, want %v", j.Failed, failed)
+		}
+		mustRelease(t, next().Lock())
+		wantJobs(t, q, "bad waiting 2 "+crashReason)
+		delivered := time.Now()
+		last := next()
+		if j := wantJobs(t, q, "bad running 3 "+crashReason)[0]; j.Worker == "" || j.Since.Before(delivered) {
+			t.Errorf("got the worker %q since %v, want this process since %v", j.Worker, j.Since, delivered)
+		}
+		wantError(t, "Done", last.Done(ctx), nil)
+		if rest, err := s.Range(ctx, kv.Range{Key: []byte("q/"), End: kv.Prefix([]byte("q/"))}); err != nil || len(rest.KVs) > 0 {
+			t.Errorf("got the keys %v (%v) after the last job, want none", rest.KVs, err)
+		}
+	})
+}
+
+func TestListQueuesShowsFailuresAndWorkers(t *testing.T) {
+	onCluster(t, 1, func(t *testing.T, c *concordtest.Cluster) {
+		s, ctx := c.Node(0), t.Context()
+		q := quietQueue(t, s, "bad running old new", RetryDelay(time.Hour, time.Hour))
+		oldest := wantJobs(t, q, "bad waiting 0; running waiting 0; old waiting 0; new waiting 0")[2].Since
+		bad, err := q.Next(ctx)
+		wantError(t, "Next", err, nil)
+		wantError(t, "Fail", bad.Fail(ctx, "broken"), nil)
+		running, err := q.Next(ctx)
+		wantError(t, "Next", err, nil)
+		defer mustRelease(t, running.Lock())
+		defer mustRelease(t, mustAcquire(t, s, "q/waiting"))
+		want := QueueInfo{Name: "q", Waiting: 2, Running: 1, Delayed: 1, Failed: 1, IdleWorkers: 1, WaitingSince: oldest}
+		if got, err := ListQueues(ctx, s, ""); oldest.IsZero() || !slices.Equal(got, []QueueInfo{want}) {
+			t.Errorf("got %+v (%v), want %+v", got, err, want)
+		}
 	})
 }
 

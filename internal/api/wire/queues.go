@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/concord-kv/concord/coord"
 	"github.com/concord-kv/concord/kv"
@@ -114,7 +115,10 @@ type Job struct {
 	State       coord.JobState `json:"state" schema:"enum: [waiting, running, delayed, dead]"`
 	Attempts    int64          `json:"attempts" doc:"The number of deliveries so far."`
 	DelayMillis int64          `json:"delay_ms,omitempty" doc:"The remaining delay."`
-	Reason      string         `json:"reason,omitempty" doc:"The error of the last attempt."`
+	Reason      string         `json:"reason,omitempty" doc:"The last failure. It remains until the job is done."`
+	Failed      time.Time      `json:"failed_at,omitzero" doc:"The time of that failure; missing after the crash of a worker."`
+	Since       time.Time      `json:"since,omitzero" doc:"When a waiting job became available, or a running job was delivered."`
+	Worker      string         `json:"worker,omitempty" doc:"The host and the process ID of a running job; missing for workers that use HTTP."`
 	Data        *string        `json:"data,omitempty"`
 	DataBase64  string         `json:"data_base64,omitempty"`
 	Size        int            `json:"size" doc:"The size of the complete data in bytes."`

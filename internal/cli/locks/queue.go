@@ -114,6 +114,9 @@ type jobResult struct {
 	Attempts    int64          `json:"attempts"`
 	DelayMillis int64          `json:"delay_ms,omitempty"`
 	Reason      string         `json:"reason,omitempty"`
+	Failed      time.Time      `json:"failed_at,omitzero"`
+	Since       time.Time      `json:"since,omitzero"`
+	Worker      string         `json:"worker,omitempty"`
 	Data        *string        `json:"data,omitempty"`
 	DataBase64  string         `json:"data_base64,omitempty"`
 }
@@ -121,26 +124,63 @@ type jobResult struct {
 func newQueueListCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	cmd := &cobra.Command{
-		Use: "ls NAME", Short: "List the jobs and the dead letters of a queue", Aliases: []string{"list"},
-		Long: "List the jobs of the queue NAME in the order of their delivery, and then its dead letters. The states are:\n" +
+		Use: "ls [NAME]", Short: "List the queues, or the jobs and the dead letters of one", Aliases: []string{"list"},
+		Long: "Without NAME, list the queues that have jobs or dead letters.\n\n" +
+			"List the jobs of the queue NAME in the order of their delivery, and then its dead letters. The states are:\n" +
 			"  waiting  the next free worker receives the job\n" +
 			"  running  a worker has the job\n" +
 			"  delayed  an attempt has failed, and the job waits for the next one\n" +
 			"  dead     the last attempt has failed; 'concord queue retry' puts the job back\n\n" +
-			"The table shows the start of the data. JSON contains all data.",
-		Example: "  concord queue ls mails\n  concord queue ls mails --dead -o jsonl", Args: cobra.ExactArgs(1),
+			"REASON is the last failure of a job. The table shows the start of the data. JSON contains all data.",
+		Example: "  concord queue ls\n  concord queue ls mails\n  concord queue ls mails --dead -o jsonl", Args: cobra.MaximumNArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.AnyMember),
 	}
-	dead := cmd.Flags().Bool("dead", false, "list only the dead letters")
+	dead := cmd.Flags().Bool("dead", false, "list only the dead letters, or the queues that have some")
 	return env.Command(cmd, []string{"table", "json", "jsonl"}, func(ctx context.Context, args []string) error {
+		if len(args) == 0 {
+			return env.WithStore(ctx, func(ctx context.Context, s kv.Store) error { return printQueues(ctx, &env.Printer, s, *dead) })
+		}
 		return withQueue(ctx, env, args[0], func(ctx context.Context, q *coord.Queue) error {
 			return printJobs(ctx, &env.Printer, q, *dead)
 		})
 	})
 }
 
+func printQueues(ctx context.Context, printer *cmdutil.Printer, s kv.KV, onlyDead bool) error {
+	all, err := coord.ListQueues(ctx, s, "")
+	if errors.Is(err, kv.ErrPermissionDenied) {
+		return clierr.WithHint(err, "The list of the queues needs the permission to read all keys; 'concord queue ls NAME' shows one queue.")
+	} else if err != nil {
+		return err
+	}
+	queues := slices.DeleteFunc(append([]coord.QueueInfo{}, all...), func(q coord.QueueInfo) bool { return onlyDead && q.Dead == 0 })
+	switch printer.Format {
+	case "json":
+		return output.PrintJSON(printer.Out, map[string]any{"queues": queues})
+	case "jsonl":
+		return output.PrintJSONLines(printer.Out, queues)
+	}
+	var rows [][]string
+	for _, q := range queues {
+		row := []string{output.Printable([]byte(q.Name))}
+		for _, n := range []int64{q.Waiting, q.Running, q.Delayed, q.Dead, q.Failed, q.Running + q.IdleWorkers} {
+			row = append(row, strconv.FormatInt(n, 10))
+		}
+		rows = append(rows, append(row, age(q.WaitingSince)))
+	}
+	return output.PrintTable(printer.Out, []string{"NAME", "WAITING", "RUNNING", "DELAYED", "DEAD", "FAILED", "WORKERS", "OLDEST"}, rows)
+}
+
+func age(since time.Time) string {
+	if since.IsZero() {
+		return "-"
+	}
+	return max(0, time.Since(since)).Round(time.Second).String()
+}
+
 func printJobs(ctx context.Context, printer *cmdutil.Printer, q *coord.Queue, onlyDead bool) error {
 	var rows [][]string
+	var workers []string // one for each row
 	results := []jobResult{}
 	for j, err := range q.Jobs(ctx) {
 		switch {
@@ -148,9 +188,10 @@ func printJobs(ctx context.Context, printer *cmdutil.Printer, q *coord.Queue, on
 			return err
 		case onlyDead && j.State != coord.JobDead:
 		case printer.Format == "table":
-			rows = append(rows, jobRow(&j))
+			rows, workers = append(rows, jobRow(&j)), append(workers, describeWorker(&j))
 		default:
 			r := jobResult{ID: j.ID, State: j.State, Attempts: j.Attempts, DelayMillis: j.Delay.Milliseconds(), Reason: j.Reason}
+			r.Failed, r.Since, r.Worker = j.Failed, j.Since, j.Worker
 			r.Data, r.DataBase64 = output.JSONText(j.Data)
 			results = append(results, r)
 		}
@@ -161,7 +202,22 @@ func printJobs(ctx context.Context, printer *cmdutil.Printer, q *coord.Queue, on
 	case "jsonl":
 		return output.PrintJSONLines(printer.Out, results)
 	}
-	return output.PrintTable(printer.Out, []string{"ID", "STATE", "ATTEMPTS", "RETRY IN", "DATA", "REASON"}, rows)
+	header := []string{"ID", "STATE", "ATTEMPTS", "RETRY IN", "DATA", "REASON"}
+	if slices.ContainsFunc(workers, func(worker string) bool { return worker != "" }) {
+		header = append(header, "WORKER")
+		for i := range rows {
+			rows[i] = append(rows[i], output.OrDash(workers[i]))
+		}
+	}
+	return output.PrintTable(printer.Out, header, rows)
+}
+
+// describeWorker returns who runs a job and for how long, or "" if that is unknown.
+func describeWorker(j *coord.JobInfo) string {
+	if j.State != coord.JobRunning || j.Since.IsZero() {
+		return ""
+	}
+	return strings.TrimSpace(output.ReplaceUnprintable(j.Worker) + " for " + age(j.Since))
 }
 
 // shownData is the number of bytes of a job that a table shows.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -30,7 +31,8 @@ import (
 const queueWorkHelp = `Run a program for one job of the queue NAME after another. The program receives the data of the
 job as its standard input. If the program exits with 0, the job is deleted. Otherwise, a worker
 receives the job again after a delay, which doubles with each attempt. After --max-attempts,
-the job becomes a dead letter; see 'concord queue retry'.
+the job becomes a dead letter; see 'concord queue retry'. The queue stores the exit code as the
+reason, with the last line of the program's standard error unless that is a terminal.
 
 A job can run more than once, for example after a crash of its worker. If this worker loses its
 connection to the cluster, the program ends before another worker can receive the job.
@@ -193,7 +195,12 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 			fmt.Fprintf(w.env.Err, "%s: the worker ends after this job; a second signal stops the job\n", h.what)
 		}
 	}
+	endCapture, err := cmdutil.CaptureErrors(cmd)
+	if err != nil {
+		return w.stopWith(childprocess.Status{Code: exitCannotExecute}, err)
+	}
 	status, err := h.runCommand(cmd, o)
+	errorOutput := endCapture()
 	switch {
 	case j.Lock().Context().Err() != nil:
 		lost := fmt.Errorf("%s: this worker has lost the job, so another worker can receive it", h.what)
@@ -216,7 +223,19 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	if w.stopping.Err() != nil && !finished {
 		return w.stopWith(status, nil)
 	}
-	return fmt.Errorf("exit code %d", status.Code)
+	return jobFailure(status.Code, errorOutput)
+}
+
+// maxCause limits the line in the log of the worker. The queue stores only the start of it.
+const maxCause = 500
+
+// jobFailure returns the reason of a failed attempt, with the last line that the program has written to its standard error.
+func jobFailure(code int, errorOutput string) error {
+	text := strings.TrimSpace(errorOutput)
+	if text == "" {
+		return fmt.Errorf("exit code %d", code)
+	}
+	return fmt.Errorf("exit code %d: %.*s", code, maxCause, strings.TrimSpace(text[strings.LastIndexAny(text, "\r\n")+1:]))
 }
 
 const exitCannotExecute = 126

@@ -14,10 +14,10 @@ import (
 // The parts of the keys after the name of the queue.
 const (
 	Jobs    = "/jobs/"
-	Claims  = "/claims/" // a worker claims a job with the leased key NAME/claims/ENTRY
-	Waiting = "/waiting" // the lock for which idle workers wait
-	Dead    = "/dead/"   // a dead letter has the keys NAME/dead/ENTRY and NAME/dead/ENTRY/reason
-	Reason  = "/reason"
+	Claims  = "/claims/"  // a worker claims a job with the leased key NAME/claims/ENTRY
+	Waiting = "/waiting"  // the lock for which idle workers wait
+	Dead    = "/dead/"    // a dead letter has the keys NAME/dead/ENTRY and NAME/dead/ENTRY/reason
+	Reason  = "/reason"   // NAME/dead/ENTRY/reason with a TTL is the last failure of the job NAME/jobs/ENTRY
 	IDs     = "/job-ids/" // NAME/job-ids/ID has a TTL, and remembers an ID that a caller has chosen
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
@@ -44,6 +44,15 @@ func ParseEntry(entry string) (id string, deliveries int64) {
 	}
 	deliveries, _ = strconv.ParseInt(parts[2], 10, 64)
 	return unescapeID.Replace(parts[1]), deliveries
+}
+
+// TimeOf returns the time in an entry, or the zero time if the entry has another form.
+func TimeOf(entry string) time.Time {
+	if !IsEntry(entry) {
+		return time.Time{}
+	}
+	nanos, _ := strconv.ParseUint(entry[:16], 16, 64) // IsEntry has checked it
+	return time.Unix(0, int64(nanos)).UTC()
 }
 
 // IsEntry reports whether text has the form TIME-ID-DELIVERIES, with which the key of a job ends.

@@ -2718,6 +2718,26 @@ export interface components {
             delayed: number;
             /** Format: int64 */
             dead: number;
+            /**
+             * Format: int64
+             * @description The waiting, running and delayed jobs of which an earlier attempt has failed.
+             */
+            failed?: number;
+            /**
+             * Format: int64
+             * @description The workers that wait for a job, except those that use HTTP.
+             */
+            idle_workers?: number;
+            /**
+             * Format: date-time
+             * @description The time since which the oldest waiting job is available.
+             */
+            waiting_since?: string;
+            /**
+             * Format: date-time
+             * @description The time of the oldest dead letter.
+             */
+            dead_since?: string;
         };
         Jobs: {
             jobs: components["schemas"]["Job"][];
@@ -2740,8 +2760,20 @@ export interface components {
              * @description The remaining delay.
              */
             delay_ms?: number;
-            /** @description The error of the last attempt. */
+            /** @description The last failure. It remains until the job is done. */
             reason?: string;
+            /**
+             * Format: date-time
+             * @description The time of that failure; missing after the crash of a worker.
+             */
+            failed_at?: string;
+            /**
+             * Format: date-time
+             * @description When a waiting job became available, or a running job was delivered.
+             */
+            since?: string;
+            /** @description The host and the process ID of a running job; missing for workers that use HTTP. */
+            worker?: string;
             data?: string;
             data_base64?: string;
             /** @description The size of the complete data in bytes. */

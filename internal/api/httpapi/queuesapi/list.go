@@ -101,7 +101,7 @@ func listJobs(r *httpapi.Request, _ *wire.None) (wire.Jobs, error) {
 		}
 		job := wire.Job{
 			ID: j.ID, Entry: j.Entry(), State: j.State, Attempts: j.Attempts,
-			DelayMillis: j.Delay.Milliseconds(), Reason: j.Reason, Size: len(j.Data),
+			DelayMillis: j.Delay.Milliseconds(), Reason: j.Reason, Failed: j.Failed, Since: j.Since, Worker: j.Worker, Size: len(j.Data),
 		}
 		job.Data, job.DataBase64 = wire.TextOf(data)
 		out.Jobs = append(out.Jobs, job)

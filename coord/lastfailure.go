@@ -1,0 +1,53 @@
+package coord
+
+import (
+	"context"
+	"time"
+
+	"github.com/concord-kv/concord/internal/layout/queuekey"
+	"github.com/concord-kv/concord/kv"
+)
+
+// failureTTL is how long a job without a further attempt keeps the reason of its last failure. The key needs a TTL, because
+// workers of older versions do not delete it with the job. The remaining TTL also gives the time of the failure.
+const failureTTL = 7 * 24 * time.Hour
+
+// crashReason is the last failure of a job whose claim has ended without a result. The version of the job's key shows
+// this case, so it needs no write.
+const crashReason = "a worker has crashed, or could not store the result"
+
+// failureKey returns the key with the last failure of a job, or nil if the job has not been returned to its queue yet.
+func (q *Queue) failureKey(entry string) []byte {
+	if _, deliveries := queuekey.ParseEntry(entry); deliveries == 0 {
+		return nil
+	}
+	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
+}
+
+// keepFailure returns the operation that stores the last failure under the next entry of the job, if there is one.
+// Without a new reason, as after the stop of a worker, the earlier failure remains the last.
+func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
+	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
+	earlier := j.queue.failureKey(j.entry)
+	switch {
+	case put.Key == nil:
+		return nil
+	case reason != "":
+	case j.abandoned:
+		put.Value = []byte(crashReason)
+	case earlier == nil:
+		return nil
+	default:
+		res, err := j.queue.store.Range(ctx, kv.Range{Key: earlier})
+		if err != nil || len(res.KVs) == 0 { // the job must move all the same
+			return nil
+		}
+		put.Value, put.TTL = res.KVs[0].Value, max(timeLeft(&res.KVs[0], res.Header), time.Millisecond)
+	}
+	return []kv.Op{put}
+}
+
+// timeLeft returns the remaining TTL of a key at the time of a read.
+func timeLeft(k *kv.KeyValue, at kv.Header) time.Duration {
+	return time.Duration(max(0, k.Expires-at.Time)) * time.Millisecond
+}

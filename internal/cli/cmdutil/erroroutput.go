@@ -1,0 +1,76 @@
+package cmdutil
+
+import (
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/concord-kv/concord/internal/cli/output"
+)
+
+// daemonWait limits the wait for the end of the output. A daemon of the program can keep the pipe open.
+const daemonWait = time.Second
+
+// CaptureErrors makes the standard error of cmd pass through this process, for the report of a failure. Call end once, after the
+// program has ended: it returns the last few kilobytes. A terminal is not captured, because the program would lose it.
+func CaptureErrors(cmd *exec.Cmd) (end func() string, err error) {
+	if output.IsTerminal(cmd.Stderr) {
+		return func() string { return "" }, nil
+	}
+	r, pipe, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	e := &errorOutput{pipe: pipe, copied: make(chan struct{})}
+	go e.copy(cmd.Stderr, r)
+	cmd.Stderr = pipe
+	return e.end, nil
+}
+
+type errorOutput struct {
+	pipe   *os.File      // the program writes to it
+	copied chan struct{} // closed after the last process has closed the pipe
+
+	mu   sync.Mutex // also held during a write, so that a worker whose output blocks takes no further job
+	tail []byte
+}
+
+// copy ends after a failed write, so that the program notices a closed output as if it wrote to w itself.
+func (e *errorOutput) copy(w io.Writer, r *os.File) {
+	defer close(e.copied)
+	defer r.Close()
+	closed := make(chan os.Signal, 1) // SIGPIPE must not end this process before it has stored the result
+	signal.Notify(closed, syscall.SIGPIPE)
+	defer signal.Stop(closed)
+	buffer := make([]byte, 32<<10)
+	for {
+		n, err := r.Read(buffer)
+		if err != nil {
+			return
+		}
+		e.mu.Lock()
+		e.tail = append(e.tail, buffer[:n]...)
+		e.tail = e.tail[max(0, len(e.tail)-len(buffer)):]
+		_, err = w.Write(buffer[:n])
+		e.mu.Unlock()
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (e *errorOutput) end() string {
+	_ = e.pipe.Close() // nothing was written through this descriptor
+	select {
+	case <-e.copied:
+	case <-time.After(daemonWait):
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return strings.ToValidUTF8(string(e.tail), "")
+}
