@@ -36,6 +36,9 @@ The command forwards signals to the program. After SIGINT, SIGTERM or SIGQUIT, t
 deregisters the instance, so that clients send no new requests to a program that stops. It then
 waits until the program and the processes that it started have ended.
 
+If the program fails without such a signal, the instance stays listed as down for an hour, with
+the exit code and the end of the program's standard error.
+
 The environment of the program contains CONCORD_SERVICE, CONCORD_SERVICE_ID,
 CONCORD_SERVICE_ADDRESS and CONCORD_SERVICE_PORT.
 
@@ -127,6 +130,7 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
+			s.provisional = false
 			s.instance, err = withAddress(ctx, s.std.Err, s.client, s.requested, members)
 			return err
 		case !retry.Temporary(err):
@@ -160,7 +164,7 @@ type serviceProcess struct {
 
 	// requested is the instance as the flags describe it, and instance is the same with all defaults.
 	requested, instance service.Instance
-	// provisional is true if the cluster was unavailable at the start. The default address can then be wrong.
+	// provisional is true while the cluster has been unavailable since the start. The default address can then be wrong.
 	provisional bool
 }
 
@@ -168,12 +172,16 @@ type serviceProcess struct {
 // program continues. The reason is that SIGHUP also cancels ctx, and many programs must keep
 // running after SIGHUP.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
+	cmd := s.command(program) // before keepRegistered, which can change the instance
+	endCapture, err := cmdutil.CaptureErrors(cmd)
+	if err != nil {
+		return err
+	}
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
 	// Without the check, the port can be in use.
 	portInUse, ended := s.noPortCheck || s.accepts(ctx), make(chan bool)
-	cmd := s.command(program) // before keepRegistered, which can change the instance
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
 		if err != nil {
@@ -185,16 +193,36 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 		stop()
 		return <-ended
 	})
+	stopRequested := false
 	status, err := childprocess.Run(running, cmd, childprocess.Options{Interrupted: ctx, BeforeStop: sync.OnceFunc(func() {
+		stopRequested = true
 		if deregister() {
 			time.Sleep(drain)
 		}
 	})})
 	deregister()
+	errorOutput := endCapture()
 	if failed := context.Cause(running); failed != nil {
 		return fmt.Errorf("register %s: %w", s.requested.Service, failed)
 	}
+	interruptedStart := err != nil && ctx.Err() != nil
+	planned := stopRequested || status.KeyPressed || interruptedStart
+	if status.Code != 0 && !planned {
+		s.reportCrash(ctx, status.Code, errorOutput)
+	}
 	return cmdutil.ProgramResult(ctx, s.std, program[0], status, err)
+}
+
+// reportCrash keeps the deregistered instance listed as down, so that its end does not look like a planned stop.
+func (s *serviceProcess) reportCrash(ctx context.Context, code int, errorOutput string) {
+	if s.provisional {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderWait)
+	defer cancel()
+	if err := service.ReportCrash(ctx, s.client, s.instance, "exit code "+strconv.Itoa(code), errorOutput); err != nil {
+		s.report("the crash is not recorded: %v", err)
+	}
 }
 
 func (s *serviceProcess) command(program []string) *exec.Cmd {
