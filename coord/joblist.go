@@ -40,7 +40,8 @@ type JobInfo struct {
 	// Since is the time at which a waiting job became available, or a running job was delivered, by the clock of the
 	// producer or worker. It is zero if the time is unknown, and in the other states.
 	Since time.Time
-	// Worker names the host and the process of a running job. It is empty for workers that use HTTP or an older version.
+	// Worker names the host and the process of a running job. It is empty for workers that use HTTP or an older version,
+	// and in a full quota.
 	Worker string
 	// Delay is the remaining delay of a delayed job.
 	Delay time.Duration
@@ -137,7 +138,7 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	default:
 		withoutResult--
 		var r claimRecord
-		_ = json.Unmarshal(claim.Value, &r) // empty for an older worker
+		_ = json.Unmarshal(claim.Value, &r) // the claim can be empty
 		j.State, j.Since = JobRunning, r.Started
 		if r.PID != 0 {
 			j.Worker = fmt.Sprintf("%s (%d)", r.Host, r.PID)

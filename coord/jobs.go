@@ -325,6 +325,14 @@ func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entr
 // claim again after an error. If another worker has claimed or finished the job,
 // j.lock.place.created remains 0.
 func (j *Job) claim(ctx context.Context) error {
+	err := j.claimWith(ctx, j.encodeClaim())
+	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim
+		return j.claimWith(ctx, nil)
+	}
+	return err
+}
+
+func (j *Job) claimWith(ctx context.Context, value []byte) error {
 	l, job := j.lock, kv.Range{Key: j.key()}
 	t := kv.Txn{
 		Compare: []kv.Compare{
@@ -332,7 +340,7 @@ func (j *Job) claim(ctx context.Context) error {
 			{Key: job.Key, Target: kv.CompareCreate, Relation: kv.NotEqual},
 		},
 		Success: []kv.Op{
-			{Kind: kv.OpPut, Key: l.place.key, Value: j.encodeClaim(), Lease: j.lease},
+			{Kind: kv.OpPut, Key: l.place.key, Value: value, Lease: j.lease},
 			{Kind: kv.OpPut, Key: job.Key, IgnoreValue: true}, // increments the version, which counts the deliveries
 			{Kind: kv.OpRange, Range: &job},
 		},

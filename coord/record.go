@@ -61,7 +61,7 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
-// claimRecord is the JSON value of the claim of a running job. The claims of older versions are empty.
+// claimRecord is the JSON value of the claim of a running job. A claim is empty in a full quota, and for older versions.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`

@@ -40,9 +40,12 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether a worker stores the reason of a failure with op: in the claim of a delay, or beside a dead letter.
+// storesReason reports whether op stores a text that a worker omits in a full quota: the reason of a failure, or the name of
+// the worker in its claim. A large claim would leave its room to a reason, and the reasons would use up the room for claims.
 func storesReason(op kv.Op) bool {
-	return op.Kind == kv.OpPut && (op.TTL > 0 && len(op.Value) > 0 || bytes.HasSuffix(op.Key, []byte(queuekey.Reason)))
+	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
+	withTTL := len(op.Value) > 0 && op.TTL > 0
+	return op.Kind == kv.OpPut && (inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason)))
 }
 
 // shrinks reports whether t writes fewer bytes than its keys have now.
