@@ -364,19 +364,6 @@ func programEvents() map[string]func(*invocation, programCommand) {
 	return events
 }
 
-// testSlowShutdown checks that the command waits for a process that is still shutting down after the end of its script.
-func testSlowShutdown(c *invocation, p programCommand) {
-	c.cmd.Env = append(c.cmd.Env, "SLOW=trap '' TERM;")
-	c.startJob()
-	c.signal(syscall.SIGTERM)
-	c.awaitOutput("processes that it started are still running")
-	c.wantEnded(false, c.workers...)
-	for _, pid := range c.workers {
-		c.check(syscall.Kill(pid, syscall.SIGKILL))
-	}
-	c.wantEnd(p.codeAfter(syscall.SIGTERM))
-}
-
 // testSuspension checks that the command and its program are suspended and continued together.
 func testSuspension(c *invocation, p programCommand) {
 	c.startJob()
