@@ -76,7 +76,7 @@ func (h *holders) enterJob(j *Job) {
 	h.workers[j.ID] = j.Lock()
 }
 
-// leaveJob records that a worker has stopped. Its context lasts until the response to Done or Return, which can be late.
+// leaveJob records that a worker has stopped. Its context lasts until the response to Done, which can be late.
 func (h *holders) leaveJob(j *Job) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -252,8 +252,8 @@ func (h *holders) worker(ctx context.Context, s kv.Store, r *rand.Rand) {
 	}
 	h.enterJob(j)
 	h.hold(j.Lock(), r)
-	h.leaveJob(j)
 	if r.IntN(2) == 0 {
+		h.leaveJob(j)
 		_ = j.Done(ctx)
 	} else {
 		_ = j.Return(ctx)

@@ -257,7 +257,7 @@ func (c *memoryCluster) outgrowStoppedVoter() { c.outgrowWith(func() { c.fill(0,
 // fillSmall writes keys that need more than the smallest memory limit, although their snapshot is much smaller.
 func (c *memoryCluster) fillSmall() {
 	n := c.nodes[0]
-	for key := 0; n.machine.MemoryBytes() < memlimit.Min+memlimit.Min/4; {
+	for key := 0; n.machine.MemoryBytes() < memlimit.Min+memlimit.Min/2; {
 		var txn kv.Txn
 		for range 128 {
 			txn.Success = append(txn.Success, kv.Op{Kind: kv.OpPut, Key: fmt.Appendf(nil, "fill/%03x", key)})
@@ -306,6 +306,26 @@ func TestVoterReturnsAfterDataShrank(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The leader takes its last snapshot before it has freed the compacted data, and nobody writes afterwards.
+func TestVoterReturnsToIdleCluster(t *testing.T) {
+	inMemoryCluster(t, 3, func(t *testing.T, c *memoryCluster) {
+		c.outgrowStoppedVoter()
+		c.deleteAll(0)
+		c.waitPut(0, nil)
+		leader := c.nodes[0]
+		_, release := leader.machine.Snapshot() // as a running backup does
+		succeeds[kv.Header](t)(leader.Compact(t.Context(), leader.Status().Revision))
+		succeeds[replica.SnapshotMeta](t)(leader.replica.Snapshot(t.Context()))
+		release()
+		time.Sleep(3 * time.Second) // the members free and measure their memory
+		c.run(2)
+		c.waitFor(func() error {
+			_, err := c.nodes[2].Get(t.Context(), "a", kv.Strong)
+			return err
+		})
+	})
 }
 
 // A member that was absent while the data outgrew it loads no snapshot, also not at its next start.

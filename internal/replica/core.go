@@ -200,6 +200,8 @@ func (c *Core) Step(in Input) {
 		c.health.fault, c.health.checkAt = Fault(in.ID), never
 	case InputMemory:
 		c.setMemory(*in.Memory)
+	case InputSnapshotMeasured:
+		c.snapshotMeasured(in.Snapshot)
 	case InputSnapshotRefused:
 		c.snapshotRefused(in.Snapshot.neededMemory())
 	case InputDeparture:

@@ -104,6 +104,14 @@ func (c *Core) snapshotRefused(size int64) {
 	c.health.checkAt = never
 }
 
+// snapshotMeasured corrects the memory of the newest snapshot, which may have included compacted data that was not yet freed.
+// In an idle cluster, a paused member would otherwise wait forever for a smaller snapshot.
+func (c *Core) snapshotMeasured(s SnapshotInfo) {
+	if s.Index == c.storage.snapshot.Index {
+		c.storage.snapshot.Memory = s.Memory
+	}
+}
+
 // room returns the largest state that this member can install. The snapshot frees the entries that wait.
 func (c *Core) room() int64 {
 	room := c.memory.Room

@@ -71,6 +71,8 @@ const (
 	InputMemory
 	// InputSnapshotRefused: Snapshot has the sizes of a snapshot of the leader that exceeds the memory limit.
 	InputSnapshotRefused
+	// InputSnapshotMeasured: Snapshot has the index and the current memory of a state whose snapshot already exists.
+	InputSnapshotMeasured
 )
 
 // Input is an event for a [Core]. Kind determines which other fields are used.

@@ -97,6 +97,7 @@ func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	waiters := r.snapshots.take()
 	if list := r.cfg.Snapshots.List(); len(list) > 0 && list[0].Index == info.Index {
 		r.inbox.put(Input{Kind: InputSnapshotCreated})
+		r.inbox.put(Input{Kind: InputSnapshotMeasured, Snapshot: info})
 		for _, w := range waiters {
 			w.respond(list[0], nil)
 		}

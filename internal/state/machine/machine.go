@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -18,7 +19,7 @@ type Options struct {
 	// ExpectedKeys is the number of keys for which memory is reserved; 0 means a small
 	// number. It is not a limit.
 	ExpectedKeys int
-	// LoadGoroutines is the number of goroutines that Restore uses; 0 means one per CPU.
+	// LoadGoroutines is the number of goroutines that Restore uses; 0 means one per CPU, if the memory limit permits that.
 	LoadGoroutines int
 	// ProgramLevel is the feature level of this program; 0 means the constant
 	// [ProgramLevel]. Tests set the field to simulate another version.
@@ -28,6 +29,16 @@ type Options struct {
 	// MemoryLimit is that of the process, or 0. It needs Await, which waits for a condition, but not forever.
 	MemoryLimit int64
 	Await       func(func() bool)
+}
+
+// limitPerLoader is the part of the memory limit that permits one goroutine of Restore. Each leaves up to 4 MiB unused.
+const limitPerLoader = 128 << 20
+
+func (o *Options) loadGoroutines() int {
+	if o.LoadGoroutines > 0 || o.MemoryLimit == 0 {
+		return o.LoadGoroutines
+	}
+	return min(runtime.GOMAXPROCS(0), max(1, int(o.MemoryLimit/limitPerLoader)))
 }
 
 func (o *Options) newStore(maxLoadBytes int64) *mvcc.Store {

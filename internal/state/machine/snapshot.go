@@ -203,7 +203,7 @@ func (m *Machine) Restore(r io.Reader) error {
 		defer m.dropKeys()()
 	}
 	store := m.options.newStore(m.maxLoad)
-	if err := store.Load(buffered, m.options.LoadGoroutines); err != nil {
+	if err := store.Load(buffered, m.options.loadGoroutines()); err != nil {
 		store.Close()
 		return fmt.Errorf("restore keys: %w", err)
 	}
@@ -237,8 +237,9 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-// LimitRestore lets later calls of Restore fail before the keys exceed Options.MemoryLimit. It must not run during a Restore.
-func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit }
+// LimitRestore lets later calls of Restore fail if the keys exceed Options.MemoryLimit by more than an eighth. This margin
+// is for a state that just fitted into the limit on the member that wrote the snapshot. It must not run during a Restore.
+func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
 
 // dropKeys frees the keys, and blocks their readers until resume is called.
 func (m *Machine) dropKeys() (resume func()) {

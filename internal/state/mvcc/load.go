@@ -244,7 +244,7 @@ func (l *loader) checkMemory() error {
 	if limit == 0 || l.s.mem.mapped.Load() <= limit {
 		return nil
 	}
-	return kv.Errorf(kv.ResourceExhausted, "the data needs more than the memory limit of %d MiB; "+
+	return kv.Errorf(kv.ResourceExhausted, "the data needs more than %d MiB, which exceeds the memory limit; "+
 		"give this member more memory and raise its --memory-limit", limit>>20)
 }
 
