@@ -50,13 +50,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return n.corruptionError(fmt.Errorf("open log: %w", err))
 	}
 	n.onClose("log", n.wal.Close)
-	n.machine = machine.New(machine.Options{
-		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
-	})
-	n.onClose("machine", func() error { n.machine.Close(); return nil })
-	if n.startsWithLeaderSnapshot() {
-		n.machine.LimitRestore()
-	}
+	n.openMachine()
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
 	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
 	n.Access = n.newAccess()
@@ -110,6 +104,17 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return err
 	}
 	return n.openContacts(id)
+}
+
+// openMachine creates the empty state machine. The log and the snapshots must be open.
+func (n *Node) openMachine() {
+	n.machine = machine.New(machine.Options{
+		ProgramLevel: n.cfg.level(), Prefix: n.cfg.RegistryPrefix, MemoryLimit: n.cfg.MemoryLimit, Await: awaitViews,
+	})
+	n.onClose("machine", func() error { n.machine.Close(); return nil })
+	if n.startsWithLeaderSnapshot() {
+		n.machine.LimitRestore()
+	}
 }
 
 func (n *Node) replicaObserver() replica.Observer {
