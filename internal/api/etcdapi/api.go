@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -167,9 +168,31 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// requireLeader calls cancel with etcd's error "no leader"; see [gate.Gate.RequireLeader].
-func (a *API) requireLeader(cancel context.CancelCauseFunc) (done func()) {
-	return a.gate.RequireLeader(func(error) { cancel(rpctypes.ErrGRPCNoLeader) })
+// whileUseful returns the context of a call that can wait for a long time. Its cause is a gRPC status when the API is
+// closed, when the member cannot follow the leader, and when the leader is missing that the client requires. The caller
+// must call done at the end of the call.
+func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	endStop := context.AfterFunc(a.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })
+	require := a.gate.RequireProgress
+	if requiresLeader(ctx) {
+		require = a.gate.RequireLeader
+	}
+	endRequire := require(func(cause error) { cancel(a.interruption(cause)) })
+	return ctx, cancel, func() {
+		endRequire()
+		endStop()
+		cancel(nil)
+	}
+}
+
+// interruption returns the status that ends a stream after a temporary error. A blocked member does not claim that the
+// cluster has no leader, because etcd's client would then give up.
+func (a *API) interruption(err error) error {
+	if errors.Is(err, kv.ErrNoLeader) && a.cluster.Status().Blocked {
+		err = gate.ErrBlocked
+	}
+	return toStatus(err)
 }
 
 // StatusOf returns the gRPC status for an error of package kv.

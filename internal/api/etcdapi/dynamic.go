@@ -3,7 +3,6 @@ package etcdapi
 import (
 	"context"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -79,18 +78,12 @@ func (a *API) method(m protoreflect.MethodDescriptor, call unaryCall) grpc.Metho
 	}
 }
 
-// runBlocking runs a call that may wait for a long time. The call ends when the client cancels it
-// or when the API is closed. If the client requires a leader, the call also ends when the cluster
-// has had no leader for the duration [gate.Config.NoLeader].
+// runBlocking runs a call that may wait for a long time; see [API.whileUseful].
 func (a *API) runBlocking(ctx context.Context, call func(context.Context) error) error {
 	if err := a.checkLeader(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(a.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
-	if requiresLeader(ctx) {
-		defer a.requireLeader(cancel)()
-	}
+	ctx, _, done := a.whileUseful(ctx)
+	defer done()
 	return sessionStatus(ctx, call(ctx))
 }

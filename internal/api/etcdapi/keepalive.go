@@ -8,7 +8,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/server/grpcwire/flat"
@@ -22,12 +21,8 @@ const streamRenewals, maxRenewals = 256, 1024
 
 // LeaseKeepAlive renews the leases that the client sends on the stream.
 func (s *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	ctx, cancel := context.WithCancelCause(stream.Context())
-	defer cancel(nil)
-	defer context.AfterFunc(s.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
-	if requiresLeader(ctx) {
-		defer s.requireLeader(cancel)()
-	}
+	ctx, cancel, done := s.whileUseful(stream.Context())
+	defer done()
 	k := &keepAliveStream{server: s, stream: stream, ctx: ctx, cancel: cancel}
 	go k.serve() // Recv and Send can block until this handler returns
 	<-ctx.Done()

@@ -84,12 +84,8 @@ func (w *watch) requestProgress() {
 
 // Watch serves one stream of watches.
 func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
-	ctx, cancel := context.WithCancelCause(stream.Context())
-	defer cancel(nil)
-	defer context.AfterFunc(s.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })()
-	if requiresLeader(ctx) {
-		defer s.requireLeader(cancel)()
-	}
+	ctx, cancel, done := s.whileUseful(stream.Context())
+	defer done()
 	ws := &watchStream{
 		api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx,
 		createDone: make(chan struct{}, 1), watches: map[int64]*watch{},
@@ -418,7 +414,7 @@ func (ws *watchStream) fail(w *watch, err error) {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}
 	if kv.CodeOf(err) == kv.Unavailable {
-		ws.cancel(toStatus(err))
+		ws.cancel(ws.api.interruption(err))
 		return
 	}
 	ws.mu.Lock()

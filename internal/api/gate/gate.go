@@ -58,7 +58,8 @@ type Gate struct {
 
 	// Safe for concurrent use.
 	inFlight byteLimit
-	leader   leaderMonitor
+	leader   monitor
+	progress monitor
 }
 
 // New returns the gate to a store.
@@ -78,9 +79,12 @@ func New(store kv.Store, cfg Config) *Gate {
 	}
 	g.stopped, g.stop = context.WithCancel(context.Background())
 	g.inFlight.max = cfg.InFlightBytes
-	g.leader = leaderMonitor{grace: cfg.NoLeader, hasLeader: func() bool {
+	g.leader = monitor{cause: kv.ErrNoLeader, grace: cfg.NoLeader, interval: cfg.NoLeader / 10, holds: func() bool {
 		s := cfg.Cluster.Status()
 		return s.Leader != 0 && !s.Blocked
+	}}
+	g.progress = monitor{cause: ErrBlocked, grace: cfg.NoLeader, interval: cfg.NoLeader / 3, holds: func() bool {
+		return !cfg.Cluster.Status().Blocked
 	}}
 	return g
 }

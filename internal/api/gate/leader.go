@@ -14,21 +14,32 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// leaderMonitor ends the streams that require a leader when the cluster has had no leader for the
-// duration grace. Its goroutine runs only while such streams are open.
-type leaderMonitor struct {
-	hasLeader func() bool
-	grace     time.Duration
+// ErrBlocked does not wrap [kv.ErrNoLeader], after which etcd's clients would not resume a watch at another member.
+var ErrBlocked = &kv.Error{
+	Code:    kv.Unavailable,
+	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
+}
+
+// RequireProgress calls cancel with [ErrBlocked] if the member is [kv.Status.Blocked] for the time [Config.NoLeader]. Its
+// clients would otherwise wait for changes that the other members have long applied. See also RequireLeader.
+func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
+	return g.progress.watch(cancel)
+}
+
+// monitor ends streams with the error cause when the function holds has returned false for the duration grace. Its
+// goroutine runs only while such streams are open.
+type monitor struct {
+	holds           func() bool
+	cause           error
+	grace, interval time.Duration
 
 	mu      sync.Mutex
 	streams map[*context.CancelCauseFunc]struct{}
 	running bool
 }
 
-// watch registers a stream that requires a leader. The monitor calls cancel when the
-// cluster has had no leader for the duration m.grace. The caller must call done when
-// the stream ends.
-func (m *leaderMonitor) watch(cancel context.CancelCauseFunc) (done func()) {
+// watch registers a stream. The caller must call done when the stream ends.
+func (m *monitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -47,18 +58,19 @@ func (m *leaderMonitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	}
 }
 
-func (m *leaderMonitor) run() {
-	tick := time.NewTicker(m.grace / 10)
+func (m *monitor) run() {
+	tick := time.NewTicker(m.interval)
 	defer tick.Stop()
 	seen := time.Now()
 	for now := range tick.C {
-		if m.hasLeader() {
+		holds := m.holds()
+		if holds {
 			seen = now
 		}
 		m.mu.Lock()
-		if now.Sub(seen) >= m.grace {
+		if !holds && now.Sub(seen) >= m.grace {
 			for cancel := range m.streams {
-				(*cancel)(kv.ErrNoLeader)
+				(*cancel)(m.cause)
 			}
 			clear(m.streams)
 		}

@@ -45,7 +45,7 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	if s.Paused {
 		memory.Reason, memory.Minor = "the memory limit is reached, and this member applies no writes until the data fits", false
-		memory.Next = "give it more memory and raise its --memory-limit, or delete keys through another member"
+		memory.Next = "give it more memory and raise its --memory-limit before its next start, or delete keys through another member"
 	}
 	if c := rep.CopyProgress(); c != nil {
 		caughtUp.Reason, caughtUp.Next = c.String(), "the member serves requests when the copy is complete"

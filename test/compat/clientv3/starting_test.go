@@ -2,13 +2,17 @@ package clientv3
 
 import (
 	"context"
+	"iter"
 	"net"
+	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord"
 	"github.com/concord-kv/concord/kv"
@@ -119,5 +123,56 @@ func TestPutWaitsForStartingMember(t *testing.T) {
 	runServer(t, node, node, cfg)
 	if err := <-put; err != nil {
 		t.Error(err)
+	}
+}
+
+// pausedMember has its own data, which never changes. It is blocked once the test says so.
+type pausedMember struct {
+	kv.Store
+	kv.Cluster
+	paused  *atomic.Bool
+	watched chan struct{}
+}
+
+func (m pausedMember) Status() kv.Status {
+	s := m.Cluster.Status()
+	s.Blocked = m.paused.Load()
+	return s
+}
+
+func (m pausedMember) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
+	if m.paused.Load() {
+		return func(yield func(kv.WatchBatch, error) bool) { yield(kv.WatchBatch{}, kv.ErrNoLeader) }
+	}
+	m.watched <- struct{}{}
+	return m.Store.Watch(ctx, r)
+}
+
+// A waiter for a lock would otherwise become its holder without knowing it.
+func TestWatchLeavesPausedMember(t *testing.T) {
+	node, behind, good, bad := openNode(t), openNode(t), listening(t), listening(t)
+	m := pausedMember{behind, behind, new(atomic.Bool), make(chan struct{}, 2)}
+	runServer(t, node, node, good)
+	runServer(t, m, m, bad)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	c := clientOf(t, bad)
+	watches := []clientv3.WatchChan{c.Watch(ctx, "a", clientv3.WithRev(1)), c.Watch(clientv3.WithRequireLeader(ctx), "a", clientv3.WithRev(1))}
+	<-m.watched
+	<-m.watched
+	c.SetEndpoints(bad.Listeners[0].Addr().String(), good.Listeners[0].Addr().String())
+
+	m.paused.Store(true)
+	if _, err := node.Put(ctx, "a", "b"); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 4 { // new streams, of which some start at the paused member
+		stream := metadata.AppendToOutgoingContext(ctx, "stream", strconv.Itoa(i))
+		watches = append(watches, c.Watch(stream, "a", clientv3.WithRev(1)))
+	}
+	for i, w := range watches {
+		if r := <-w; len(r.Events) != 1 {
+			t.Errorf("watch %d has %d events and the error %v, want the put", i, len(r.Events), r.Err())
+		}
 	}
 }
