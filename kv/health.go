@@ -159,8 +159,9 @@ func repairAdvice(failed []*MemberOverview) string {
 	case m.Up():
 		return fmt.Sprintf("check the disk of %s, and that the other members can connect to %s", m.Label(), join(m.PeerAddrs, "or"))
 	}
+	stopped := slices.DeleteFunc(slices.Clone(failed), (*MemberOverview).Up) // a member without enough memory may not start again
 	return fmt.Sprintf("start %s again, or remove %s from the cluster with 'concord cluster remove %s'",
-		join(names(failed), "and"), verb(len(failed), "it", "each"), m.Label())
+		join(names(stopped), "and"), verb(len(stopped), "it", "each"), m.Label())
 }
 
 func (m *MemberOverview) hasCondition(name string) bool {

@@ -102,6 +102,13 @@ func TestHealth(t *testing.T) {
 	}
 }
 
+func TestAdviceRestartsNoRunningMember(t *testing.T) {
+	o := overviewOf("n1", "n2!", "n3", "n4", "n5")
+	o.Leader = 1
+	o.Members[2].Unacknowledged = true
+	wantPrefix(t, "next step", o.Health().Next, "start n2 again, or remove it from")
+}
+
 func TestHealthNotes(t *testing.T) {
 	o := overviewOf("n1", "n2", "")
 	if notes := o.Health().Notes; len(notes) > 0 {
