@@ -129,7 +129,9 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			if !keyclass.IsSetting(string(r.Prefix), k) {
+			// A directory also contains the folders of Consul, so that apply can adopt and prune them.
+			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
+			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))
 				continue
 			}
@@ -143,7 +145,7 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 	}
 	if len(omitted) > 0 {
-		fmt.Fprintf(printer.Err, "note: only -o jsonl contains locks, queues and empty folders; omitted: %s\n", someOf(omitted))
+		fmt.Fprintf(printer.Err, "note: -o jsonl also contains locks, queues and empty folders; omitted: %s\n", someOf(omitted))
 	}
 	if len(entries) == 0 {
 		return &kv.Error{Code: kv.NotFound, Message: "no keys start with " + output.Printable(r.Prefix), Err: kv.ErrKeyNotFound}
