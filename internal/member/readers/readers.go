@@ -94,6 +94,7 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	if err = cmp.Or(err, h.keepPermitted(ctx, &r)); err != nil {
 		return err
 	}
+	forgetForeignRevisions(&r, old.Revision)
 	value, _ = json.Marshal(r)
 	sum := sha256.Sum256(key)
 	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
@@ -106,6 +107,17 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 		_, err = kv.Put(own, h.Store, key, value, kv.WithLease(lease))
 	}
 	return err
+}
+
+// forgetForeignRevisions removes the revisions that this cluster has not reached. They are from the cluster that it has replaced,
+// and would count as a verdict on changes that the program has never seen.
+func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
+	if r.Rejected > int64(current) {
+		r.Revision, r.Rejected, r.Reason = 0, 0, ""
+	}
+	if r.Revision > int64(current) {
+		r.Revision = 0
+	}
 }
 
 // admit grants the lease of a new report. Concurrent calls can exceed the limit by their number.
