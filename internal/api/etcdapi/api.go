@@ -2,7 +2,6 @@ package etcdapi
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -172,27 +171,28 @@ func requiresLeader(ctx context.Context) bool {
 // closed, when the member cannot follow the leader, and when the leader is missing that the client requires. The caller
 // must call done at the end of the call.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
-	ctx, cancel := context.WithCancelCause(parent)
-	endStop := context.AfterFunc(a.stopped, func() { cancel(rpctypes.ErrGRPCStopped) })
+	ctx, end := context.WithCancelCause(parent)
+	cancel = func(cause error) { end(a.interruption(cause)) }
+	endStop := context.AfterFunc(a.stopped, func() { end(rpctypes.ErrGRPCStopped) })
 	require := a.gate.RequireProgress
 	if requiresLeader(ctx) {
 		require = a.gate.RequireLeader
 	}
-	endRequire := require(func(cause error) { cancel(a.interruption(cause)) })
+	endRequire := require(func(cause error) { cancel(toStatus(cause)) })
 	return ctx, cancel, func() {
 		endRequire()
 		endStop()
-		cancel(nil)
+		end(nil)
 	}
 }
 
-// interruption returns the status that ends a stream after a temporary error. A blocked member does not claim that the
-// cluster has no leader, because etcd's client would then give up.
+// interruption returns the error that ends a stream instead of err. A blocked member does not claim that the cluster has
+// no leader: etcd's client would give up its watches and leases, instead of resuming them at another member.
 func (a *API) interruption(err error) error {
-	if errors.Is(err, kv.ErrNoLeader) && a.cluster.Status().Blocked {
-		err = gate.ErrBlocked
+	if isNoLeader(err) && a.cluster.Status().Blocked {
+		return toStatus(gate.ErrBlocked)
 	}
-	return toStatus(err)
+	return err
 }
 
 // StatusOf returns the gRPC status for an error of package kv.

@@ -25,13 +25,18 @@ var (
 
 func toStatus(err error) error { return wire.ToStatus(err) }
 
+// isNoLeader reports whether err is the status for [kv.ErrNoLeader].
+func isNoLeader(err error) bool {
+	return status.Code(err) == codes.Unavailable && errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader)
+}
+
 // redirectWrites makes etcd's Go client repeat a write that this member has rejected because it cannot follow the leader.
 // Otherwise the member would fail its share of the writes, which a stopped member does not.
 func (a *API) redirectWrites(service string, m *grpc.MethodDesc) {
 	name, enter := "/"+service+"/"+m.MethodName, m.Handler
 	m.Handler = func(srv any, ctx context.Context, decode func(any) error, by grpc.UnaryServerInterceptor) (any, error) {
 		response, err := enter(srv, ctx, decode, by)
-		if status.Code(err) != codes.Unavailable || !errors.Is(wire.FromStatus(status.Convert(err)), kv.ErrNoLeader) {
+		if !isNoLeader(err) {
 			return response, err
 		}
 		expectsError := len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)) > 0

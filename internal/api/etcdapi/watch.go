@@ -414,7 +414,7 @@ func (ws *watchStream) fail(w *watch, err error) {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}
 	if kv.CodeOf(err) == kv.Unavailable {
-		ws.cancel(ws.api.interruption(err))
+		ws.cancel(toStatus(err))
 		return
 	}
 	ws.mu.Lock()

@@ -15,7 +15,7 @@ const (
 )
 
 // Wait returns the context for a request that waits for the given time, which can be 0. The context ends [CallTimeout] later, or
-// when the client disconnects or the member stops. The caller must call done.
+// when the client disconnects, or the member stops or cannot follow the leader. The caller must call done.
 func (r *Request) Wait(wait time.Duration) (_ context.Context, done func(), _ error) {
 	switch {
 	case wait == 0:
@@ -30,11 +30,13 @@ func (r *Request) Wait(wait time.Duration) (_ context.Context, done func(), _ er
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.ctx))
 	disconnected := context.AfterFunc(r.Request.Context(), func() { cancel(context.Canceled) })
 	stopping := context.AfterFunc(r.Member.Stopping, func() { cancel(kv.ErrClosed) })
+	blocked := r.Member.RequireProgress(cancel)
 	ctx, cancelTimeout := context.WithTimeout(ctx, wait+CallTimeout)
 	r.Member.KeepLogin(ctx, r.Request)
 	return ctx, func() {
 		disconnected()
 		stopping()
+		blocked()
 		cancelTimeout()
 		cancel(nil)
 		remove()

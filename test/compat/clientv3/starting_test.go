@@ -148,6 +148,42 @@ func (m pausedMember) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv
 	return m.Store.Watch(ctx, r)
 }
 
+func (m pausedMember) KeepAlive(context.Context, kv.LeaseID) (kv.LeaseResult, error) {
+	return kv.LeaseResult{}, kv.ErrNoLeader
+}
+
+// After the error "no leader", the client would end all its sessions that require a leader.
+func TestRenewalLeavesPausedMember(t *testing.T) {
+	node, good, bad := openNode(t), listening(t), listening(t)
+	m := pausedMember{node, node, new(atomic.Bool), nil}
+	m.paused.Store(true)
+	runServer(t, node, node, good)
+	runServer(t, m, m, bad)
+	lease, err := node.Grant(t.Context(), kv.Grant{TTL: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := clientOf(t, bad)
+	renewals, err := c.KeepAlive(clientv3.WithRequireLeader(t.Context()), clientv3.LeaseID(lease.ID))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.KeepAliveOnce(shortly(t), clientv3.LeaseID(lease.ID)); err == nil {
+		t.Fatal("the paused member has renewed the lease")
+	}
+	c.SetEndpoints(good.Listeners[0].Addr().String())
+	if _, open := <-renewals; !open {
+		t.Error("the client has given up the lease")
+	}
+}
+
+// shortly returns a context for a call that the client repeats until its end.
+func shortly(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
 // A waiter for a lock would otherwise become its holder without knowing it.
 func TestWatchLeavesPausedMember(t *testing.T) {
 	node, behind, good, bad := openNode(t), openNode(t), listening(t), listening(t)

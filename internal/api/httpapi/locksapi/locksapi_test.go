@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,6 +29,19 @@ type member struct {
 	base string
 	http *http.Client
 	stop func()
+
+	blocked *atomic.Bool // see kv.Status.Blocked
+}
+
+type blockable struct {
+	*concord.Node
+	blocked *atomic.Bool
+}
+
+func (b blockable) Status() kv.Status {
+	s := b.Node.Status()
+	s.Blocked = b.blocked.Load()
+	return s
 }
 
 func start(t *testing.T) *member {
@@ -41,7 +55,8 @@ func start(t *testing.T) *member {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(node, node, server.Config{Listeners: []net.Listener{l}, Drain: time.Minute})
+	blocked := new(atomic.Bool)
+	s, err := server.New(node, blockable{node, blocked}, server.Config{Listeners: []net.Listener{l}, Drain: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +64,7 @@ func start(t *testing.T) *member {
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
 	transport := new(http.Transport)
-	m := &member{t: t, node: node, base: "http://" + l.Addr().String(), http: &http.Client{Transport: transport}}
+	m := &member{t: t, node: node, base: "http://" + l.Addr().String(), http: &http.Client{Transport: transport}, blocked: blocked}
 	m.stop = func() {
 		transport.CloseIdleConnections()
 		cancel()
@@ -214,6 +229,16 @@ func TestStop(t *testing.T) {
 	if r := <-ended; r.status != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want status 503", r.status, r.text)
 	}
+}
+
+// A member that applies no entries would never notice the release of the lock.
+func TestBlockedMemberEndsWait(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	m := start(t)
+	m.want("POST /v1/locks/a?ttl=1m", 200, "")
+	m.blocked.Store(true)
+	m.want("POST /v1/locks/a?wait=20s", http.StatusServiceUnavailable, "cannot follow the leader")
 }
 
 func TestInvalidRequests(t *testing.T) {
