@@ -262,7 +262,7 @@ func clientCommands(cmd *cobra.Command) (names []string) {
 	for _, sub := range cmd.Commands() {
 		names = append(names, clientCommands(sub)...)
 	}
-	needsNoRight := cmd.Name() == "logout" // it works only with the login at an issuer, and ends it
+	needsNoRight := cmd.Name() == "logout"                                                                         // it works only with the login at an issuer, and ends it
 	if cmd.Runnable() && cmd.Flags().Lookup("endpoints") != nil && !needsNoRight && cmd.Parent().Name() != "pod" { // it needs Kubernetes
 		names = append(names, strings.TrimPrefix(cmd.CommandPath(), "concord "))
 	}
