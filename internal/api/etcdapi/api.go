@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/gate"
 	"github.com/concord-kv/concord/internal/api/grpcwrap"
+	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/filter"
 	"github.com/concord-kv/concord/kv"
 )
@@ -173,6 +174,9 @@ func requiresLeader(ctx context.Context) bool {
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
+	if a.cluster.Status().Blocked { // a client that uses its endpoints in turn must not wait here each time
+		cancel(rpctypes.ErrGRPCNoLeader)
+	}
 	endStop := context.AfterFunc(a.stopped, func() { end(rpctypes.ErrGRPCStopped) })
 	require := a.gate.RequireProgress
 	if requiresLeader(ctx) {
@@ -187,10 +191,10 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 }
 
 // interruption returns the error that ends a stream instead of err. A blocked member does not claim that the cluster has
-// no leader: etcd's client would give up its watches and leases, instead of resuming them at another member.
+// no leader.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
-		return toStatus(gate.ErrBlocked)
+		return wire.BlockedStatus(gate.ErrBlocked.Message)
 	}
 	return err
 }

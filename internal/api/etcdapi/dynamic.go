@@ -85,5 +85,8 @@ func (a *API) runBlocking(ctx context.Context, call func(context.Context) error)
 	}
 	ctx, _, done := a.whileUseful(ctx)
 	defer done()
-	return sessionStatus(ctx, call(ctx))
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return a.interruption(sessionStatus(ctx, call(ctx)))
 }

@@ -86,6 +86,9 @@ func (w *watch) requestProgress() {
 func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	ctx, cancel, done := s.whileUseful(stream.Context())
 	defer done()
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	ws := &watchStream{
 		api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx,
 		createDone: make(chan struct{}, 1), watches: map[int64]*watch{},

@@ -14,9 +14,9 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked does not wrap [kv.ErrNoLeader], after which etcd's clients would not resume a watch at another member.
+// ErrBlocked wraps [kv.ErrNoLeader], so that clients try another member.
 var ErrBlocked = &kv.Error{
-	Code:    kv.Unavailable,
+	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 

@@ -88,6 +88,12 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
+// BlockedStatus returns the gRPC status of a member that cannot follow the leader. Concord's client takes it for
+// [kv.ErrNoLeader]. etcd's client does not, because it compares the message: it would give up its watches and leases.
+func BlockedStatus(message string) error {
+	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
+}
+
 // IsStarting reports whether st is a result of [StartingStatus].
 func IsStarting(st *status.Status) bool { return detailOf(st).GetReason() == reasonStarting }
 

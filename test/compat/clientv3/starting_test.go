@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/concord-kv/concord"
+	"github.com/concord-kv/concord/client"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/server"
 )
@@ -141,9 +142,6 @@ func (m pausedMember) Status() kv.Status {
 }
 
 func (m pausedMember) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
-	if m.paused.Load() {
-		return func(yield func(kv.WatchBatch, error) bool) { yield(kv.WatchBatch{}, kv.ErrNoLeader) }
-	}
 	m.watched <- struct{}{}
 	return m.Store.Watch(ctx, r)
 }
@@ -175,6 +173,15 @@ func TestRenewalLeavesPausedMember(t *testing.T) {
 	if _, open := <-renewals; !open {
 		t.Error("the client has given up the lease")
 	}
+
+	own, err := client.New(client.Config{Endpoints: []string{bad.Listeners[0].Addr().String(), good.Listeners[0].Addr().String()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer own.Close()
+	if _, err := own.KeepAlive(t.Context(), lease.ID); err != nil {
+		t.Errorf("Concord's client has not changed the member: %v", err)
+	}
 }
 
 // shortly returns a context for a call that the client repeats until its end.
@@ -187,7 +194,7 @@ func shortly(t *testing.T) context.Context {
 // A waiter for a lock would otherwise become its holder without knowing it.
 func TestWatchLeavesPausedMember(t *testing.T) {
 	node, behind, good, bad := openNode(t), openNode(t), listening(t), listening(t)
-	m := pausedMember{behind, behind, new(atomic.Bool), make(chan struct{}, 2)}
+	m := pausedMember{behind, behind, new(atomic.Bool), make(chan struct{}, 100)}
 	runServer(t, node, node, good)
 	runServer(t, m, m, bad)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -210,5 +217,8 @@ func TestWatchLeavesPausedMember(t *testing.T) {
 		if r := <-w; len(r.Events) != 1 {
 			t.Errorf("watch %d has %d events and the error %v, want the put", i, len(r.Events), r.Err())
 		}
+	}
+	if len(m.watched) > 0 {
+		t.Errorf("the paused member has accepted %d new watches", len(m.watched))
 	}
 }
