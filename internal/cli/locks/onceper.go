@@ -13,6 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/clierr"
 	"github.com/concord-kv/concord/internal/cli/output"
 	"github.com/concord-kv/concord/internal/keys/retry"
+	"github.com/concord-kv/concord/internal/layout/lockkey"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,7 +26,7 @@ type schedule struct {
 }
 
 func newSchedule(name string, period time.Duration) schedule {
-	return schedule{name + ".once-per", name, period}
+	return schedule{name + lockkey.LastRun, name, period}
 }
 
 // lastRun is the value of the key of a schedule. Its times are those of the machine that ran the program. Cron starts a program

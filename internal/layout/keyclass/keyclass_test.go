@@ -19,6 +19,7 @@ func TestClasses(t *testing.T) {
 		{"lock/1a", 0, "", false},
 		{"lock/1a", 26, kv.ClassLock, true},
 		{"lock/26", 26, kv.ClassLock, true},
+		{"lock.once-per", 0, kv.ClassLock, true},
 		{"ci/jobs/nightly", 0, "", false},
 		{"ci/dead/host/reason", 0, "", false},
 		{"ci/job-ids/7", 0, "", false},

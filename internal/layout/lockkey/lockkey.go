@@ -8,6 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// LastRun follows the name of a lock in the key in which 'concord lock --once-per' stores its last run.
+const LastRun = ".once-per"
+
 // Name returns NAME if key has the form NAME/LEASE, where LEASE is the ID of the key's own lease. Because of this rule, a key of
 // the lock "a/b" is not mistaken for a key of the lock "a". Go clients write the ID in hexadecimal, and npm's etcd3 in decimal.
 func Name(key []byte, lease kv.LeaseID) (name string, ok bool) {

@@ -51,6 +51,7 @@ const job = new RegExp(`/((jobs|claims|dead)/${queueEntry}|dead/${queueEntry}/re
 function isSetting(prefix: string, { key, value, lease }: Entry): boolean {
   if (key.endsWith('/') && value.length === 0) return false;
   if (key.startsWith(reserved)) return prefix.startsWith(reserved);
+  if (key.endsWith('.once-per')) return false;
   const slash = key.lastIndexOf('/');
   const [parent, last] = [key.slice(0, Math.max(slash, 0)), key.slice(slash + 1)];
   if (lease) {

@@ -49,6 +49,8 @@ def _is_setting(prefix: str, entry: Entry) -> bool:
         return False
     if entry.key.startswith(_RESERVED):
         return prefix.startswith(_RESERVED)
+    if entry.key.endswith(".once-per"):
+        return False
     parent, _, last = entry.key.rpartition("/")
     if entry.lease:
         lease = int(entry.lease, 16)
