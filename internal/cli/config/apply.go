@@ -181,7 +181,34 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	if err != nil {
 		return err
 	}
-	return reportViolations(env.Err, violations)
+	if err := reportViolations(env.Err, violations); err != nil {
+		return err
+	}
+	return checkRoom(ctx, c, p)
+}
+
+// checkRoom returns an error if the plan exceeds a limit for requests or a quota. The member's check of writes covers neither.
+func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
+	limits, err := c.RequestLimits(ctx)
+	if cannotAsk(err) { // rehearse has printed a note
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read the limits: %w", err)
+	}
+	if err := p.CheckLimits(limits); err != nil {
+		return fmt.Errorf("the change would fail: %w", err)
+	}
+	quotas, err := c.Quotas(ctx)
+	if err != nil && !cannotAsk(err) {
+		return fmt.Errorf("read the quotas: %w", err)
+	}
+	for _, q := range quotas {
+		if err := p.CheckQuota(q); err != nil {
+			return fmt.Errorf("the change would fail: %w", err)
+		}
+	}
+	return nil
 }
 
 func (o *applyOptions) plan(ctx context.Context, s kv.KV, file *configfile.File) (*apply.Plan, error) {

@@ -106,19 +106,16 @@ type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
-	// unread is true if no reader reads a changed key, so that the verdicts are about the other keys.
-	unread bool
 }
 
-// judgePlan judges the changed keys. If they have no reader, it judges the unchanged ones, as a repetition of the command would.
+// judgePlan judges the changed keys, or all keys if none has changed. The readers of other keys prove nothing about a change,
+// because its own program can be down.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
-	v := r.judge(changed, written)
-	if v.accepted+len(v.problems) == 0 {
-		v = r.judge(unchanged, written)
-		v.unread = len(changed) > 0
+	if len(changed) == 0 {
+		return r.judge(unchanged, written)
 	}
-	return v
+	return r.judge(changed, written)
 }
 
 func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v verdicts) {
@@ -200,15 +197,15 @@ func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision)
 		return fmt.Errorf("a reader has rejected the change, so it was undone at revision %d", revision)
 	case len(v.problems) > 0:
 		return fmt.Errorf("the change remains, but %d of %s accepted it", v.accepted, total)
+	case v.accepted == 0 && len(p.Changes) > 0 && len(r.readers) > 0:
+		return clierr.WithHint(errors.New("the change remains, but no program reads the changed keys"),
+			"Their program may be down. 'concord readers PREFIX' lists the programs that report.")
 	case v.accepted == 0:
 		return clierr.WithHint(errors.New("the change remains, but no program reports on its keys"),
 			"Start the programs with 'concord run --report NAME', or with the option report of their library.")
 	}
 	if err := p.StillCurrent(ctx, r.client, written); err != nil {
 		return fmt.Errorf("the readers may use other values: %w", err)
-	}
-	if v.unread {
-		fmt.Fprintln(r.env.Err, "note: no program reads the changed keys; the result is that of the other keys in the files")
 	}
 	fmt.Fprintf(r.env.Err, "accepted by %s\n", total)
 	return nil

@@ -134,7 +134,7 @@ func reportViolations(notes io.Writer, all []kv.Violation) error {
 // The violations are those that it would enforce.
 func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
 	violations, err := c.CheckWrites(ctx, writes)
-	cannotCheck := isTooLarge(err) || errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
+	cannotCheck := isTooLarge(err) || cannotAsk(err) // this route accepts less than a transaction
 	switch {
 	case cannotCheck:
 		fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
@@ -143,6 +143,11 @@ func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []k
 		return nil, fmt.Errorf("the change would fail: %w", err)
 	}
 	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
+}
+
+// cannotAsk reports whether an error means that the address or the member does not offer a route.
+func cannotAsk(err error) bool {
+	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
 
 // violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.

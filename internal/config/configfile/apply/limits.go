@@ -1,0 +1,44 @@
+package apply
+
+import (
+	"strings"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// CheckLimits returns the error with which a member with these limits would refuse the plan. It omits the comparisons of
+// [Plan.DependOn], which the caller can drop.
+func (p *Plan) CheckLimits(l kv.Limits) error {
+	_, err := l.WithDefaults().CheckTxn(&kv.Txn{Compare: p.compare, Success: p.ops})
+	return err
+}
+
+// CheckQuota returns an error that wraps [kv.ErrQuotaExceeded] if the plan increases a use of q beyond its limit.
+func (p *Plan) CheckQuota(q kv.Quota) error {
+	var keys, bytes int64
+	for _, c := range p.Changes {
+		if !strings.HasPrefix(c.Key, q.Prefix) {
+			continue
+		}
+		if c.Old != nil {
+			keys--
+			bytes -= int64(len(c.Key) + len(c.Old))
+		}
+		if c.New != nil {
+			keys++
+			bytes += int64(len(c.Key) + len(c.New))
+		}
+	}
+	check := func(unit string, used, added, limit int64) error {
+		fits := limit == 0 || added <= 0 || used+added <= limit
+		if fits {
+			return nil
+		}
+		return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more",
+			kv.ErrQuotaExceeded, q.Prefix, used, limit, unit, added)
+	}
+	if err := check("keys", q.Keys, keys, q.MaxKeys); err != nil {
+		return err
+	}
+	return check("bytes", q.Bytes, bytes, q.MaxBytes)
+}
