@@ -123,7 +123,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		}
 		return nil
 	}
-	if starting && len(view.Keys) == 0 && f.fallback(ctx, b, f.source.goneError()) == nil { // the defaults must not replace the cache
+	gone := len(view.Keys) == 0 && !f.source.single
+	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil { // the defaults must not replace the cache
 		f.last = view
 		return nil
 	}

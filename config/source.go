@@ -56,8 +56,11 @@ func (s source) goneError() error {
 }
 
 // guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would
-// otherwise switch a running program to its defaults.
+// otherwise switch a running program to its defaults. For a single key, that is the meaning of its deletion.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
+	if from.single {
+		return decode
+	}
 	hadSettings := false
 	return func(v *View) (value T, err error) {
 		missing := len(v.Keys) == 0
@@ -68,7 +71,7 @@ func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View)
 		if err != nil {
 			return value, err
 		}
-		if missing && !from.single {
+		if missing {
 			slog.Warn("the prefix has no settings, so the program uses its defaults", "prefix", from.prefix)
 		}
 		hadSettings = !missing

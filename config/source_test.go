@@ -68,6 +68,38 @@ func TestValueOutlivesItsKeys(t *testing.T) {
 	})
 }
 
+func TestSingleKeyReturnsToDefaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := concordtest.Start(t, 1).Node(0)
+		putValue(t, s, "app", "1")
+		bind := func(file string) *config.Binding[int] {
+			b, err := config.BindJSONCached(t.Context(), s, "app", 7, config.Cache{File: file})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return b
+		}
+		plain, err := config.BindJSON(t.Context(), s, "app", 7)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir := t.TempDir()
+		cached := bind(filepath.Join(dir, "running"))
+		bind(filepath.Join(dir, "stopped")).Close()
+		if _, err := kv.Delete(t.Context(), s, "app"); err != nil {
+			t.Fatal(err)
+		}
+		restarted := bind(filepath.Join(dir, "stopped"))
+		time.Sleep(time.Second)
+		for name, b := range map[string]*config.Binding[int]{"plain": plain, "cached": cached, "restarted": restarted} {
+			if b.Get() != 7 || b.Err() != nil {
+				t.Errorf("%s: got %v, %v; want the default 7", name, b.Get(), b.Err())
+			}
+			b.Close()
+		}
+	})
+}
+
 func TestJobIsNoChange(t *testing.T) {
 	eachBinding(t, func(t *testing.T, c *concordtest.Cluster, b *config.Binding[field[int]]) {
 		time.Sleep(time.Second)
