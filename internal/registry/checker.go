@@ -318,9 +318,9 @@ type thresholds struct {
 	state               service.State // empty until the first threshold is reached
 	reason              string        // of the vote
 	lastReason          string        // of the last failed test
-	downSince           time.Time
-	disabled            bool // at the last test
-	isNew               bool // the instance has not been up yet, so one failure marks it as down
+	downSince           time.Time     // the start of RemoveAfter; can be in the future
+	disabled            bool          // at the last test
+	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
 // setDisabled is called after each test. The time until the removal starts again with the first test after a maintenance,
@@ -349,6 +349,9 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
+		if t.isNew { // the quick first tests must not shorten the time that a program has for its start
+			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
+		}
 	case reason == t.lastReason: // errors that differ in each test would cause a write per test
 		t.reason = reason
 	}

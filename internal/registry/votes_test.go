@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/concord-kv/concord/internal/layout/servicekey"
 	"github.com/concord-kv/concord/internal/registry/target"
@@ -30,6 +32,19 @@ func TestThresholds(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestQuickFirstTestsDoNotAdvanceRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		check := service.Check{Interval: 30 * time.Second, UpAfter: 1, DownAfter: 4, RemoveAfter: 30 * time.Second}
+		counter, started := thresholds{check: check, isNew: true}, time.Now()
+		for counter.record(errors.New("refused")); !counter.vote().Remove; counter.record(errors.New("refused")) {
+			time.Sleep(startInterval)
+		}
+		if got, want := time.Since(started), 2*time.Minute; got != want {
+			t.Errorf("the instance is removed after %v, want %v", got, want)
+		}
+	})
 }
 
 func TestDecide(t *testing.T) {
