@@ -166,6 +166,8 @@ type serviceProcess struct {
 	requested, instance service.Instance
 	// provisional is true while the cluster has been unavailable since the start. The default address can then be wrong.
 	provisional bool
+	// announced is the host and port in the environment of the program.
+	announced string
 }
 
 // run runs the user's program, unless ctx is already canceled. If ctx is canceled later, the
@@ -173,6 +175,7 @@ type serviceProcess struct {
 // running after SIGHUP.
 func (s *serviceProcess) run(ctx context.Context, program []string, drain time.Duration) error {
 	cmd := s.command(program) // before keepRegistered, which can change the instance
+	s.announced = s.instance.HostPort()
 	endCapture, err := cmdutil.CaptureErrors(cmd)
 	if err != nil {
 		return err
@@ -181,7 +184,7 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
 	// Without the check, the port can be in use.
-	portInUse, ended := s.noPortCheck || s.accepts(ctx), make(chan bool)
+	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
 		if err != nil {
@@ -193,13 +196,16 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 		stop()
 		return <-ended
 	})
-	stopRequested := false
-	status, err := childprocess.Run(running, cmd, childprocess.Options{Interrupted: ctx, BeforeStop: sync.OnceFunc(func() {
-		stopRequested = true
+	withdraw := sync.OnceFunc(func() {
 		if deregister() {
 			time.Sleep(drain)
 		}
-	})})
+	})
+	stopRequested := false
+	status, err := childprocess.Run(running, cmd, childprocess.Options{Interrupted: ctx, OnStopping: withdraw, BeforeStop: func() {
+		stopRequested = true
+		withdraw()
+	}})
 	deregister()
 	errorOutput := endCapture()
 	if failed := context.Cause(running); failed != nil {
@@ -235,9 +241,16 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-func (s *serviceProcess) accepts(ctx context.Context) bool {
+// listensElsewhere reports whether only a provisional address accepts connections. The instance would never be registered.
+// The final address is tested last, because the program can begin to listen on all addresses between the tests.
+func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
+	final := s.instance.HostPort()
+	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
+}
+
+func accepts(ctx context.Context, hostPort string) bool {
 	d := net.Dialer{Timeout: time.Second}
-	conn, err := d.DialContext(ctx, "tcp", s.instance.HostPort())
+	conn, err := d.DialContext(ctx, "tcp", hostPort)
 	if err == nil {
 		_ = conn.Close()
 	}
@@ -276,8 +289,13 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 	}
 	started, hinted, warned := time.Now(), false, false
 	for ; retry.Sleep(ctx, wait) && ctx.Err() == nil; wait = min(portPoll+time.Since(started)/20, time.Second) {
-		if !s.noPortCheck && !s.accepts(ctx) {
-			if !hinted && time.Since(started) > portHint && ctx.Err() == nil {
+		if !s.noPortCheck && !accepts(ctx, s.instance.HostPort()) {
+			late := time.Since(started) > portHint
+			if late && !portInUse && s.listensElsewhere(ctx) {
+				return false, clierr.WithHint(fmt.Errorf("the program listens only at %s, which was chosen without the cluster, and not at %s",
+					s.announced, s.instance.HostPort()), "Start the command again, or specify --address.")
+			}
+			if !hinted && late && ctx.Err() == nil {
 				hinted = true
 				s.report("not registered yet, because %s accepts no TCP connections; check --address and --port, "+
 					"or use --no-port-check for a UDP service", s.instance.HostPort())

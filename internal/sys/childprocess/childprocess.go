@@ -40,6 +40,9 @@ type Options struct {
 	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
 	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
+	// OnStopping, if not nil, is called once before Run asks the process group to stop for the user. Unlike BeforeStop, it also
+	// covers a program that has ended through another forwarded signal or through its terminal. It is not called on Windows.
+	OnStopping func()
 	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work.
 	// It runs in another goroutine, and needs BeforeStop.
 	Finish func()

@@ -287,9 +287,13 @@ func (p *process) setEnded(status syscall.WaitStatus) {
 func (p *process) stopping() bool { return !p.stoppingSince.IsZero() }
 
 func (p *process) setStopping() {
-	if !p.stopping() {
-		p.stoppingSince = time.Now()
+	if p.stopping() {
+		return
 	}
+	if p.OnStopping != nil {
+		p.OnStopping()
+	}
+	p.stoppingSince = time.Now()
 }
 
 // lastSignal is the highest number of a standard signal.
