@@ -67,6 +67,9 @@ test('failing services and dead letters are on the first screen', async (t) => {
   await click(page, 'Changes of a0', 'link');
   await see(page, 'one/maintenance');
   await see(page.locator('.change .badge'), 'disabled');
+  await visit(page, '#/');
+  await see(page, '2 of 22 instances down');
+  assert.doesNotMatch(await page.locator('.failures').first().innerText(), /a0/, 'a maintenance is no failure');
   await visit(page, '#/history?prefix=_concord/services/search/&all=1');
   await see(page, 'went down');
   await page.getByText('Routine changes').waitFor({ state: 'detached' });

@@ -44,7 +44,7 @@ export function zonedTime(date) {
 export const sentence = (text) => (/^[a-z]+[ ,:]/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
 
 /** Orders tones, the worst first. @param {Tone} tone */
-export const rankOf = (tone) => ['bad', 'warn', 'good'].indexOf(tone);
+export const rankOf = (tone) => ['bad', 'warn', 'plain', 'good'].indexOf(tone);
 
 /** Orders times in the format of RFC 3339, the oldest first and unknown ones last. @param {string} [a] @param {string} [b] */
 export const byAge = (a, b) => (a && b ? Date.parse(a) - Date.parse(b) : Number(!a) - Number(!b));

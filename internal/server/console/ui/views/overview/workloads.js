@@ -53,7 +53,8 @@ export function useWorkloads() {
   /** @type {Workload[]} */
   const workloads = [{
     title: 'Services', noun: 'service', unknown: whyUnknown(serviceQuery, readsServices()), partial: Boolean(ownScopes()),
-    failures: services.filter(({ tone }) => tone !== 'good').map(serviceFailure), outage: services.some((s) => s.up === 0 && s.down > 0),
+    failures: services.filter(({ tone }) => tone === 'bad' || tone === 'warn').map(serviceFailure),
+    outage: services.some((s) => s.up === 0 && s.down > 0),
     summary: instances > 0 ? `${number(down || up)} of ${count(instances, 'instance')} ${down ? 'down' : 'up'}` : '',
     fine: services.length > 0 ? `${count(services.length, 'service')} without failures` : 'No instance is registered',
   }, {

@@ -47,9 +47,11 @@ function judge({ name, instances: registered, mass_failure: massFailure, invalid
       ({ id, reason: `not registered; ${reason}`, address: '', port: 0, state: 'down', disabled: true, stopped: true })),
   ];
   instances.sort((a, b) => states.indexOf(stateOf(a)) - states.indexOf(stateOf(b)) || byAge(a.since, b.since));
-  const [down, unknown, , up] = states.map((state) => instances.filter((instance) => stateOf(instance) === state).length);
+  const [down, unknown, disabled, up] = states.map((state) => instances.filter((instance) => stateOf(instance) === state).length);
+  const troubled = down + unknown + invalid.length > 0 || massFailure;
+  const inMaintenance = up === 0 && disabled > 0 && !troubled; // disabled instances have not failed, as in 'concord doctor'
   /** @type {Tone} */
-  const tone = up === 0 ? 'bad' : down + unknown + invalid.length > 0 || massFailure ? 'warn' : 'good';
+  const tone = inMaintenance ? 'plain' : up === 0 ? 'bad' : troubled ? 'warn' : 'good';
   const [worst] = instances;
   const reason = massFailure ? 'most instances have failed' : worst?.reason ?? (invalid[0] && `invalid key: ${invalid[0].reason}`);
   return { name, instances, massFailure, invalid, up, down, tone, reason, since: worst?.since, health: `${up} of ${instances.length} up` };
