@@ -173,6 +173,11 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	if o.check && differs {
 		return clierr.Exit(clierr.ExitConflict)
 	}
+	if o.dryRun && len(o.undoIf) > 0 {
+		if _, err := newRollout(ctx, env, c, o); err != nil {
+			return err
+		}
+	}
 	nothingToWrite := p.Empty() || o.check // without differences, --check must also work with a token that can only read
 	if nothingToWrite {
 		return nil

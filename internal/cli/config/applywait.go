@@ -36,11 +36,8 @@ type seenReader struct {
 	gone bool
 }
 
-// startRollout must be called before the write.
-func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
-	if o.wait == 0 {
-		return nil, nil
-	}
+// newRollout lists the readers, and fails if --undo-if selects none of them.
+func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions) (*rollout, error) {
 	r := &rollout{env: env, client: c, applyOptions: o}
 	if err := r.refresh(ctx); err != nil {
 		return nil, fmt.Errorf("list the readers for --wait: %w; nothing was written", err)
@@ -48,6 +45,18 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	if len(o.undoIf) > 0 && !slices.ContainsFunc(r.readers, r.selects) {
 		return nil, clierr.WithHint(errors.New("no reader matches --undo-if; nothing was written"),
 			"'concord readers PREFIX' lists them. If the programs are down and this change repairs them, omit --undo-if.")
+	}
+	return r, nil
+}
+
+// startRollout must be called before the write.
+func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
+	if o.wait == 0 {
+		return nil, nil
+	}
+	r, err := newRollout(ctx, env, c, o)
+	if err != nil {
+		return nil, err
 	}
 	limited, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
