@@ -225,9 +225,13 @@ func (m *Monitor) ForReplica() replica.Memory {
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
-		Room: capacity - margin, MaxSize: max(capacity, m.fullState) + margin,
+		Room: capacity - margin, MaxSize: m.maxSize(),
 	}
 }
+
+// maxSize returns the size of the state that fills half of the reserved memory. The other memory of the process cannot take
+// this half away after the member has become full. mu must be held.
+func (m *Monitor) maxSize() int64 { return max(m.Usable()-m.other, m.fullState) + m.limit/resumeShare }
 
 // FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
 func (m *Monitor) FitsOthers(size int64) bool {
@@ -348,12 +352,12 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory. It is for
-// writes without which clients cannot delete their data.
+// Borrow reports whether a write that [Monitor.Admit] has rejected fits below [replica.Memory].MaxSize. It is for
+// writes without which clients cannot delete their data, or would use failed instances of services.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.limit > 0 && m.used+m.borrowed+size >= m.limit-m.limit/reserveShare/2 {
+	if m.limit > 0 && m.state()+m.borrowed+size >= m.maxSize() {
 		return false
 	}
 	m.borrowed += size

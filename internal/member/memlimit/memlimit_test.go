@@ -310,3 +310,22 @@ func TestLateMeasurementLeavesMemoryToBorrow(t *testing.T) {
 		t.Errorf("the data has %d MiB (full: %v), want a full member that can still lend memory", state>>20, full)
 	}
 }
+
+// With a small limit, the other memory of the process can grow by more than the reserve after the member has become full.
+func TestGrowingHeapLeavesMemoryToBorrow(t *testing.T) {
+	const size = 64 << 10
+	state, heap := int64(40<<20), int64(17<<20)
+	m := New(Min, func() int64 { return state }, func() int64 { return heap })
+	m.collect = func() {}
+	if full, _ := m.Measure(time.Now()); !full {
+		t.Fatal("the member is not full")
+	}
+	heap += 6 << 20
+	start := state
+	for m.Measure(time.Now()); state < 2*Min && m.Borrow(size); m.Measure(time.Now()) {
+		state += size
+	}
+	if grown := state - start; grown < Min/32 || grown > Min/16 {
+		t.Errorf("the state has grown by %d bytes, want nearly 1/16 of the limit", grown)
+	}
+}
