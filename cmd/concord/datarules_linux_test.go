@@ -115,7 +115,7 @@ var ownershipCases = map[string][]ownershipCase{
 var keepData = strings.Split("alarm,auth,quota,schema,backup dump,backup ls,backup schedule,backup verify,"+
 	"can,check,cluster add,cluster autopilot,cluster discover,cluster leave,"+
 	"cluster members,cluster move-leader,cluster promote,cluster reads,cluster remove,cluster status,compact,completion,defrag,dns,du,find,"+
-	"get,help,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
+	"get,help,logout,lease grant,lease keep-alive,lease ls,lease ttl,lock ls,log-level,ls,role,service disable,service enable,service ls,"+
 	"service watch,issuer,token,top,user,version,wait,watch,__commands,connection,exit-codes,cluster retention,cluster level,cluster leases,cluster secret-keys,cluster demote,"+
 	"audit,blame,cluster history,cluster invite,diff,history,join,profile export,profile ls,profile show,purge,queue add,queue ls,"+
 	"cluster rotate-keys,readers,doctor,pod,"+ // test/kubernetes checks the generations of a pod
