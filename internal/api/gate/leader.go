@@ -26,8 +26,7 @@ func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
 
-// monitor ends streams with the error cause when the function holds has returned false for the duration grace. Its
-// goroutine runs only while such streams are open.
+// monitor ends streams with the error cause when the function holds has returned false for the duration grace.
 type monitor struct {
 	holds           func() bool
 	cause           error
@@ -35,7 +34,8 @@ type monitor struct {
 
 	mu      sync.Mutex
 	streams map[*context.CancelCauseFunc]struct{}
-	running bool
+	timer   *time.Timer // runs only while streams are open
+	heldAt  time.Time   // the last time at which holds returned true, or the start of the timer
 }
 
 // watch registers a stream. The caller must call done when the stream ends.
@@ -43,42 +43,38 @@ func (m *monitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.streams == nil {
+	if m.timer == nil {
 		m.streams = map[*context.CancelCauseFunc]struct{}{}
+		m.timer = time.AfterFunc(m.interval, m.check)
+	}
+	if len(m.streams) == 0 {
+		m.heldAt = time.Now()
+		m.timer.Reset(m.interval)
 	}
 	m.streams[key] = struct{}{}
-	if !m.running {
-		m.running = true
-		go m.run()
-	}
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.streams, key)
+		if len(m.streams) == 0 {
+			m.timer.Stop()
+		}
 	}
 }
 
-func (m *monitor) run() {
-	tick := time.NewTicker(m.interval)
-	defer tick.Stop()
-	seen := time.Now()
-	for now := range tick.C {
-		holds := m.holds()
-		if holds {
-			seen = now
+func (m *monitor) check() {
+	holds := m.holds()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if holds {
+		m.heldAt = time.Now()
+	} else if time.Since(m.heldAt) >= m.grace {
+		for cancel := range m.streams {
+			(*cancel)(m.cause)
 		}
-		m.mu.Lock()
-		if !holds && now.Sub(seen) >= m.grace {
-			for cancel := range m.streams {
-				(*cancel)(m.cause)
-			}
-			clear(m.streams)
-		}
-		if len(m.streams) == 0 {
-			m.running = false
-			m.mu.Unlock()
-			return
-		}
-		m.mu.Unlock()
+		clear(m.streams)
+	}
+	if len(m.streams) > 0 {
+		m.timer.Reset(m.interval)
 	}
 }
