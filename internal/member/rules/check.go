@@ -1,10 +1,12 @@
 package rules
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/layout/schemakey"
@@ -102,8 +104,9 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 		return &e, nil, nil
 	}
 	for _, s := range e.Strict {
-		v, err := h.validateAll(ctx, s, view.After(&e, s.Prefix))
-		if v != nil && !mayKnow(view, &e, v.Key) {
+		keys := view.After(&e, s.Prefix)
+		v, err := h.validateAll(ctx, s, keys)
+		if v != nil && !e.SetsValue(v.Key) && !mayRead(view, keys, v.Key) {
 			v = &kv.Violation{Key: s.Prefix, Rule: "strict", Expected: "a valid prefix, but keys that you may not read violate the schema"}
 		}
 		if v != nil || err != nil {
@@ -129,9 +132,15 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayKnow reports whether the caller may read the key or the map with this name, or has sent its value.
-func mayKnow(view machine.View, e *machine.Effect, name string) bool {
-	return e.SetsValue(name) || view.AuthorizeRange([]byte(name), nil) == nil || authorizePrefix(view, name+"/") == nil
+// mayRead reports whether the caller may read what has this name among keys: a key, a map, or both.
+func mayRead(view machine.View, keys []kv.Op, name string) bool {
+	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
+	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
+	readsKey, readsMap := view.AuthorizeRange([]byte(name), nil) == nil, authorizePrefix(view, name+"/") == nil
+	if isKey && !readsKey || isMap && !readsMap {
+		return false
+	}
+	return readsKey || readsMap
 }
 
 func (h *Host) compiles(s kv.Schema) error {
