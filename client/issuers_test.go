@@ -271,6 +271,8 @@ func TestClaimsOfPeople(t *testing.T) {
 	f.ok(f.root.SetIssuerRule(t.Context(), "staff", client.RuleSettings{Issuer: "ci", Claims: []string{"email=*@b.c"}, Roles: []string{"app"}}))
 	for want, c := range map[string]claims{
 		"oidc:ci:guest <a@b.c>":            {"sub": "guest", "email": "a@b.c", "xms_edov": true},
+		"oidc:ci:text <a@b.c>":             {"sub": "text", "email": "a@b.c", "xms_edov": "1"},
+		"oidc:ci:number <a@b.c>":           {"sub": "number", "email": "a@b.c", "xms_edov": 1},
 		"email is missing or not verified": {"sub": "guest", "email": "a@b.c", "xms_edov": false},
 		"oidc:ci:web (unverified a@b.c)":   {"email": "a@b.c", "email_verified": false},
 		"oidc:ci:web (unverified ann)":     {"preferred_username": "ann"},

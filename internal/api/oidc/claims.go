@@ -26,7 +26,9 @@ func parseClaims(payload []byte) (c claims, err error) {
 // removeUnverifiedEmail removes and returns an address that anybody could have entered. Entra ID has its own claim for this.
 func (c claims) removeUnverifiedEmail() (email string) {
 	for _, name := range [...]string{"email_verified", "xms_edov"} {
-		if _, stated := c[name]; stated && c.first(name) != "true" {
+		_, stated := c[name]
+		verified := c.first(name) == "true" || c.first(name) == "1"
+		if stated && !verified {
 			email = c.first("email")
 			delete(c, "email")
 			break
