@@ -42,7 +42,7 @@ func get(url string) string {
 	return string(body)
 }
 
-// memberResponds reports whether a member serves a port for clients or probes. An open port proves nothing, because a
+// memberResponds reports whether a member serves a port for clients, probes or peers. An open port proves nothing, because a
 // sidecar proxy accepts every connection. The supervisor responds to /livez without a body.
 func memberResponds(addr string) bool {
 	resp, err := direct.Get("https://" + addr + "/livez")
@@ -50,7 +50,9 @@ func memberResponds(addr string) bool {
 		_ = resp.Body.Close() // not needed
 	}
 	_, hasCertificate := errors.AsType[*tls.CertificateVerificationError](err)
-	return err == nil || hasCertificate || get("http://"+addr+"/livez") != ""
+	failure, isNetwork := errors.AsType[*net.OpError](err)
+	sendsAlert := isNetwork && failure.Op == "remote error" // of TLS: the peer port refuses the protocol HTTP
+	return err == nil || hasCertificate || sendsAlert || get("http://"+addr+"/livez") != ""
 }
 
 // eachPod calls f for all IP addresses of the headless service at the same time, and returns the results by address.

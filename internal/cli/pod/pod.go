@@ -27,6 +27,7 @@ const (
 	keysDir        = "/etc/concord/keys"
 	tlsDir         = "/etc/concord/tls"
 	clientPort     = "2379"
+	peerPort       = "2380"
 	probePort      = "2381"
 	generationPort = "2382"
 )

@@ -135,9 +135,8 @@ const generationPortHint = "Network policies and a service mesh must permit the 
 // checkOthersCanFollow returns an error if a running pod would not learn of a new generation, and so continue the old cluster.
 func (p pod) checkOthersCanFollow(ctx context.Context) error {
 	cutOff, _, err := p.podsWhere(ctx, func(ip string) bool {
-		runs := func() bool {
-			return memberResponds(net.JoinHostPort(ip, clientPort)) || memberResponds(net.JoinHostPort(ip, probePort))
-		}
+		responds := func(port string) bool { return memberResponds(net.JoinHostPort(ip, port)) }
+		runs := func() bool { return slices.ContainsFunc([]string{clientPort, probePort, peerPort}, responds) }
 		return p.generationOf(ip) < 0 && runs() && p.generationOf(ip) < 0 // the pod may have started after the first request
 	})
 	if err != nil {
