@@ -23,7 +23,11 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	}
 	o := &auth.Offboarding{Who: r.Who, Keep: r.Keep}
 	for round := range maxRounds {
-		steps, err := a.planOffboarding(ctx, o, &r)
+		outcome := "nothing was changed"
+		if round > 0 {
+			outcome = "other credentials have ended"
+		}
+		steps, err := a.planOffboarding(ctx, o, &r, outcome)
 		if err != nil {
 			return nil, err
 		}
@@ -49,7 +53,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding) ([]auth.Step, error) {
+// planOffboarding returns the steps of one round. outcome says in an error what the earlier rounds have done.
+func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller, o.Logins = s, a.host.Machine.ExternalLogins()
 		return s.CheckRight(kv.ManageAuth)
@@ -73,7 +78,7 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	steps, err := tables.PlanOffboarding(*o)
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" { // a thief can erase the audit
 		return nil, kv.WithNextStep(
-			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; nothing was changed", steps[i].Credential, gap),
+			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
 			"omit the time, and name each credential to keep")
 	}
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() }); i >= 0 && !r.DryRun && !o.Caller.IsRoot() {

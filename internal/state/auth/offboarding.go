@@ -43,6 +43,8 @@ type Offboarding struct {
 
 	// Set by [Tables.PlanOffboarding]. The credentials that come from one in these sets remain, too.
 	old, kept map[string]bool
+	// redirected contains the changed issuers and their rules.
+	redirected map[string]bool
 }
 
 // forms returns the entries of a lineage that a name or the ID of a token selects.
@@ -65,6 +67,7 @@ func (t *Tables) forms(name string) []string {
 // PlanOffboarding returns the credentials of o.Who, those that it has created directly or indirectly, and those of unknown origin.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.forms(o.Who), t.tokenFinder()
+	o.redirected = t.redirected(o.Changed)
 	o.old, o.kept = t.oldCredentials(o.Changed), t.keptCredentials(&o)
 	for _, a := range t.accessTokens.list {
 		token := a.export()
@@ -119,6 +122,21 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
+// redirected returns the issuers in changed, also deleted ones, and their rules.
+func (t *Tables) redirected(changed map[string]bool) map[string]bool {
+	names := map[string]bool{}
+	for name := range changed {
+		names[name] = changed[name] && strings.HasPrefix(name, issuerPrefix)
+	}
+	for _, r := range t.rules {
+		names[rulePrefix+r.Name] = changed[issuerPrefix+r.Issuer]
+	}
+	return names
+}
+
+// isRedirected reports whether a thief can have passed this entry of a lineage with JWTs of its own, whoever has created the rule.
+func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
+
 // keptCredentials returns the existing credentials that o.Keep selects, and the rules of the caller.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
@@ -148,14 +166,15 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			return s
 		}
 		s.Reason = "from " + strings.Join(l[i:len(l)-1], " > ")
-		for _, later := range l[i+1 : len(l)-1] {
+		for k := i + 1; k < len(l)-1; k++ {
+			later := l[k]
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine): // whoever has invited a machine does not own all that is done there
 				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
 			case o.kept[later]:
 				s.Action, s.Reason = KeepCredential, "from "+later+", which remains"
-			case o.old[later] && s.Ends():
+			case o.old[later] && s.Ends() && !slices.ContainsFunc(l[k+1:], o.isRedirected):
 				s.Action, s.Reason, s.Old = KeepCredential, "from "+later+", which remains", true
 			}
 		}
