@@ -31,6 +31,8 @@ type Rebuilt struct {
 	// UnknownUntil is zero unless the state can lack changes before the requested time: the backups do not
 	// contain the times of the changes between Time and UnknownUntil.
 	UnknownUntil time.Time
+	// Ambiguous is true if a clock was wrong, so that another state fits the requested time too.
+	Ambiguous bool
 	// Skipped contains the errors of newer full backups, which an older one and its uploads have replaced.
 	Skipped []error
 	// Locked is the number of older full backups that [Reader.Verify] has omitted, because they or their
@@ -114,6 +116,7 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 		}
 		if err = r.advance(ctx, b, base, stop); err == nil && failure == nil {
 			b.Skipped, b.Time, b.UnknownUntil = skipped, stop.Time, r.unknownUntil(ctx, target.Object, stop, at)
+			b.Ambiguous = target.ambiguous
 			return b, nil
 		}
 		b.Close()

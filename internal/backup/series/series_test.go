@@ -131,6 +131,58 @@ func TestCorrectedClockDoesNotAffectOtherTimes(t *testing.T) {
 	}
 }
 
+func TestTimeAfterAClockThatWasAhead(t *testing.T) {
+	const minute = time.Minute
+	objects := []Object{fullAt(1, 0), logAt(2, 2, 60*minute), logAt(3, 3, minute), logAt(4, 4, 30*minute)}
+	resumed := append(slices.Clone(objects), logAt(5, 5, 120*minute))
+	for _, c := range []struct {
+		objects   []Object
+		at        time.Duration
+		ambiguous bool
+	}{{objects, 45 * minute, false}, {objects, 90 * minute, false}, {resumed, 45 * minute, true}, {resumed, 90 * minute, true}} {
+		got, _ := (&Reader{Series: seriesOf(c.objects, nil, nil)}).target(t.Context(), start.Add(c.at))
+		if got.Last != 4 || got.ambiguous != c.ambiguous {
+			t.Errorf("%d objects, at %v: got index %d, ambiguous: %t; want 4, %t", len(c.objects), c.at, got.Last, got.ambiguous, c.ambiguous)
+		}
+	}
+}
+
+// TestTargetWithRandomClocks knows the true time of each upload. A few uploads in a row have a wrong clock, and uploads pause.
+func TestTargetWithRandomClocks(t *testing.T) {
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		objects, now := []Object{fullAt(1, 0)}, time.Duration(0)
+		upload := func(offset time.Duration) Object {
+			now += 2 * time.Minute
+			index := uint64(len(objects) + 1)
+			objects = append(objects, logAt(index, index, now+offset))
+			return objects[len(objects)-1]
+		}
+		want := map[time.Duration]uint64{}
+		for range 6 {
+			offset := time.Duration(20+random.IntN(300)) * time.Minute * time.Duration(1-2*random.IntN(2))
+			for range random.IntN(4) {
+				upload(offset)
+			}
+			for range 3 {
+				o := upload(0)
+				want[now+time.Second] = o.Last
+			}
+			pause, last := time.Duration(random.IntN(2)*random.IntN(200))*time.Minute, uint64(len(objects))
+			want[now+pause/2] = last
+			now += pause
+			upload(0)
+		}
+		want[now+24*time.Hour] = uint64(len(objects))
+		r := &Reader{Series: seriesOf(objects, nil, nil)}
+		for at, index := range want {
+			if got, _ := r.target(t.Context(), start.Add(at)); got.Last != index && !got.ambiguous {
+				t.Fatalf("seed %d, at %v: got index %d without a warning, want %d", seed, at, got.Last, index)
+			}
+		}
+	}
+}
+
 func TestOnlyALaterClusterFollows(t *testing.T) {
 	cluster := func(from, to time.Duration) Branches {
 		return Branches{{Fulls: []Object{fullAt(1, from*time.Minute)}, Logs: []Object{logAt(2, 2, to*time.Minute)}}}

@@ -13,6 +13,8 @@ type moment struct {
 	// index is the log index of the state, or Last if only the name of the object was read.
 	index uint64
 	time  time.Time
+	// ambiguous is true for a target if another part of the log fits the requested time too.
+	ambiguous bool
 }
 
 // timeline returns the known times of the objects, in the order of the log. It reads the marks only of the uploads
@@ -41,16 +43,56 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 // maxClockSkew is the difference between the clocks of two members that does not count as a wrong clock.
 const maxClockSkew = time.Minute
 
-// target returns the last moment at or before the time at, or the newest one if at is zero.
-//
-// After a wrong clock, the times of the log pass at more than once. The last pass counts, so that a clock that was ahead
-// affects no later time. The exception is the jump with which a clock that was behind was corrected: its state has writes after at.
+// withoutClocksAhead omits the moments that a forward jump of the clock has reached and a backward jump has left.
+func withoutClocksAhead(moments []moment) (kept []moment) {
+	var rising []int // positions in kept, without those of a clock that was behind: its correction is no jump ahead
+	for _, m := range moments {
+		first := len(rising) // the first one that is later than m
+		for first > 0 && kept[rising[first-1]].time.Sub(m.time) > maxClockSkew {
+			first--
+		}
+		if first > 0 && first < len(rising) {
+			forward := kept[rising[first]].time.Sub(kept[rising[first-1]].time)
+			backward := kept[rising[len(rising)-1]].time.Sub(m.time)
+			if forward >= backward-maxClockSkew {
+				kept, rising = kept[:rising[first]], rising[:first]
+			}
+		}
+		if first == len(rising) {
+			rising = append(rising, len(kept))
+		}
+		kept = append(kept, m)
+	}
+	return kept
+}
+
+// target returns the last moment at or before the time at, or the newest one if at is zero or after all moments.
 func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bool) {
 	if at.IsZero() {
 		newest := r.Series.Newest()
 		return moment{Object: newest, index: newest.Last, time: newest.To}, true
 	}
 	moments := r.timeline(ctx, slices.Concat(r.Series.Logs, r.Series.Fulls), at)
+	if !slices.ContainsFunc(moments, func(m moment) bool { return m.time.After(at) }) {
+		return moments[len(moments)-1], true
+	}
+	target, ok = lastPass(withoutClocksAhead(moments), at)
+	target.ambiguous = ok && (passedEarlier(moments, target, at) || hasRival(moments, target, at))
+	return target, ok
+}
+
+// passedEarlier reports whether a moment before target is later than at. A time that the log has not reached again does
+// not count, so that a clock that was a year ahead does not cause warnings for a year.
+func passedEarlier(moments []moment, target moment, at time.Time) bool {
+	end := moments[len(moments)-1].time
+	return slices.ContainsFunc(moments, func(m moment) bool {
+		return m.index < target.index && m.time.Sub(at) > maxClockSkew && !m.time.After(end)
+	})
+}
+
+// lastPass returns the moment at which the times pass at for the last time. The jump with which a clock that was behind
+// was corrected does not count, because its state has writes after at.
+func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
 			continue
@@ -69,4 +111,23 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 		}
 	}
 	return target, ok
+}
+
+// hasRival reports whether a moment on the other side of a backward jump fits the time at as well as target does.
+// The backups do not show which of the two clocks was right.
+func hasRival(moments []moment, target moment, at time.Time) bool {
+	var jumps, jumpsBeforeTarget int
+	var fitting []int // the number of backward jumps before each moment that fits
+	for i, m := range moments {
+		if i > 0 && moments[i-1].time.Sub(m.time) > maxClockSkew {
+			jumps++
+		}
+		if m == target {
+			jumpsBeforeTarget = jumps
+		}
+		if !m.time.After(at) && target.time.Sub(m.time) <= maxClockSkew {
+			fitting = append(fitting, jumps)
+		}
+	}
+	return slices.ContainsFunc(fitting, func(n int) bool { return n != jumpsBeforeTarget })
 }

@@ -215,6 +215,9 @@ func Explain(err error) error {
 
 // WarnAboutTimes warns if a state can lack changes before --at.
 func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
+	if b.Ambiguous {
+		fmt.Fprintln(stderr, "warning: the clock of a member was set back, so another state fits --at too; check the data of this one")
+	}
 	if !b.UnknownUntil.IsZero() {
 		fmt.Fprintf(stderr, "warning: this state can lack changes before --at: the times of the changes between %s and %s are unknown, "+
 			"for example because a member was restarted before it uploaded them; --at '%[2]s' includes all of them\n",
