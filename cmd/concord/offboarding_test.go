@@ -303,3 +303,18 @@ func TestSecondRestoreWithNewKeysRevivesNoMachine(t *testing.T) {
 		s.check(os.RemoveAll(filepath.Join(n1.home, "data")))
 	}
 }
+
+func TestDeletionsSayFirstWhichAccessEnds(t *testing.T) {
+	s := newSite(t)
+	n1 := s.machine("n1")
+	n1.start(n1.initArgs()).await("Started n1")
+	for _, command := range []string{
+		"role add app", "role add web", "user add ann --no-password", "user grant ann app", "user grant ann web",
+		"token create --name deploy --role app",
+	} {
+		n1.root(0, "", strings.Fields(command)...)
+	}
+	n1.root(0, "^role app deleted\n[^\n]*take the role app from user:ann, token:deploy\n$", "role", "del", "app")
+	n1.root(0, "^user ann deleted\n[^\n]*end the logins of the user ann, who has these roles: web\n$", "user", "del", "ann")
+	n1.root(4, "remove n1, and revoke its tokens: root\n", "cluster", "remove", "n1") // the last member cannot be removed
+}

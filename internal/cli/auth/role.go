@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -90,11 +91,45 @@ func newRoleDelCommand(std cmdutil.Streams) *cobra.Command {
 		Args: cobra.ExactArgs(1), Aliases: []string{"delete", "rm", "remove"},
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
+	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeAuth(ctx, env, "role "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			if err := confirmRoleDeletion(ctx, env, c, args[0]); err != nil {
+				return kv.Header{}, err
+			}
 			return c.DeleteRole(ctx, args[0])
 		})
 	})
+}
+
+// confirmRoleDeletion names the users, tokens and rules that have the role.
+func confirmRoleDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client, role string) error {
+	var holders []string
+	add := func(name string, roles []string) {
+		if slices.Contains(roles, role) {
+			holders = append(holders, name)
+		}
+	}
+	users, _, err := c.Users(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range users {
+		user, _, _ := c.User(ctx, name) // it may have been deleted meanwhile
+		add("user:"+name, user.Roles)
+	}
+	tokens, _, _ := c.AccessTokens(ctx) // an older member has no tokens or no issuers
+	for _, t := range tokens {
+		add(kv.TokenUser(t.ID, t.Name), t.Roles)
+	}
+	issuers, _ := c.Issuers(ctx)
+	for _, r := range issuers.Rules {
+		add("rule:"+r.Name, r.Roles)
+	}
+	if len(holders) == 0 {
+		return nil
+	}
+	return env.Confirm(ctx, "take the role "+role+" from "+cmdutil.NameList(holders))
 }
 
 func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {

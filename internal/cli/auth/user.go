@@ -68,8 +68,12 @@ func newUserDelCommand(std cmdutil.Streams) *cobra.Command {
 		Args: cobra.ExactArgs(1), Aliases: []string{"delete", "rm", "remove"},
 		Annotations: cmdutil.Properties(cmdutil.Writes),
 	}
+	env.AddYesFlag(cmd.Flags())
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error {
 		return changeAuth(ctx, env, "user "+args[0]+" deleted", func(ctx context.Context, c *client.Client) (kv.Header, error) {
+			if err := confirmUserDeletion(ctx, env, c, args[0]); err != nil {
+				return kv.Header{}, err
+			}
 			h, err := c.DeleteUser(ctx, args[0])
 			if err == nil {
 				noteDescendants(ctx, env, c, "user:"+args[0])
@@ -77,6 +81,18 @@ func newUserDelCommand(std cmdutil.Streams) *cobra.Command {
 			return h, err
 		})
 	})
+}
+
+func confirmUserDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client, name string) error {
+	user, _, err := c.User(ctx, name)
+	if err != nil {
+		return err
+	}
+	text := "end the logins of the user " + name
+	if len(user.Roles) > 0 {
+		text += ", who has these roles: " + cmdutil.NameList(user.Roles)
+	}
+	return env.Confirm(ctx, text)
 }
 
 func newUserPasswdCommand(std cmdutil.Streams) *cobra.Command {

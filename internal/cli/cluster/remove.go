@@ -19,7 +19,7 @@ import (
 
 func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 	env := cmdutil.NewEnv(std)
-	return env.Command(&cobra.Command{
+	cmd := &cobra.Command{
 		Use: "remove MEMBER", Short: "Remove a member permanently",
 		Long: "Remove a member permanently. MEMBER is its name or ID, and the ID is never used again. A\n" +
 			"leader transfers the leadership first.\n\n" +
@@ -31,7 +31,9 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 		Example:     "  concord cluster remove n3\n  concord cluster remove 8e9e05c52164694d",
 		Args:        cobra.ExactArgs(1),
 		Annotations: cmdutil.Properties(cmdutil.Writes),
-	}, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runRemove(ctx, env, args[0]) })
+	}
+	env.AddYesFlag(cmd.Flags())
+	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, args []string) error { return runRemove(ctx, env, args[0]) })
 }
 
 // removal is the result of 'concord cluster remove'.
@@ -61,6 +63,11 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	if err == nil {
 		id, _ = cmdutil.Identity(ctx, c) // an older member has no machines
 	}
+	if id.Authorities != "" {
+		if err := confirmRevocation(ctx, env, c, members, member); err != nil {
+			return err
+		}
+	}
 	m, err := c.ClusterRemove(ctx, member)
 	if errors.Is(err, kv.ErrMemberNotFound) && id.Authorities != "" {
 		return clierr.WithHint(err, "If the autopilot has removed this machine, its credentials still work. "+lockOutAdvice(member))
@@ -85,6 +92,22 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 		fmt.Fprintln(env.Err, output.ReplaceUnprintable(note))
 	}
 	return nil
+}
+
+// confirmRevocation names the tokens that end with the removal of the member with a name or an ID.
+func confirmRevocation(ctx context.Context, env *cmdutil.Env, c *client.Client, members []kv.Member, member string) error {
+	at := slices.IndexFunc(members, func(m kv.Member) bool { return m.Name == member || m.ID.String() == member })
+	if at < 0 {
+		return nil
+	}
+	m := members[at]
+	hasNamesake := slices.ContainsFunc(members, func(o kv.Member) bool { return o.Name == m.Name && o.ID != m.ID })
+	all, _, _ := c.AccessTokens(ctx) // a caller that cannot list them revokes none
+	tokens := cmdutil.CredentialsOf(m.Name, all)
+	if hasNamesake || len(tokens) == 0 {
+		return nil
+	}
+	return env.Confirm(ctx, "remove "+m.Name+", and revoke its tokens: "+cmdutil.NameList(cmdutil.TokenNames(tokens)))
 }
 
 func (r *removal) note(format string, args ...any) {
