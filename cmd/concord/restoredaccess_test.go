@@ -67,7 +67,8 @@ func TestRestoreWithNewestAccess(t *testing.T) {
 	n2.start(n2.initArgs("--restore", backups, "--at", at, "--newest-access")).await("Started n2")
 	n2.root(0, "^good", "get", "k", "--token-file", "february")
 	n2.root(6, "", "get", "k", "--token-file", "january")
-	s.withBrowser("--refresh", "--yes", "--endpoints", n2.clients)
+	s.run(6, "add --sso", "", "BROWSER=none", "login", "--refresh", "--yes", "--sso-port", "0", "--endpoints", n2.clients)
+	s.withBrowser("--refresh", "--sso", "--yes", "--endpoints", n2.clients)
 	s.run(0, "^good", "", "get", "k")
 }
 
@@ -75,11 +76,6 @@ func TestSecondRestoreKeepsTheRevocationsOfTheFirst(t *testing.T) {
 	need.Long(t)
 	s := newSite(t)
 	n1, n2, backups := s.machine("n1"), s.machine("n2"), t.TempDir()
-	idOf := func(m *siteMachine) string {
-		p, err := profile.Load(m.home)
-		s.check(err)
-		return p.ClusterID
-	}
 	n1.start(n1.initArgs()).await("Started n1")
 	for _, name := range []string{"leaver", "kept"} {
 		n1.root(0, "", "token", "create", "--name", name, "--role", "root")
@@ -93,10 +89,61 @@ func TestSecondRestoreKeepsTheRevocationsOfTheFirst(t *testing.T) {
 	n2.root(0, "", "token", "revoke", "leaver")
 	n2.root(0, "", "put", "k", "second")
 	n2.root(0, "", "backup", "schedule", "--confirm")
-	s.until(`"second"`, "backup", "dump", backups, "--cluster-id", idOf(n2))
+	s.until(`"second"`, "backup", "dump", backups, "--cluster-id", s.clusterID(n2))
 	n2.process.Kill()
 
-	restore := []string{"backup", "restore", backups, "--cluster-id", idOf(n1), "--data-dir"}
-	s.run(0, idOf(n2)+` continues this one.*"leaver": revoked.*were restored[^\n]*\s+token "kept"\n`, "", append(restore, "second")...)
+	restore := []string{"backup", "restore", backups, "--cluster-id", s.clusterID(n1), "--data-dir"}
+	s.run(0, s.clusterID(n2)+` continues this one.*"leaver": revoked.*were restored[^\n]*\s+token "kept"\n`, "", append(restore, "second")...)
 	s.run(0, `were restored.*token "leaver"`, "", append(restore, "undone", "--keep-access")...)
+}
+
+func (s *site) clusterID(m *siteMachine) string {
+	p, err := profile.Load(m.home)
+	s.check(err)
+	return p.ClusterID
+}
+
+func TestRepeatedRestoreKeepsAccessThatNeverEnded(t *testing.T) {
+	need.Long(t)
+	s := newSite(t)
+	n1, n2, n3, backups := s.machine("n1"), s.machine("n2"), s.machine("n3"), t.TempDir()
+	create := func(m *siteMachine, name, role string) {
+		s.saveSecret(name, m.root(0, "", "token", "create", "--name", name, "--role", role))
+	}
+	n1.start(n1.initArgs()).await("Started n1")
+	create(n1, "kept", "root")
+	n1.root(0, "", "role", "add", "other")
+	create(n1, "leaver", "other") // unlike that of a root token, its revocation leaves no key
+	n1.root(0, "", "put", "k", "good")
+	n1.root(0, "", "backup", "schedule", backups)
+	s.until("good", "backup", "dump", backups)
+	at, file := time.Now().Format(time.RFC3339Nano), filepath.Join(t.TempDir(), "first.backup")
+	n1.root(0, "", "backup", "create", file)
+	n1.root(0, "", "role", "add", "app")
+	n1.root(0, "", "role", "grant", "app", "read", "k")
+	create(n1, "newer", "app")
+	n1.root(0, "", "cluster", "secret-keys", "--prefix", "vault/")
+	n1.root(0, "", "put", "k", "damaged")
+	s.until("damaged", "backup", "dump", backups)
+	n1.process.Kill()
+
+	n2.start(n2.initArgs("--restore", file)).await("Started n2")
+	n2.root(0, "", "token", "revoke", "leaver") // before the first backup of this cluster
+	create(n2, "newest", "root")
+	n2.root(0, "", "put", "k", "second")
+	n2.root(0, "", "backup", "schedule", "--confirm")
+	s.until(`"second"`, "backup", "dump", backups, "--cluster-id", s.clusterID(n2))
+	n2.process.Kill()
+
+	n3.start(n3.initArgs("--restore", backups, "--cluster-id", s.clusterID(n1), "--at", at, "--newest-access")).await("Started n3")
+	for _, token := range []string{"kept", "newer", "newest"} {
+		n3.root(0, "^good", "get", "k", "--token-file", token)
+	}
+	if tokens := n3.root(0, "", "token", "ls"); strings.Contains(tokens, "leaver") {
+		t.Errorf("the revoked token has returned:\n%s", tokens)
+	}
+	n3.root(0, "vault/", "cluster", "secret-keys")
+	restore := []string{"backup", "restore", backups, "--cluster-id", s.clusterID(n1), "--data-dir"}
+	s.run(0, `no longer works.*"newer": missing`, "", append(restore, "earlier", "--at", at)...)
+	s.run(0, `"newer": revoked .a later cluster has ended this access, or was restored without it`, "", append(restore, "later")...)
 }

@@ -16,6 +16,9 @@ import (
 
 // Access is the part of a state that decides who can use the cluster. It remains valid after [State.Close].
 type Access struct {
+	// Restored is true for another cluster, which a restore has created. No backup records from which time.
+	Restored bool
+
 	tables  *auth.Tables
 	retired []machine.Fingerprint
 	secrets secretkey.Rules
@@ -43,8 +46,23 @@ func (s *State) Access() (Access, error) {
 	return a, err
 }
 
-// OnlyKeys returns a without its credentials, so that it ends none.
+// OnlyKeys returns only the retired keys of a.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
+
+// WithoutCredentials returns a without its users, roles, tokens, issuers and rules, so that it ends none.
+func (a Access) WithoutCredentials() Access {
+	a.tables = nil
+	return a
+}
+
+// WithUnseen adds to the access of a restored cluster the parts of former, the cluster before it, that it has probably never had,
+// and names them. first is its oldest backup. It may have ended a credential before that backup, so those of selected count as seen.
+func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []string) {
+	wasRevoked := func(id kv.TokenID) bool { return slices.Contains(a.revoked, revokedkey.Of(id)) }
+	a.tables, added = a.tables.WithUnseen(former.tables.Shifted(a.time-former.time), wasRevoked, selected.tables, first.tables)
+	a.level = max(a.level, former.level)
+	return a, added
+}
 
 // Continues reports whether the cluster of a was restored from that of earlier. A backup does not record this. A shared credential
 // alone proves nothing, because a new cluster can have the same root token, but only a restored one has a revision from the clock.
@@ -109,7 +127,13 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 			step.Machines, step.Except = len(later.retired) > ownRetired, later.tables
 		}
 		more := s.machine.EndAccess(step, later.retired)
-		ended.Changes, ended.Root = append(ended.Changes, more.Changes...), ended.Root || more.Root
+		for _, change := range more.Changes {
+			if later.Restored {
+				change += " (a later cluster has ended this access, or was restored without it)"
+			}
+			ended.Changes = append(ended.Changes, change)
+		}
+		ended.Root = ended.Root || more.Root
 		revoked = append(revoked, later.revoked...)
 		s.machine.ExtendBackupRetention(&later.backups)
 		if later.secrets.Expression() != "" && s.machine.ApplyOffline(machine.EncodeSecretKeys(nil, later.secrets, false)) != nil {

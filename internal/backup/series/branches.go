@@ -54,7 +54,7 @@ func (b Branches) At(at time.Time) (*Series, error) {
 		moment = at
 	}
 	for _, earlier := range b[:i] {
-		if until := earlier.Newest().To; until.After(s.start()) && moment.Sub(until) < MaxSilence {
+		if s.overlaps(earlier) && moment.Sub(earlier.Newest().To) < MaxSilence {
 			return nil, fmt.Errorf("%w: %s and %s", ErrConcurrent, earlier.ID(), s.ID())
 		}
 	}
@@ -62,6 +62,25 @@ func (b Branches) At(at time.Time) (*Series, error) {
 		return nil, &LimitError{Cause: errors.New("the backups have a gap, after which the cluster ran with an old copy of its data"), Last: end}
 	}
 	return s, nil
+}
+
+// overlaps reports whether s began while the cluster of an earlier branch still stored backups.
+func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
+
+// Since returns first and the later branches that replaced it, and separately the later ones that are copies, because they ran next
+// to one of these.
+func (b Branches) Since(first *Series) (sequence, copies Branches) {
+	sequence = Branches{first}
+	for _, s := range b {
+		switch {
+		case s.Branch <= first.Branch:
+		case slices.ContainsFunc(sequence, s.overlaps):
+			copies = append(copies, s)
+		default:
+			sequence = append(sequence, s)
+		}
+	}
+	return sequence, copies
 }
 
 // ID returns CLUSTER.BRANCH.

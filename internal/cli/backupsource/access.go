@@ -43,8 +43,16 @@ type accessReport struct {
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
 	// The other states are read first, so that only one state is in memory.
 	var others []laterState
-	for _, r := range slices.Concat(s.earlier, s.later, s.following) {
+	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
 		others = append(others, readNewest(r, report))
+	}
+	for _, r := range s.following {
+		l := readNewest(r, report)
+		l.access.Restored = true
+		if o.newestAccess {
+			l.first = readFirst(r)
+		}
+		others = append(others, l)
 	}
 	state, err := s.Load()
 	if err != nil {
@@ -62,28 +70,35 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	for i, r := range s.earlier { // its last state lacks the credentials that were created after the fork
+	for _, r := range s.earlier { // its last state lacks the credentials that were created after the fork
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
-		ending.Later = append(ending.Later, others[i].access.OnlyKeys())
 	}
-	later, known, err := s.continuation(state, others[len(s.earlier):], report)
+	for _, r := range s.copies {
+		fmt.Fprintf(report, "warning: %s ran next to the selected cluster, so its credentials and revocations do not count\n", r.Series.ID())
+	}
+	forks := len(s.earlier) + len(s.copies)
+	for _, l := range others[:forks] {
+		ending.Later = append(ending.Later, l.access.OnlyKeys())
+	}
+	own, err := state.Access()
 	if err != nil {
 		return err
 	}
+	later, known := s.continuation(state, own, others[forks:], report)
 	if o.keepAccess {
 		known = s.time
 	}
 	if o.newestAccess && len(s.later)+len(later) > 0 {
-		if err := takeNewestAccess(state, later); err != nil {
+		if err := takeNewestAccess(state, own, later, report); err != nil {
 			return clierr.WithHint(err, "Omit --newest-access. The restore then lists who can no longer get in.")
 		}
 	}
-	for i, access := range later {
-		if o.newestAccess && i < len(later)-1 { // it lacks the newest credentials
-			access = access.OnlyKeys()
+	for _, l := range later {
+		if o.newestAccess { // the state has the newest credentials, which an older one would end
+			l.access = l.access.WithoutCredentials()
 		}
-		ending.Later = append(ending.Later, access)
+		ending.Later = append(ending.Later, l.access)
 	}
 	ending.Machines = o.Machine != nil && !o.Machine.Pod && !state.HasToken(o.Machine.Token)
 	ended, err := state.EndAccess(ending)
@@ -91,9 +106,13 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		fmt.Fprintf(report, "warning: remove revoked tokens from --root-token-file, because their revocation was not recorded: %v\n", err)
 	}
 	report.list("This access has ended, and was not restored:", ended.Changes)
-	if len(later) > 0 {
+	lacking := lackingAccess(state, later, ending.Now)
+	if o.newestAccess {
+		report.list("A later cluster or branch lacks this access, so it no longer works:", lacking)
+	} else {
+		listed := state.Lacks(own, ending.Now) // as ended
 		report.list("This access is newer than the restored state, and no longer works; a restore with --newest-access keeps it:",
-			state.Lacks(later[len(later)-1], ending.Now))
+			slices.DeleteFunc(lacking, func(line string) bool { return slices.Contains(listed, line) }))
 	}
 	if ending.Machines {
 		fmt.Fprintln(report, "Each other machine needs a new root token: run 'concord join' there with a new join token.")
@@ -105,43 +124,62 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	return report.addRootToken(state, ended.Root)
 }
 
-func takeNewestAccess(state *backup.State, later []backup.Access) error {
+// lackingAccess returns one line for each part of the access of any later state that state does not grant.
+func lackingAccess(state *backup.State, later []laterState, now time.Time) (lines []string) {
+	for _, l := range later {
+		lines = append(lines, state.Lacks(l.access, now)...)
+	}
+	slices.Sort(lines)
+	return slices.Compact(lines)
+}
+
+// takeNewestAccess gives state the access of the last later state. A cluster that was restored from an earlier time lacks
+// credentials that it has never ended, so these remain.
+func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
 	}
-	return state.TakeAccess(later[len(later)-1])
+	newest := later[0].access
+	for _, l := range later[1:] {
+		if l.first == nil {
+			newest = l.access
+			continue
+		}
+		var kept []string
+		newest, kept = l.access.WithUnseen(newest, own, *l.first)
+		report.list(fmt.Sprintf("This access is in no backup of the later cluster %v, and remains. End it again if you ended it there:",
+			l.cluster), kept)
+	}
+	return state.TakeAccess(newest)
 }
 
-// continuation returns the access of the states that continue the selected one, and the time up to which they show all revocations.
+// continuation returns the states that continue the selected one, and the time up to which they show all revocations.
 // newest contains the newest states of s.later and s.following.
-func (s *Selected) continuation(state *backup.State, newest []laterState, notes io.Writer) (
-	later []backup.Access, known time.Time, _ error,
+func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
+	later []laterState, known time.Time,
 ) {
-	own, err := state.Access()
-	if err != nil {
-		return nil, known, err
-	}
 	known = s.time
 	complete := true
-	for i, l := range newest {
+	for _, l := range newest {
 		isOlder := l.index < state.Status().Applied && l.time.Before(s.time)
 		if !l.readable || isOlder {
 			complete = complete && l.readable
 			continue
 		}
-		if i >= len(s.later) {
-			if !l.access.Continues(own) && !slices.ContainsFunc(later, l.access.Continues) {
+		if l.access.Restored {
+			continues := func(earlier laterState) bool { return l.access.Continues(earlier.access) }
+			if !l.access.Continues(own) && !slices.ContainsFunc(later, continues) {
 				fmt.Fprintf(notes, "warning: the later cluster %v does not seem to continue this one, so its revocations do not count\n", l.cluster)
 				continue
 			}
 			fmt.Fprintf(notes, "The later cluster %v continues this one, so its newest state counts for the access.\n", l.cluster)
 		}
-		later = append(later, l.access)
+		later = append(later, l)
 		if complete {
 			known, complete = l.time, l.complete
 		}
 	}
-	return later, known, nil
+	return later, known
 }
 
 // laterState is the newest readable state of a series.
@@ -152,6 +190,25 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
+	// first is the access in the oldest backup of a following cluster, if --newest-access needs it and it is readable.
+	first *backup.Access
+}
+
+// readFirst returns nil after an error. The report then lists the access that is lost for this reason.
+func readFirst(r series.Reader) *backup.Access {
+	if len(r.Series.Fulls) == 0 {
+		return nil
+	}
+	b, err := r.Rebuild(context.Background(), r.Series.Fulls[0].To)
+	if err != nil {
+		return nil
+	}
+	defer b.Close()
+	access, err := b.Access()
+	if err != nil {
+		return nil
+	}
+	return &access
 }
 
 func readNewest(r series.Reader, warnings io.Writer) laterState {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -93,8 +94,10 @@ type Selected struct {
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint for the newest object of a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// earlier contains the branches before that of the state, and later those that continue after the state.
-	earlier, later []series.Reader
+	// earlier contains the branches before that of the state, and copies the later ones that ran next to it.
+	earlier, copies []series.Reader
+	// later contains the branches that continue after the state.
+	later []series.Reader
 	// following contains the clusters that began when that of the state had ended, the newest one last.
 	following []series.Reader
 }
@@ -117,20 +120,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 		return nil, err
 	}
 	s := &Selected{Close: func() error { return nil }}
-	for _, branch := range o.branches {
-		s.recipients = branch.Newest().Keys
-		other := series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}
-		if branch.Branch < r.Series.Branch {
-			s.earlier = append(s.earlier, other)
-		} else if branch != r.Series || !at.IsZero() {
-			s.later = append(s.later, other)
-		}
-	}
-	for _, cluster := range o.clusters {
-		if cluster.Follows(o.branches) {
-			s.following = append(s.following, series.Reader{Store: r.Store, Series: cluster.Latest(), Keys: r.Keys, Progress: r.Progress})
-		}
-	}
+	s.recipients = o.branches.Latest().Newest().Keys
+	o.selectOthers(s, r, at)
 	s.Load = func() (*backup.State, error) {
 		b, err := r.Rebuild(ctx, at)
 		count.End()
@@ -146,6 +137,30 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 		return b.State, nil
 	}
 	return s, nil
+}
+
+// selectOthers adds the series that know about later changes of the access in the series of r.
+func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
+	readerOf := func(branch *series.Series) series.Reader {
+		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}
+	}
+	sequence, copies := o.branches.Since(r.Series)
+	for _, branch := range o.branches {
+		switch {
+		case branch.Branch < r.Series.Branch:
+			s.earlier = append(s.earlier, readerOf(branch))
+		case slices.Contains(copies, branch): // it still has the credentials that the original has revoked
+			s.copies = append(s.copies, readerOf(branch))
+		case branch != r.Series || !at.IsZero():
+			s.later = append(s.later, readerOf(branch))
+		}
+	}
+	for _, cluster := range o.clusters {
+		branches, _ := cluster.Since(cluster[0])
+		if cluster[0].Cluster != r.Series.Cluster && branches.Follows(sequence) {
+			s.following = append(s.following, readerOf(branches.Latest()))
+		}
+	}
 }
 
 func (f *File) load() (s *backup.State, err error) {

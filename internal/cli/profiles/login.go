@@ -60,8 +60,8 @@ func NewLoginCommand(std cmdutil.Streams) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		name := cmp.Or(cmd.Flags().Lookup("profile").Value.String(), os.Getenv(envvar.Profile))
 		yes, _ := cmd.Flags().GetBool("yes") // the flag exists
-		if sso.enabled && slices.ContainsFunc([]string{"refresh", "user", "token", "token-file", "jwt-source"}, cmd.Flags().Changed) {
-			return clierr.Usagef("--sso cannot be combined with --refresh or with other credentials")
+		if sso.enabled && slices.ContainsFunc([]string{"user", "token", "token-file", "jwt-source"}, cmd.Flags().Changed) {
+			return clierr.Usagef("--sso cannot be combined with other credentials")
 		}
 		if *refresh {
 			return runRefresh(cmd.Context(), env, &sso, name, yes)

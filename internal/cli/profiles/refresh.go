@@ -81,7 +81,9 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	}
 	switch {
 	case !errors.Is(err, kv.ErrInvalidAuthToken):
-	case fromBrowser(p):
+	case fromBrowser(p) && !sso.enabled && !output.IsTerminal(env.In): // a script must not wait for a browser
+		return nil, clierr.WithHint(err, "The login has ended. To log in with a browser although there is no terminal, add --sso.")
+	case fromBrowser(p) || sso.enabled:
 		cfg.Token = ""
 		login, err := sso.logIn(ctx, env, *cfg)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/concord-kv/concord/internal/layout/trust"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -209,6 +210,71 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// WithUnseen returns t with the roles, users, tokens, issuers and rules of former that neither t nor one of seen has, and their
+// names. It omits revoked tokens and those of machines.
+func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
+	next := *t
+	next.revision = max(t.revision, former.revision)
+	seen = append(slices.Clone(seen), t)
+	unseen := func(has func(*Tables) bool) bool { return !slices.ContainsFunc(seen, has) }
+	note := func(kind, name string) { added = append(added, fmt.Sprintf("%s %q", kind, name)) }
+	existing := func(roles []string) []string {
+		return slices.DeleteFunc(slices.Clone(roles), func(role string) bool { return !next.accessTokenRoleExists(role) })
+	}
+	next.roles, next.users = slices.Clone(t.roles), slices.Clone(t.users)
+	for _, r := range former.roles {
+		if unseen(func(o *Tables) bool { return o.findRole(r.name) != nil }) {
+			at, _ := search(next.roles, r.name, roleName)
+			next.roles = slices.Insert(next.roles, at, r)
+			note("role", r.name)
+		}
+	}
+	for _, old := range former.users {
+		u := *old
+		if unseen(func(o *Tables) bool { return o.findUser([]byte(u.name)) != nil }) {
+			u.roles = existing(u.roles)
+			u.grants = next.computeGrants(u.roles, nil)
+			at, _ := search(next.users, u.name, userName)
+			next.users = slices.Insert(next.users, at, &u)
+			note("user", u.name)
+		}
+	}
+	tokens := slices.Clone(t.accessTokens.list)
+	for _, old := range former.accessTokens.list {
+		a, token := *old, old.export()
+		replaced := a.label != "" && t.labelExists(a.label)
+		hasEnded := replaced || wasRevoked(a.id) || belongsToMachine(&token)
+		if !hasEnded && unseen(func(o *Tables) bool { return o.accessTokenByMark(a.id.Mark()) != nil }) {
+			roles := existing(a.roles)
+			a.user = &user{name: a.name, lineage: a.lineage, roles: roles, grants: next.computeGrants(roles, a.permissions)}
+			tokens = append(tokens, &a)
+			note("token", cmp.Or(a.label, a.id.String()))
+		}
+	}
+	slices.SortFunc(tokens, func(a, b *accessToken) int { return cmp.Compare(a.id.Mark(), b.id.Mark()) })
+	next.accessTokens = newAccessTokens(tokens)
+	for _, old := range former.issuers {
+		i := *old
+		if len(next.issuers) < trust.MaxIssuers && unseen(func(o *Tables) bool { return o.findIssuer(i.Name) != nil }) {
+			next.putIssuer(i.Name, &i)
+			note("issuer", i.Name)
+		}
+	}
+	var rules []*rule
+	for _, old := range former.rules {
+		r, i := *old, next.findIssuer(old.Issuer)
+		sameIssuer := i != nil && i.SameAs(former.findIssuer(r.Issuer).Issuer) // other settings let other people meet the rule
+		hasRoom := len(t.rules)+len(rules) < trust.MaxRules
+		if sameIssuer && hasRoom && unseen(func(o *Tables) bool { return o.findRule(r.Name) != nil }) {
+			r.Roles, r.Serial = existing(r.Roles), next.nextNumber()
+			rules = append(rules, &r)
+			note("rule", r.Name)
+		}
+	}
+	next.editRules(func(*rule) bool { return true }, rules...)
+	return &next, added
 }
 
 // SharesCredential reports whether both tables have the same access token or the same hash of a password.

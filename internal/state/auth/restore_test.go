@@ -124,3 +124,29 @@ func TestShiftedTokensKeepTheirTimes(t *testing.T) {
 		t.Errorf("got %+v, want the times 1000 and 5000", token)
 	}
 }
+
+func TestWithUnseenAddsOnlyWhatNoStateHad(t *testing.T) {
+	never := func(kv.TokenID) bool { return false }
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		first := changeRandomly(r, New(), 5)
+		former, newest := changeRandomly(r, first, 30), changeRandomly(r, first, 10)
+		merged, _ := newest.WithUnseen(former, never, first)
+		stored, _, err := Decode(NewLoginTokens().Append(merged.Append(nil)), false)
+		if err != nil || !maps.Equal(facts(stored), facts(merged)) {
+			t.Fatalf("seed %d: the stored tables differ: %v", seed, err)
+		}
+		got, had, has := facts(merged), facts(first), facts(newest)
+		for fact := range facts(former) {
+			isCredential := !strings.Contains(fact, " ")
+			if isCredential && got[fact] != (has[fact] || !had[fact]) {
+				t.Fatalf("seed %d: %s exists: %t", seed, fact, got[fact])
+			}
+		}
+	}
+	first, _ := New().Bootstrap(kv.TokenID{1}, 0)
+	merged, added := first.WithUnseen(withRule(t), never, first)
+	if want := []string{`role "app"`, `issuer "i"`, `rule "r"`}; !slices.Equal(added, want) || len(merged.Rules()[0].Roles) != 1 {
+		t.Errorf("got %q, want %q and the role of the rule", added, want)
+	}
+}
