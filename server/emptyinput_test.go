@@ -24,7 +24,7 @@ import (
 var (
 	emptyParams = strings.Fields("prefix start start-after continue reason value keys-only sizes hide-internal changed initial prev")
 	zeroParams  = strings.Fields("min-rev data-bytes")
-	emptyFields = strings.Fields(`/v1/txn?value_base64 mod_revision create_revision version remove_after state reason rate watches leases
+	emptyFields = strings.Fields(`/v1/txn?value_base64 mod_revision create_revision version remove_after state reason output rate watches leases
 user password token name ttl_ms voters history_ms history_bytes data data_base64 leader_zone max_keys /v1/cluster/schemas/check?value`)
 	// The handlers receive the difference between these fields and absent ones, and check them.
 	checkedFields = strings.Fields("key end prefix put get get_prefix delete delete_prefix rev at max_age_ms max_bytes headers " +

@@ -78,7 +78,11 @@ func (a *api) list(issuers []trust.Issuer, rules []*trust.Rule) wire.Issuers {
 
 func (a *api) logins(r *httpapi.Request, _ *wire.None) (wire.IssuerLogins, error) {
 	const maxListed = 10_000
-	all, err := a.OIDC.Store().Logins(r.Context(), r.Params.Text("who"))
+	who := r.Params.Text("who")
+	if err := r.Params.Err(); err != nil {
+		return wire.IssuerLogins{}, err
+	}
+	all, err := a.OIDC.Store().Logins(r.Context(), who)
 	out := wire.IssuerLogins{Logins: []wire.IssuerLogin{}, More: len(all) > maxListed}
 	for _, l := range all[:min(len(all), maxListed)] {
 		out.Logins = append(out.Logins, fromCurrentLogin(l))
