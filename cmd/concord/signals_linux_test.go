@@ -93,6 +93,7 @@ func TestSignalTablesAreComplete(t *testing.T) {
 	// These files only pass the input on.
 	tested := []string{"root.go", "main.go", "cmdutil/completion.go", "cmdutil/streams.go", "daemon/logwriter.go"}
 	tested = append(tested, "config/shell.go")                // the row "template" and the script lastgood.txtar
+	tested = append(tested, "profiles/refresh.go")            // it only tests whether the input is a terminal
 	tested = append(tested, "serve/dev.go", "pod/run.go")     // the tests of the libraries, and test/kubernetes
 	tested = append(tested, "pod/etcd.go", "profiles/sso.go") // test/kubernetes and test/browser; they pass on no input and no signal
 	for _, c := range programCommands {
