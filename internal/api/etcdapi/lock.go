@@ -138,7 +138,7 @@ func oldestKey(prefix []byte) kv.Range {
 }
 
 // await waits until the key of c is the oldest key with its prefix. If the key is deleted in the
-// meantime, it returns errKeyDeleted. After any other error, it deletes the key.
+// meantime, it returns errKeyDeleted. After any other error, it releases the key.
 func (a *API) await(ctx context.Context, c *candidate) (kv.Header, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -190,19 +190,28 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release deletes c's key, also if ctx has ended.
+// release deletes c's key while it waits behind an older one, also if ctx has ended. The deletion can be late, and the
+// client may by then hold the lock with the same key, after it has repeated the call at another member.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
+	noOlderKey := kv.Compare{
+		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
+	}
+	t := kv.Txn{Compare: []kv.Compare{noOlderKey}, Failure: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteCreatedAt(c.key, c.created))}}}
+	_, _ = a.store.Txn(ctx, t) // a key that remains ends with its lease
 }
 
 // resign deletes key if it was created at rev.
 func (a *API) resign(ctx context.Context, key []byte, rev kv.Revision) (kv.TxnResult, error) {
-	return a.store.Txn(ctx, kv.Txn{
+	return a.store.Txn(ctx, deleteCreatedAt(key, rev))
+}
+
+func deleteCreatedAt(key []byte, rev kv.Revision) kv.Txn {
+	return kv.Txn{
 		Compare: []kv.Compare{{Key: key, Target: kv.CompareCreate, Number: int64(rev)}},
 		Success: []kv.Op{{Kind: kv.OpDelete, Key: key}},
-	})
+	}
 }
 
 // sessionStatus converts an error to the status of the services Lock and Election. As in etcd, the

@@ -275,3 +275,41 @@ func TestLateUnlockLeavesTheNextAcquisition(t *testing.T) {
 		t.Errorf("the key of the second acquisition: %v", err)
 	}
 }
+
+// The member of a canceled call can be slow to delete its key, while the client repeats the call at another member.
+func TestLateCleanupLeavesTheHolder(t *testing.T) {
+	store := &delayedCleanup{Model: model(), late: make(chan kv.Txn, 1)}
+	s := &lockClient{t: t, conn: serve(t, store, leaderID, options{}), schema: lockpb.New(), store: store.Model}
+	first, second := s.grantLease(), s.grantLease()
+	held := s.mustCall("Lock", named("l", first)).Bytes("key")
+	ctx, cancel := context.WithCancel(t.Context())
+	waiting := s.start(ctx, "Lock", "l/"+hex(second), named("l", second))
+	store.delays.Store(true)
+	cancel()
+	<-waiting
+	late := <-store.late
+
+	s.delete(held)
+	key := s.mustCall("Lock", named("l", second)).Bytes("key")
+	if _, err := store.Model.Txn(t.Context(), late); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := kv.Get(t.Context(), store, key, kv.Strong); err != nil {
+		t.Errorf("the key of the holder: %v", err)
+	}
+}
+
+// delayedCleanup holds back the next transaction after delays was set.
+type delayedCleanup struct {
+	*kvtest.Model
+	delays atomic.Bool
+	late   chan kv.Txn
+}
+
+func (s *delayedCleanup) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
+	if s.delays.Swap(false) {
+		s.late <- t
+		return kv.TxnResult{}, kv.ErrTimeout
+	}
+	return s.Model.Txn(ctx, t)
+}
