@@ -30,14 +30,27 @@ var replicaErrors = []struct {
 	{replica.ErrOutcomeUnknown, kv.ErrUnavailable},
 }
 
+func isOwnError(err error) bool {
+	_, found := errors.AsType[*kv.Error](err)
+	return found
+}
+
+// mapReadError is like mapError, but keeps the cause of an ended context, because a read has no effect.
+func mapReadError(err error) error {
+	if isOwnError(err) {
+		return err
+	}
+	return mapError(err)
+}
+
 // mapError converts err, an error of package replica, to an error of package kv. [errors.Is] still finds
 // context errors.
 func mapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	var own *kv.Error
-	if errors.As(err, &own) {
+	// The cause of an ended context can be an error of package kv, but says nothing about the outcome of a write.
+	if isOwnError(err) && !errors.Is(err, replica.ErrTimeout) {
 		return err
 	}
 	for _, e := range replicaErrors {

@@ -28,7 +28,7 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)
 	}
-	return cmp.Or(mapError(err), n.checkServing()) // the quarantine may have begun during the wait
+	return cmp.Or(mapReadError(err), n.checkServing()) // the quarantine may have begun during the wait
 }
 
 // dataBarrier is the barrier of a request that returns keys, leases, history or a backup.
