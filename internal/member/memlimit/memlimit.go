@@ -58,6 +58,8 @@ const (
 	fullInterval = 250 * time.Millisecond
 	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure] forces.
 	CollectInterval = time.Second
+	// minBorrowed is the reserve of [Monitor.Borrow] with a small limit, in bytes. The heap alone varies by several MiB.
+	minBorrowed = 12 << 20
 	// reportExpiry is how long a report that another member is full remains valid. A full member
 	// repeats its report before that time.
 	reportExpiry = 3 * CollectInterval
@@ -225,13 +227,9 @@ func (m *Monitor) ForReplica() replica.Memory {
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
-		Room: capacity - margin, MaxSize: m.maxSize(),
+		Room: capacity - margin, MaxSize: max(capacity, m.fullState) + margin,
 	}
 }
-
-// maxSize returns the size of the state that fills half of the reserved memory. The other memory of the process cannot take
-// this half away after the member has become full. mu must be held.
-func (m *Monitor) maxSize() int64 { return max(m.Usable()-m.other, m.fullState) + m.limit/resumeShare }
 
 // FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
 func (m *Monitor) FitsOthers(size int64) bool {
@@ -352,12 +350,13 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected fits below [replica.Memory].MaxSize. It is for
-// writes without which clients cannot delete their data, or would use failed instances of services.
+// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory, or into
+// minBorrowed. It is for writes without which clients cannot delete their data, or would use failed instances of services.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.limit > 0 && m.state()+m.borrowed+size >= m.maxSize() {
+	ceiling := m.Usable() + max(m.limit/reserveShare/2, minBorrowed)
+	if m.limit > 0 && m.used+m.borrowed+size >= ceiling {
 		return false
 	}
 	m.borrowed += size

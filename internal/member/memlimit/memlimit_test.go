@@ -325,7 +325,21 @@ func TestGrowingHeapLeavesMemoryToBorrow(t *testing.T) {
 	for m.Measure(time.Now()); state < 2*Min && m.Borrow(size); m.Measure(time.Now()) {
 		state += size
 	}
-	if grown := state - start; grown < Min/32 || grown > Min/16 {
-		t.Errorf("the state has grown by %d bytes, want nearly 1/16 of the limit", grown)
+	if grown := state - start; grown < Min/32 || state+heap > Min+Min/8 {
+		t.Errorf("the state has grown by %d bytes, want a few MiB", grown)
+	}
+}
+
+// Leases are not a part of the state.
+func TestBorrowedHeapIsLimited(t *testing.T) {
+	const size = 64 << 10
+	state, heap := int64(40<<20), int64(17<<20)
+	m := New(Min, func() int64 { return state }, func() int64 { return heap })
+	m.collect = func() {}
+	for m.Measure(time.Now()); heap < 2*Min && m.Borrow(size); m.Measure(time.Now()) {
+		heap += size
+	}
+	if used := state + heap; used > Min+Min/8 {
+		t.Errorf("the member uses %d MiB, want at most an eighth more than its limit", used>>20)
 	}
 }
