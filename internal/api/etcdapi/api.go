@@ -175,14 +175,15 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
 	if a.cluster.Status().Blocked { // a client that uses its endpoints in turn must not wait here each time
-		cancel(rpctypes.ErrGRPCNoLeader)
+		end(blockedStatus())
 	}
 	endStop := context.AfterFunc(a.stopped, func() { end(rpctypes.ErrGRPCStopped) })
-	require := a.gate.RequireProgress
+	var endRequire func()
 	if requiresLeader(ctx) {
-		require = a.gate.RequireLeader
+		endRequire = a.gate.RequireLeader(func(error) { cancel(rpctypes.ErrGRPCNoLeader) })
+	} else {
+		endRequire = a.gate.RequireProgress(func(error) { end(blockedStatus()) })
 	}
-	endRequire := require(func(cause error) { cancel(toStatus(cause)) })
 	return ctx, cancel, func() {
 		endRequire()
 		endStop()
@@ -194,10 +195,12 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 // no leader.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
-		return wire.BlockedStatus(gate.ErrBlocked.Message)
+		return blockedStatus()
 	}
 	return err
 }
+
+func blockedStatus() error { return wire.BlockedStatus(gate.ErrBlocked.Message) }
 
 // StatusOf returns the gRPC status for an error of package kv.
 func StatusOf(err error) error { return toStatus(err) }
