@@ -57,7 +57,7 @@ func (n *Node) Members(ctx context.Context) ([]kv.Member, error) {
 	return n.cfg.release.withOwnClientAddrs(members), err
 }
 
-// Follow implements [kv.ClusterAdmin].
+// Follow yields the membership after each change, with the client addresses of this release.
 func (n *Node) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 	return func(yield func(kv.MembershipView) bool) {
 		for view := range n.Reporter.Follow(ctx) {

@@ -125,7 +125,7 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 // redirected returns the issuers in changed, also deleted ones, and their rules.
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
-	for name := range changed {
+	for name := range changed { // the order has no effect
 		names[name] = changed[name] && strings.HasPrefix(name, issuerPrefix)
 	}
 	for _, r := range t.rules {
