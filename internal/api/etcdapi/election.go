@@ -35,6 +35,7 @@ func (s electionServer) campaign(ctx context.Context, r, resp lockpb.Message) er
 	if err != nil {
 		return err
 	}
+	c.isPrivate = r.Int64("lease") == 0
 	if c.old != nil && !bytes.Equal(c.old.Value, put.Value) {
 		put.Key = c.key
 		if _, err := s.write(ctx, c.created, put); err != nil {

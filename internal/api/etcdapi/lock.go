@@ -47,6 +47,7 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 	if err != nil {
 		return err
 	}
+	c.isPrivate = r.Int64("lease") == 0
 	if !c.oldest {
 		if c.at, err = s.await(ctx, &c); errors.Is(err, errKeyDeleted) {
 			return errSessionExpired
@@ -96,6 +97,8 @@ type candidate struct {
 	at kv.Header
 	// old is the key that the transaction found, or nil if it created the key.
 	old *kv.KeyValue
+	// isPrivate is true if the server has granted the lease for this call, so that no other call can use the key.
+	isPrivate bool
 }
 
 // candidateKey returns the key of a candidate, and the common prefix of all candidates
@@ -195,6 +198,10 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
+	if c.isPrivate {
+		_, _ = a.resign(ctx, c.key, c.created) // if this fails, the lease expires
+		return
+	}
 	noOlderKey := kv.Compare{
 		Key: c.prefix, End: kv.Prefix(c.prefix), Target: kv.CompareCreate, Relation: kv.Greater, Number: int64(c.created - 1),
 	}
