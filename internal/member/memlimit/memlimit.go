@@ -58,8 +58,6 @@ const (
 	fullInterval = 250 * time.Millisecond
 	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure] forces.
 	CollectInterval = time.Second
-	// minBorrowed is the reserve of [Monitor.Borrow] with a small limit, in bytes. The heap alone varies by several MiB.
-	minBorrowed = 12 << 20
 	// reportExpiry is how long a report that another member is full remains valid. A full member
 	// repeats its report before that time.
 	reportExpiry = 3 * CollectInterval
@@ -98,6 +96,8 @@ type Monitor struct {
 	rejected   bool  // a write of a common size did not fit since the last measurement
 	collected  time.Time
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
+	// fewestLeases is the lowest number of leases that BorrowLease has seen since writes are rejected.
+	fewestLeases int64
 }
 
 // New returns a Monitor for the given memory limit in bytes; 0 means no limit. The callback state
@@ -105,7 +105,7 @@ type Monitor struct {
 // memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
-	m.maxState = math.MaxInt64
+	m.maxState, m.fewestLeases = math.MaxInt64, math.MaxInt64
 	m.free.Store(math.MaxInt64)
 	m.paces.until = map[string]time.Time{}
 	return m
@@ -183,6 +183,8 @@ func (m *Monitor) updateFree(now time.Time) {
 	}
 	if m.full || len(m.fullPeers) > 0 {
 		free = -1
+	} else {
+		m.fewestLeases = math.MaxInt64
 	}
 	m.free.Store(free)
 }
@@ -227,9 +229,13 @@ func (m *Monitor) ForReplica() replica.Memory {
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
-		Room: capacity - margin, MaxSize: max(capacity, m.fullState) + margin,
+		Room: capacity - margin, MaxSize: m.maxSize(),
 	}
 }
+
+// maxSize returns the size of the state that fills half of the reserved memory. The other memory of the process cannot take
+// this half away after the member has become full. mu must be held.
+func (m *Monitor) maxSize() int64 { return max(m.Usable()-m.other, m.fullState) + m.limit/resumeShare }
 
 // FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
 func (m *Monitor) FitsOthers(size int64) bool {
@@ -350,17 +356,29 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory, or into
-// minBorrowed. It is for writes without which clients cannot delete their data, or would use failed instances of services.
+// Borrow reports whether a write that [Monitor.Admit] has rejected fits below [replica.Memory].MaxSize. It is for
+// writes without which clients cannot delete their data, or would use failed instances of services.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	ceiling := m.Usable() + max(m.limit/reserveShare/2, minBorrowed)
-	if m.limit > 0 && m.used+m.borrowed+size >= ceiling {
+	if m.limit > 0 && m.state()+m.borrowed+size >= m.maxSize() {
 		return false
 	}
 	m.borrowed += size
 	return true
+}
+
+// BorrowLease is like Borrow for a lease of size bytes; live is the number of leases. Leases are not a part of the state, so
+// those that were added since writes are rejected have their own reserve. It must also fit into the members that are full.
+func (m *Monitor) BorrowLease(size, live int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.fewestLeases = min(m.fewestLeases, live)
+	limit := cmp.Or(m.limit, math.MaxInt64)
+	for _, peer := range m.fullPeers {
+		limit = min(limit, max(peer.limit, Min))
+	}
+	return (live-m.fewestLeases+1)*size <= limit/resumeShare
 }
 
 func outOfMemory(format string, args ...any) error {

@@ -311,35 +311,42 @@ func TestLateMeasurementLeavesMemoryToBorrow(t *testing.T) {
 	}
 }
 
-// With a small limit, the other memory of the process can grow by more than the reserve after the member has become full.
+// Clients can connect to a full member, and use more memory than its reserve.
 func TestGrowingHeapLeavesMemoryToBorrow(t *testing.T) {
 	const size = 64 << 10
-	state, heap := int64(40<<20), int64(17<<20)
-	m := New(Min, func() int64 { return state }, func() int64 { return heap })
-	m.collect = func() {}
-	if full, _ := m.Measure(time.Now()); !full {
-		t.Fatal("the member is not full")
-	}
-	heap += 6 << 20
-	start := state
-	for m.Measure(time.Now()); state < 2*Min && m.Borrow(size); m.Measure(time.Now()) {
-		state += size
-	}
-	if grown := state - start; grown < Min/32 || state+heap > Min+Min/8 {
-		t.Errorf("the state has grown by %d bytes, want a few MiB", grown)
+	for _, limit := range []int64{Min, 1 << 30} {
+		state, heap := limit*5/8, limit/4
+		m := New(limit, func() int64 { return state }, func() int64 { return heap })
+		m.collect = func() {}
+		if full, _ := m.Measure(time.Now()); !full {
+			t.Fatal("the member is not full")
+		}
+		heap += limit / 8
+		start := state
+		for m.Measure(time.Now()); state < 2*limit && m.Borrow(size); m.Measure(time.Now()) {
+			state += size
+		}
+		if grown := state - start; grown < limit/32 || grown > limit/16 {
+			t.Errorf("the state has grown by %d bytes, want nearly 1/16 of the limit of %d", grown, limit)
+		}
 	}
 }
 
-// Leases are not a part of the state.
-func TestBorrowedHeapIsLimited(t *testing.T) {
-	const size = 64 << 10
-	state, heap := int64(40<<20), int64(17<<20)
-	m := New(Min, func() int64 { return state }, func() int64 { return heap })
-	m.collect = func() {}
-	for m.Measure(time.Now()); heap < 2*Min && m.Borrow(size); m.Measure(time.Now()) {
-		heap += size
-	}
-	if used := state + heap; used > Min+Min/8 {
-		t.Errorf("the member uses %d MiB, want at most an eighth more than its limit", used>>20)
+// Every member stores each lease, so the smallest full member decides.
+func TestBorrowedLeasesAreLimited(t *testing.T) {
+	const size, existing = 256, 1_000_000
+	for _, limit := range []int64{Min, 1 << 30, 0} {
+		m, _ := newTestMonitor(limit)
+		m.SetPeerFull(7, true, Min, time.Now())
+		added := int64(0)
+		for added < existing && m.BorrowLease(size, existing+added) {
+			added++
+		}
+		if added*size != Min/16 {
+			t.Errorf("limit %d: the new leases have %d bytes, want %d", limit, added*size, Min/16)
+		}
+		if !m.BorrowLease(size, existing+added-1) {
+			t.Errorf("limit %d: the end of a lease has made no room", limit)
+		}
 	}
 }
