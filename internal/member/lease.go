@@ -27,7 +27,7 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 		err := n.memory.Admit(ctx, leaseBytes)
 		// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. A member needs one to run health checks.
 		// Unlike most clients, both choose the ID.
-		if errors.Is(err, kv.ErrNoMemory) && !random && n.memory.BorrowLease(leaseBytes, n.machine.LeaseStats().Live) {
+		if errors.Is(err, kv.ErrNoMemory) && !random && n.memory.Borrow(leaseBytes) {
 			return nil
 		}
 		return err

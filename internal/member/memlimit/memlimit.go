@@ -96,8 +96,6 @@ type Monitor struct {
 	rejected   bool  // a write of a common size did not fit since the last measurement
 	collected  time.Time
 	fullPeers  map[kv.MemberID]fullPeer // other members that are full
-	// fewestLeases is the lowest number of leases that BorrowLease has seen since writes are rejected.
-	fewestLeases int64
 }
 
 // New returns a Monitor for the given memory limit in bytes; 0 means no limit. The callback state
@@ -105,7 +103,7 @@ type Monitor struct {
 // memory that the process uses; see [Heap].
 func New(limit int64, state, heap func() int64) *Monitor {
 	m := &Monitor{limit: limit, state: state, heap: heap, collect: freeMemory, fullPeers: map[kv.MemberID]fullPeer{}}
-	m.maxState, m.fewestLeases = math.MaxInt64, math.MaxInt64
+	m.maxState = math.MaxInt64
 	m.free.Store(math.MaxInt64)
 	m.paces.until = map[string]time.Time{}
 	return m
@@ -183,8 +181,6 @@ func (m *Monitor) updateFree(now time.Time) {
 	}
 	if m.full || len(m.fullPeers) > 0 {
 		free = -1
-	} else {
-		m.fewestLeases = math.MaxInt64
 	}
 	m.free.Store(free)
 }
@@ -229,13 +225,9 @@ func (m *Monitor) ForReplica() replica.Memory {
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,
-		Room: capacity - margin, MaxSize: m.maxSize(),
+		Room: capacity - margin, MaxSize: max(capacity, m.fullState) + margin,
 	}
 }
-
-// maxSize returns the size of the state that fills half of the reserved memory. The other memory of the process cannot take
-// this half away after the member has become full. mu must be held.
-func (m *Monitor) maxSize() int64 { return max(m.Usable()-m.other, m.fullState) + m.limit/resumeShare }
 
 // FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
 func (m *Monitor) FitsOthers(size int64) bool {
@@ -356,29 +348,16 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected fits below [replica.Memory].MaxSize. It is for
-// writes without which clients cannot delete their data, or would use failed instances of services.
+// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory. It is for
+// writes without which clients cannot delete their data.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.limit > 0 && m.state()+m.borrowed+size >= m.maxSize() {
+	if m.limit > 0 && m.used+m.borrowed+size >= m.limit-m.limit/reserveShare/2 {
 		return false
 	}
 	m.borrowed += size
 	return true
-}
-
-// BorrowLease is like Borrow for a lease of size bytes; live is the number of leases. Leases are not a part of the state, so
-// those that were added since writes are rejected have their own reserve. It must also fit into the members that are full.
-func (m *Monitor) BorrowLease(size, live int64) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.fewestLeases = min(m.fewestLeases, live)
-	limit := cmp.Or(m.limit, math.MaxInt64)
-	for _, peer := range m.fullPeers {
-		limit = min(limit, max(peer.limit, Min))
-	}
-	return (live-m.fewestLeases+1)*size <= limit/resumeShare
 }
 
 func outOfMemory(format string, args ...any) error {
