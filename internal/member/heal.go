@@ -34,7 +34,7 @@ const (
 	healPause = 24 * time.Hour
 	// healWait limits the search for the cluster, in election timeouts.
 	healWait = 12
-	// announceWait is like healWait for a member that only tells the others why it cannot start.
+	// announceWait limits how long a member that cannot start tries to tell the others why, in election timeouts.
 	announceWait = 5
 )
 

@@ -220,7 +220,7 @@ func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	return view.AuthorizeTxn(t)
 }
 
-// authorizeEarly is like authorizeTxn, but its denial is final: this member may not have applied a new permission yet.
+// authorizeEarly checks t before its proposal. Before it denies t, it waits for all committed changes of the permissions.
 func (n *Node) authorizeEarly(ctx context.Context, t *kv.Txn) error {
 	if n.authorizeTxn(ctx, t) == nil {
 		return nil
