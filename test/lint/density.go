@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"go/ast"
+	"go/token"
 	"strings"
 	"unicode/utf8"
 )
@@ -42,7 +43,8 @@ func (t *tree) withoutRawStrings(f *file) (out []byte) {
 	return append(out, f.source[next:]...)
 }
 
-// checkIfHeaders reports if statements that begin with an action, which a reader easily misses.
+// checkIfHeaders reports if statements that begin with an action or an assignment, which a reader easily misses.
+// A declaration is permitted, because it changes nothing outside the statement.
 func checkIfHeaders(t *tree) []finding {
 	var out []finding
 	for _, f := range t.files {
@@ -50,8 +52,8 @@ func checkIfHeaders(t *tree) []finding {
 			continue
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {
-			if s, ok := n.(*ast.IfStmt); ok && isAction(s.Init) {
-				out = append(out, t.at(f, s, "the if statement begins with an action: move the action to its own line"))
+			if s, ok := n.(*ast.IfStmt); ok && hidesChange(s) {
+				out = append(out, t.at(f, s, "the if statement begins with an action or an assignment: move it to its own line"))
 			}
 			return true
 		})
@@ -59,11 +61,42 @@ func checkIfHeaders(t *tree) []finding {
 	return out
 }
 
-// isAction reports whether s is a call, an increment, a decrement or a channel operation.
-func isAction(s ast.Stmt) bool {
-	switch s.(type) {
+func hidesChange(s *ast.IfStmt) bool {
+	switch first := s.Init.(type) {
 	case *ast.ExprStmt, *ast.IncDecStmt, *ast.SendStmt:
 		return true
+	case *ast.AssignStmt:
+		return first.Tok != token.DEFINE && !handlesError(first, s.Cond)
 	}
 	return false
+}
+
+// handlesError reports whether the last target of the assignment is a variable for an error, which the condition uses.
+func handlesError(assignment *ast.AssignStmt, condition ast.Expr) bool {
+	target, ok := assignment.Lhs[len(assignment.Lhs)-1].(*ast.Ident)
+	if !ok || !strings.HasSuffix(strings.ToLower(target.Name), "err") {
+		return false
+	}
+	for n := range ast.Preorder(condition) {
+		if name, ok := n.(*ast.Ident); ok && name.Name == target.Name {
+			return true
+		}
+	}
+	return false
+}
+
+// checkInitFunctions reports init functions, which run without a visible call.
+func checkInitFunctions(t *tree) []finding {
+	var out []finding
+	for _, f := range t.files {
+		if f.generated {
+			continue
+		}
+		for _, d := range f.syntax.Decls {
+			if function, ok := d.(*ast.FuncDecl); ok && function.Name.Name == "init" && function.Recv == nil {
+				out = append(out, t.at(f, d, "init functions are not allowed: call the function explicitly"))
+			}
+		}
+	}
+	return out
 }

@@ -54,7 +54,7 @@ func TestImportTable(t *testing.T) {
 	report(t, checkPackageNames(tr))
 }
 
-func TestLimits(t *testing.T)  { report(t, checkLimits(loadRoot(t))) }
+func TestInit(t *testing.T)    { report(t, checkInitFunctions(loadRoot(t))) }
 func TestColumns(t *testing.T) { report(t, checkLineLengths(loadRoot(t))) }
 func TestIf(t *testing.T)      { report(t, checkIfHeaders(loadRoot(t))) }
 func TestWords(t *testing.T) {

@@ -38,7 +38,6 @@ type file struct {
 	generated bool
 	syntax    *ast.File
 	source    []byte
-	lines     int
 }
 
 type text struct {
@@ -110,7 +109,7 @@ func (t *tree) add(fsys fs.FS, name string, nested bool) error {
 	}
 	t.files = append(t.files, &file{
 		path: name, dir: path.Dir(name), test: strings.HasSuffix(name, "_test.go"),
-		generated: ast.IsGenerated(syntax), syntax: syntax, source: data, lines: bytes.Count(data, []byte("\n")),
+		generated: ast.IsGenerated(syntax), syntax: syntax, source: data,
 	})
 	return nil
 }
