@@ -93,7 +93,8 @@ func testDowntimeDoesNotExtendTokens(t *testing.T) {
 	must(nil, err)
 	errs := map[string]error{}
 	for batch, err := range n.Watch(concord.WithToken(ctx, secret), kv.WatchRequest{Key: []byte("k")}) {
-		if errs["watch"] = err; err != nil || len(batch.Events) > 0 {
+		errs["watch"] = err
+		if err != nil || len(batch.Events) > 0 {
 			break
 		}
 		time.Sleep(5 * time.Minute)

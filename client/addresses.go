@@ -72,7 +72,8 @@ func (c *Client) refresh() {
 	if c.ctx.Err() != nil || time.Since(c.refreshed) < refreshPause {
 		return
 	}
-	if c.refreshed = time.Now(); c.loadEndpoints != nil {
+	c.refreshed = time.Now()
+	if c.loadEndpoints != nil {
 		if addresses := c.loadEndpoints(); len(addresses) > 0 {
 			_ = c.configure(addresses) // the old endpoints remain
 		}
@@ -109,7 +110,8 @@ func (n *hostName) start() *lookup {
 		ips, err := net.DefaultResolver.LookupHost(c.ctx, n.host)
 		c.listMu.Lock()
 		defer c.listMu.Unlock()
-		if n.ended, l.err = time.Now(), cmp.Or(err, c.ctx.Err()); l.err == nil {
+		n.ended, l.err = time.Now(), cmp.Or(err, c.ctx.Err())
+		if l.err == nil {
 			l.err = n.assign(ips)
 		}
 	}()

@@ -83,7 +83,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				err = noLeader
 			}
 			lost := sent && c.outcomeUnknown(err)
-			if last = err; lost {
+			last = err
+			if lost {
 				unknown = err
 			}
 			switch {
@@ -151,7 +152,8 @@ func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sen
 	res, err = f(ctx, e.conn.Load(), grpc.Peer(&p))
 	e.callsInProgress.Add(-1)
 	e.answeredCalls.Add(1)
-	if sent = p.Addr != nil; sent {
+	sent = p.Addr != nil
+	if sent {
 		e.notSentReason.Store(nil)
 	}
 	if err != nil {

@@ -21,7 +21,8 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 	var status kv.Status
 	var err error = kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
 	for tried, e := c.endpoints()[:0:0], c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
-		if tried = append(tried, e); e.address != endpoint {
+		tried = append(tried, e)
+		if e.address != endpoint {
 			continue
 		}
 		c.awaitAddress(ctx, e)

@@ -130,7 +130,8 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 	item := extension.Item{Kind: kind}
 	var left time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
-		if left = time.Until(deadline); left <= 0 {
+		left = time.Until(deadline)
+		if left <= 0 {
 			return errNotSent
 		}
 		item.TimeoutMs = uint64(left.Milliseconds() + 1)
@@ -184,7 +185,8 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	if s.retired || len(s.calls) >= extension.MaxCombinedCalls || len(item.Data) > extension.MaxItemBytes {
 		return 0
 	}
-	if s.room -= int64(len(item.Data) + callOverheadBytes); s.room < 0 {
+	s.room -= int64(len(item.Data) + callOverheadBytes)
+	if s.room < 0 {
 		s.spent.Store(true)
 		return 0
 	}
@@ -312,7 +314,8 @@ func (s *combinedStream) end(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, c := range s.calls {
-		if c.err = cause; id > s.lastSent {
+		c.err = cause
+		if id > s.lastSent {
 			c.err = errNotSent
 		}
 		c.done <- true

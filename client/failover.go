@@ -92,7 +92,8 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 	}).Stop()
 	res, sent, err = callEndpoint(limited, e, f)
 	if context.Cause(limited) == errAbandoned && (kv.CodeOf(err) == kv.Canceled || kv.CodeOf(err) == kv.Unavailable) {
-		if err = kv.ErrTimeout; !sent {
+		err = kv.ErrTimeout
+		if !sent {
 			err = e.notSent(err)
 		}
 	}

@@ -177,7 +177,8 @@ func TestFrozenServer(t *testing.T) {
 	b, _ := serve(t, m, server.Config{})
 	best := time.Hour
 	for range 5 {
-		if best = min(best, failoverTime(t, a, b)); best < 3*time.Second {
+		best = min(best, failoverTime(t, a, b))
+		if best < 3*time.Second {
 			break
 		}
 	}

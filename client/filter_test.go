@@ -243,7 +243,8 @@ func TestWatchFilteredAdvances(t *testing.T) {
 	last := put(`{"up":false}`)
 	for rev := kv.Revision(0); rev < last; {
 		b, err, ok := next()
-		if rev = b.Revision; err != nil || !ok || len(b.Events) > 0 {
+		rev = b.Revision
+		if err != nil || !ok || len(b.Events) > 0 {
 			t.Fatalf("got %+v and %v, want a progress notification", b, err)
 		}
 	}

@@ -38,7 +38,8 @@ func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	for failure := errors.New("it has not responded in time"); ; retry.Sleep(ctx, 250*time.Millisecond) {
 		select {
 		case result := <-j.reading.DoChan("", j.readOnce):
-			if failure = result.Err; failure == nil {
+			failure = result.Err
+			if failure == nil {
 				return result.Val.(string), nil
 			}
 		case <-ctx.Done():

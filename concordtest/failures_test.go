@@ -167,7 +167,8 @@ func testWatchRequiresLeader(t *testing.T) {
 	follower := (c.Leader() + 1) % 3
 	var last error
 	for _, err := range c.Node(follower).Watch(t.Context(), kv.WatchRequest{Key: []byte("k"), RequireLeader: true}) {
-		if last = err; err == nil {
+		last = err
+		if err == nil {
 			c.Partition([]int{follower})
 		}
 	}

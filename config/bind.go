@@ -153,11 +153,13 @@ func (b *Binding[T]) setResult(value T, view *View, err error) {
 func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err = err; value != nil {
+	b.err = err
+	if value != nil {
 		b.hasValue.Store(true)
 		b.value, b.revision = *value, revision
 	}
-	if b.rejected = 0; value == nil {
+	b.rejected = 0
+	if value == nil {
 		b.rejected = revision
 	}
 	b.reporter.Update(b.describe)

@@ -136,7 +136,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		err = &CachedError{Saved: f.saved, Err: err}
 	}
 	changed := !sameKeys(f.last, view) || err == nil && b.Err() != nil
-	if f.last = view; starting && err != nil {
+	f.last = view
+	if starting && err != nil {
 		return f.fallback(ctx, b, err)
 	} else if changed {
 		b.setResult(value, view, err)

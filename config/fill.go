@@ -182,7 +182,8 @@ func hasParts(t reflect.Type) bool {
 // fieldName returns the name that the struct field f has in keys, after the prefix.
 func fieldName(f reflect.StructField) (name string, stored bool) {
 	tag := f.Tag.Get("json")
-	if name, _, _ = strings.Cut(tag, ","); name == "" {
+	name, _, _ = strings.Cut(tag, ",")
+	if name == "" {
 		name = strings.ToLower(f.Name)
 	}
 	return name, tag != "-"

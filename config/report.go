@@ -35,10 +35,12 @@ func (b *Binding[T]) Report(name string) error {
 
 // describe fills the report. The caller holds mu.
 func (b *Binding[T]) describe(r *kv.ConfigReader) {
-	if r.Prefixes = []string{b.source.prefix}; b.source.single {
+	r.Prefixes = []string{b.source.prefix}
+	if b.source.single {
 		r.Prefixes, r.Keys = nil, r.Prefixes
 	}
-	if r.Revision, r.Rejected, r.Reason = int64(b.revision), int64(b.rejected), ""; b.rejected != 0 {
+	r.Revision, r.Rejected, r.Reason = int64(b.revision), int64(b.rejected), ""
+	if b.rejected != 0 {
 		r.Reason = "the keys are missing, a value does not fit its field, or Validate has failed" // the error can contain values
 	}
 }

@@ -145,7 +145,8 @@ func (b *DoubleBarrier) tryComplete(ctx context.Context, l *Lock) (group string,
 		found := false
 		for _, k := range res.KVs {
 			if k.CreateRevision == l.place.created {
-				if found = true; len(k.Value) > 0 {
+				found = true
+				if len(k.Value) > 0 {
 					return string(k.Value), res.Revision, nil
 				}
 			}

@@ -135,7 +135,8 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 		for ctx.Err() == nil {
 			leader, at, err := e.oldest(ctx)
 			if err == nil && (first || leader != last) {
-				if last, first = leader, false; !yield(leader, nil) {
+				last, first = leader, false
+				if !yield(leader, nil) {
 					return
 				}
 			}

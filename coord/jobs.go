@@ -301,7 +301,8 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 		_ = l.Release(ctx) // if this fails, the lease expires
 		return nil, err
 	}
-	if j, err = j.unlessExhausted(claiming); j != nil {
+	j, err = j.unlessExhausted(claiming)
+	if j != nil {
 		l.startGuard()
 	}
 	return j, err
@@ -355,7 +356,8 @@ func (j *Job) claimWith(ctx context.Context, value []byte) error {
 		return err
 	}
 	found := res.Ops[len(res.Ops)-1].Range.KVs
-	if l.place.created = res.Revision; !res.Succeeded {
+	l.place.created = res.Revision
+	if !res.Succeeded {
 		claim := res.Ops[0].Range.KVs
 		if len(claim) == 0 || claim[0].Lease != j.lease {
 			l.place.created = 0

@@ -118,7 +118,8 @@ func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 
 // dropIfIdle ends the renewal of a shared lease that no lock uses. The caller holds k.mu.
 func (k *keeper) dropIfIdle(l *Lease) (dropped bool) {
-	if dropped = l.shared && len(l.keys) == 0; dropped {
+	dropped = l.shared && len(l.keys) == 0
+	if dropped {
 		l.cancel(ErrReleased)
 		delete(k.leases, l)
 	}

@@ -225,7 +225,8 @@ func (l *Lock) Release(ctx context.Context) error {
 			l.lease.free(ctx, l.place.key, nil)
 		default:
 			var pending kv.KV
-			if l.released = l.deleteKey(ctx); l.released != nil || l.unknown {
+			l.released = l.deleteKey(ctx)
+			if l.released != nil || l.unknown {
 				pending = l.place.store
 			}
 			l.lease.free(ctx, l.place.key, pending)

@@ -53,7 +53,8 @@ func Shared() Option { return func(o *options) { o.slots = shared } }
 // clients before it in the queue. A holder never loses the lock because of a later client.
 func Slots(n int) Option {
 	return func(o *options) {
-		if o.slots = n; n < 1 {
+		o.slots = n
+		if n < 1 {
 			o.slots = -1
 		}
 	}

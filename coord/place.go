@@ -111,7 +111,8 @@ func (p *place) put(ctx context.Context, lease kv.LeaseID, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if p.created = res.Revision; !res.Succeeded { // an earlier attempt was successful
+	p.created = res.Revision
+	if !res.Succeeded { // an earlier attempt was successful
 		p.created = res.Ops[0].Range.KVs[0].CreateRevision
 	}
 	return nil

@@ -123,7 +123,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 
 // enter creates the key of the lease. Unlike [place.enter], it writes only once, so that one request ID is sufficient.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
-	if own.limit = limit(value); p.Wait == 0 {
+	own.limit = limit(value)
+	if p.Wait == 0 {
 		blocking, _, err := own.list(ctx, own.before(0, 0))
 		isOwn := func(k kv.KeyValue) bool { return k.Lease == p.Lease } // a concurrent copy of the call has created it
 		if err != nil || len(blocking) > 0 && !slices.ContainsFunc(blocking, isOwn) {

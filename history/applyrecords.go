@@ -73,7 +73,8 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 		for _, name := range applyrecord.Scopes(string(c.Key)) {
 			if _, tried := denied[name]; !tried && len(denied) < maxRecordReads {
 				found, err := readApplyRecords(ctx, p.store, name, rev)
-				if denied[name] = err != nil; err != nil && kv.CodeOf(err) != kv.PermissionDenied {
+				denied[name] = err != nil
+				if err != nil && kv.CodeOf(err) != kv.PermissionDenied {
 					return nil, err
 				}
 				maps.Copy(records, found)

@@ -108,7 +108,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 		b.Gaps = append(b.Gaps, g)
 	}
 	b.add(records)
-	if b.More = to < status.Revision; b.Position.revision < to {
+	b.More = to < status.Revision
+	if b.Position.revision < to {
 		b.Position = Position{epoch: b.Position.epoch, revision: to}
 	}
 	f.at, f.gaps = b.Position, gaps
@@ -134,7 +135,8 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	}
 	for _, g := range slices.Backward(status.Gaps) {
 		if g.Reason == kv.GapLost && g.Until.UnixMilli() > p.epoch {
-			if b.Gaps = append(b.Gaps, g); b.Position.revision >= g.From-1 {
+			b.Gaps = append(b.Gaps, g)
+			if b.Position.revision >= g.From-1 {
 				b.Position = Position{revision: g.From - 1}
 			}
 		}
@@ -149,11 +151,13 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	for _, r := range slices.Backward(records) {
 		at := Position{epoch: b.Position.epoch, revision: r.Revision}
 		if r.Admin != nil {
-			if at.index = r.Admin.Index; at.index == previous.index && at.revision == previous.revision {
+			at.index = r.Admin.Index
+			if at.index == previous.index && at.revision == previous.revision {
 				at.count = previous.count + 1
 			}
 		}
-		if previous = at; b.Position.before(at) {
+		previous = at
+		if b.Position.before(at) {
 			b.Entries, b.Position = append(b.Entries, Entry{r, at}), at
 		}
 	}

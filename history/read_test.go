@@ -94,7 +94,8 @@ func TestDiffInPages(t *testing.T) {
 		for _, c := range d.Changes {
 			got = append(got, fmt.Sprintf("%s:%t>%t", c.Key, c.Old != nil, c.New != nil))
 		}
-		if r.Start = d.Next; d.Next == nil {
+		r.Start = d.Next
+		if d.Next == nil {
 			break
 		}
 	}
@@ -113,7 +114,8 @@ func TestBlame(t *testing.T) {
 		for _, k := range b.Keys {
 			got = append(got, fmt.Sprintf("%s:%d:%s", k.Key, k.Revision, k.Record.Author.Name))
 		}
-		if r.Start = b.Next; b.Next == nil {
+		r.Start = b.Next
+		if b.Next == nil {
 			break
 		}
 	}

@@ -74,7 +74,8 @@ func (o *Overview) details() []Finding {
 	var versions []string
 	for i := range o.Members {
 		m := &o.Members[i]
-		if all = append(all, m.Findings()...); m.Report == nil {
+		all = append(all, m.Findings()...)
+		if m.Report == nil {
 			continue
 		}
 		if i > 0 && o.Members[i-1].Name == m.Name && o.Members[i-1].Report != nil {

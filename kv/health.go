@@ -75,7 +75,8 @@ func (o *Overview) Health() Health {
 		h.Survives = 0
 		h.Summary = fmt.Sprintf("tolerance unknown: %d of %d voters %s, but the leader %s has not reported which of them acknowledge its log",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), o.label(o.Leader))
-		if h.Next = "retry in a few seconds"; o.Leader != o.Asked {
+		h.Next = "retry in a few seconds"
+		if o.Leader != o.Asked {
 			h.Next += ", or request the status from " + o.label(o.Leader)
 		}
 	default:

@@ -75,7 +75,8 @@ func (o *Overview) Zones() (zones []Zone, summary string) {
 	for i := range o.Members {
 		m := &o.Members[i]
 		members[i] = m.Member
-		if members[i].Zone = m.CurrentZone(); m.Report != nil {
+		members[i].Zone = m.CurrentZone()
+		if m.Report != nil {
 			level = max(level, m.Report.ClusterLevel)
 		}
 	}

@@ -27,9 +27,12 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 		optional := ""
 		if name := string(op.Key[len(s.Prefix):]); op.Kind == kv.OpPut {
 			v = compiled.CheckPut(name, op.Value)
-		} else if v = compiled.CheckDelete(name); v != nil {
-			if m := compiled.OptionalMap(name); m != "" {
-				optional = s.Prefix + m + "/"
+		} else {
+			v = compiled.CheckDelete(name)
+			if v != nil {
+				if m := compiled.OptionalMap(name); m != "" {
+					optional = s.Prefix + m + "/"
+				}
 			}
 		}
 		if v == nil {

@@ -74,7 +74,8 @@ func runHTTPLoad(b *testing.B, addr string, clients int, request string) {
 					return
 				}
 				text, _ := io.ReadAll(resp.Body)
-				if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated || strings.Contains(string(text), "error") {
+				_ = resp.Body.Close()
+				if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusCreated || strings.Contains(string(text), "error") {
 					b.Errorf("%s: %s", resp.Status, text)
 					return
 				}

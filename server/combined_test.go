@@ -92,7 +92,8 @@ func receiveResults(t *testing.T, stream grpc.ClientStream, n int) (results []ex
 			if err != nil {
 				t.Fatal(err)
 			}
-			if parts[item.Call] = append(parts[item.Call], item.Data...); item.Kind != extension.KindPart {
+			parts[item.Call] = append(parts[item.Call], item.Data...)
+			if item.Kind != extension.KindPart {
 				item.Data = parts[item.Call]
 				results = append(results, item)
 			}

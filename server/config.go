@@ -224,7 +224,8 @@ func (c ClientLimits) withDefaults(connections int) ClientLimits {
 			*n = 0
 		}
 	}
-	if c.InFlightBytes = cmp.Or(c.InFlightBytes, 512<<20); c.InFlightBytes < 0 {
+	c.InFlightBytes = cmp.Or(c.InFlightBytes, 512<<20)
+	if c.InFlightBytes < 0 {
 		c.InFlightBytes = math.MaxInt64
 	}
 	c.ArrivingBytes = cmp.Or(c.ArrivingBytes, c.InFlightBytes)

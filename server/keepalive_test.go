@@ -61,7 +61,8 @@ func TestManyRenewalsOnOneStream(t *testing.T) {
 		var err error
 		for err == nil {
 			var r *pb.LeaseKeepAliveResponse
-			if r, err = stream.Recv(); r.GetID() == protected {
+			r, err = stream.Recv()
+			if r.GetID() == protected {
 				t.Fatalf("%T: response %v for a lease whose key the user may not write", store, r)
 			}
 		}

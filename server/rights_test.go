@@ -430,7 +430,8 @@ func (f *rightsCluster) checkPages(p *memberServer, c *credential, when string) 
 		if !ok {
 			method, path = http.MethodGet, pattern
 		}
-		if path = strings.ReplaceAll(path, "{name}", "nosuch"); page.target != "" {
+		path = strings.ReplaceAll(path, "{name}", "nosuch")
+		if page.target != "" {
 			path = page.target
 		}
 		n++

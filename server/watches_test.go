@@ -118,7 +118,8 @@ func TestManyWatchesOfOneKey(t *testing.T) {
 					t.Fatalf("watch %d received revision %d, want %d", r.WatchId, e.Kv.ModRevision, rev)
 				}
 			}
-			if received[r.WatchId] = rev; r.Header.Revision != rev {
+			received[r.WatchId] = rev
+			if r.Header.Revision != rev {
 				t.Fatalf("the header has revision %d, want %d", r.Header.Revision, rev)
 			}
 			if rev == last {

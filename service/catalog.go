@@ -150,7 +150,8 @@ func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 		e.instance, e.invalid, e.created = nil, nil, 0
 	case kind == servicekey.Instance:
 		in, err := parse()
-		if e.instance, e.invalid, e.created = in, nil, k.CreateRevision; err != nil {
+		e.instance, e.invalid, e.created = in, nil, k.CreateRevision
+		if err != nil {
 			e.invalid = &InvalidKey{string(k.Key), err.Error()}
 		}
 	case kind == servicekey.Retained && k == nil:

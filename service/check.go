@@ -135,7 +135,8 @@ func (c Check) Target() (host string, port uint16, err error) {
 func quoteURL(text string) string {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
 		scheme, _, found := strings.Cut(text[:at], "://")
-		if text = "…" + text[at:]; found {
+		text = "…" + text[at:]
+		if found {
 			text = scheme + "://" + text
 		}
 	}

@@ -62,7 +62,8 @@ var connectionHeaders = []string{"Connection", "Content-Length", "Keep-Alive", "
 func parseHeaders(text string) (map[string]string, error) {
 	headers := map[string]string{}
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		name, value, found := strings.Cut(line, ":")

@@ -90,7 +90,8 @@ func record(t *testing.T, s kv.Store, name string) func() string {
 	wg.Go(func() {
 		for got, err := range service.Watch(t.Context(), s, name) {
 			mu.Lock()
-			if states = append(states, "["+describe(got)+"]"); err != nil {
+			states = append(states, "["+describe(got)+"]")
+			if err != nil {
 				states = append(states, err.Error())
 			}
 			mu.Unlock()

@@ -211,7 +211,8 @@ func parseRef(name, id string) (servicekey.Ref, error) {
 // parseHost returns an IP address in its canonical form, or a host name in lower case.
 func parseHost(host string) (string, error) {
 	if addr, err := netip.ParseAddr(host); err == nil {
-		if addr = addr.Unmap(); addr.IsUnspecified() || addr.IsMulticast() || addr.Zone() != "" {
+		addr = addr.Unmap()
+		if addr.IsUnspecified() || addr.IsMulticast() || addr.Zone() != "" {
 			return "", invalidf("invalid address %s: must be the address at which clients connect to one host", quote(host))
 		}
 		return addr.String(), nil

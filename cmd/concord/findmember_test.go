@@ -189,7 +189,8 @@ func TestAdvertisedAddrs(t *testing.T) {
 		p, addr := h.start("c", append(c.flags, "--client-addr", "0.0.0.0:2379", "--insecure")...)
 		var got string
 		err := cluster.Retry(t.Context(), time.Minute, func(context.Context) error { // the member updates its entry after the start
-			if got = h.client(addr, "cluster", "members"); !strings.Contains(got, " "+c.want) {
+			got = h.client(addr, "cluster", "members")
+			if !strings.Contains(got, " "+c.want) {
 				return fmt.Errorf("got members %s, want the client address %s", got, c.want)
 			}
 			return nil

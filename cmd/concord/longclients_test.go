@@ -276,7 +276,8 @@ func TestLongClientsAreComplete(t *testing.T) {
 	t.Parallel()
 	var long []string
 	for _, l := range longClients {
-		if long = append(long, l.name); l.run != nil {
+		long = append(long, l.name)
+		if l.run != nil {
 			long = append(long, strings.Fields(l.name)...)
 		}
 	}

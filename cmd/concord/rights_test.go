@@ -346,7 +346,8 @@ func (c *commandCase) run(t *testing.T, addr string, by *callerCase, situation s
 	command, program, hasProgram := strings.Cut(c.args, " -- ")
 	args := strings.Fields(command + " --endpoints " + addr)
 	for i := range args {
-		if args[i] = strings.Trim(args[i], "'"); args[i] == "PROFILE" {
+		args[i] = strings.Trim(args[i], "'")
+		if args[i] == "PROFILE" {
 			args[i] = filepath.Join(t.TempDir(), "profile.json")
 		}
 	}

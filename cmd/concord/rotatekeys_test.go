@@ -22,7 +22,8 @@ import (
 func joinedMachines(s *site, count int) (all []*siteMachine, args [][]string) {
 	for i := range count {
 		m := s.machine("n" + strconv.Itoa(i+1))
-		if all = append(all, m); i == 0 {
+		all = append(all, m)
+		if i == 0 {
 			args = append(args, m.initArgs())
 		} else {
 			args = append(args, m.joinArgs(all[0].root(0, "", "cluster", "invite")))

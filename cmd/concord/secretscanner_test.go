@@ -64,7 +64,8 @@ func (s *secretScanner) add(name, secret string) {
 func (s *secretScanner) addPEM(name, text string) {
 	var lines []string
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "-----") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "-----") {
 			lines = append(lines, line)
 		}
 	}

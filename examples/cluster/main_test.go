@@ -146,7 +146,8 @@ func TestDeployments(t *testing.T) {
 		c := (*s.running.Load())[0].client
 		must(t, cluster.Retry(ctx, time.Minute, func(ctx context.Context) error {
 			status, err := c.ClusterStatus(ctx)
-			if most = max(most, len(status.Members)); err != nil || status.Health.Survives != 1 {
+			most = max(most, len(status.Members))
+			if err != nil || status.Health.Survives != 1 {
 				return fmt.Errorf("after deployment %d: %s (%v)", i+1, status.Health.Summary, err)
 			}
 			return writes.Check(ctx, c)

@@ -189,7 +189,8 @@ func checkEmpty(fsys vfs.FS, dir string) error {
 		return kv.Errorf(kv.FailedPrecondition, "%s contains complete data: an earlier command was interrupted after it had written all files; "+
 			"start the member with this directory", dir)
 	}
-	if names, err = datadir.Contents(fsys, dir); len(names) > 0 {
+	names, err = datadir.Contents(fsys, dir)
+	if len(names) > 0 {
 		return kv.Errorf(kv.FailedPrecondition, "%s is not empty; specify a directory that does not exist", dir)
 	}
 	return err

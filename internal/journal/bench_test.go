@@ -65,7 +65,8 @@ func BenchmarkFullJournal(b *testing.B) {
 			l.put(prefix)
 			began := time.Now()
 			l.Expire(0)
-			if writing += time.Since(began); l.index%100 == 0 {
+			writing += time.Since(began)
+			if l.index%100 == 0 {
 				l.apply(machine.EncodeCompact(nil, l.machine.Status().Revision))
 			}
 		}

@@ -191,7 +191,8 @@ func (b *builder) writeBlock(large [][]byte) {
 	offset := h.offset
 	b.unsynced = true
 	for _, piece := range append([][]byte{b.out}, values...) {
-		if _, b.err = b.file.WriteAt(piece, offset); b.err != nil {
+		_, b.err = b.file.WriteAt(piece, offset)
+		if b.err != nil {
 			return
 		}
 		offset += int64(len(piece))

@@ -226,7 +226,8 @@ func (j *Journal) download(ctx context.Context, p Peer, f File, name string) err
 	}
 	for offset := int64(0); offset < f.Size && err == nil; {
 		var data []byte
-		if data, err = p.ReadFile(ctx, f.Name, offset); len(data) == 0 {
+		data, err = p.ReadFile(ctx, f.Name, offset)
+		if len(data) == 0 {
 			break
 		}
 		data = data[:min(int64(len(data)), f.Size-offset)]

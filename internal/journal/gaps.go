@@ -105,7 +105,8 @@ func (j *Journal) snapshot() (*snapshot, error) {
 		s.gaps = append(s.gaps, j.gaps(series)...)
 	}
 	var complete bool
-	if s.purges, complete = s.History.PurgesAfter(j.progress.Purged); !complete {
+	s.purges, complete = s.History.PurgesAfter(j.progress.Purged)
+	if !complete {
 		s.purges = append(slices.Clone(s.purges), machine.Purge{Key: []byte{0}, End: []byte{0}, Revision: s.History.Forgotten})
 	}
 	return s, nil

@@ -202,7 +202,8 @@ func (m *member) records(t testing.TB, q kv.HistoryQuery) (records []kv.HistoryR
 			}
 			records = append(records, r)
 		}
-		if gaps = slices.Compact(append(gaps, page.Gaps...)); page.Continue == "" {
+		gaps = slices.Compact(append(gaps, page.Gaps...))
+		if page.Continue == "" {
 			return records, gaps
 		}
 		q.Continue = page.Continue
@@ -261,7 +262,8 @@ func (c *cluster) check(m *member, r *rand.Rand) []kv.HistoryGap {
 				ofKey[len(ofKey)-1].Changes = []kv.KeyChange{x}
 			}
 		}
-		if next = next[1:]; !maps.EqualFunc(state, c.states[rev], same) || record.Total != len(record.Changes) {
+		next = next[1:]
+		if !maps.EqualFunc(state, c.states[rev], same) || record.Total != len(record.Changes) {
 			t.Fatalf("revision %d has wrong changes", rev)
 		}
 	}

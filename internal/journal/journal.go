@@ -217,7 +217,8 @@ func (j *Journal) seal(series machine.Series) {
 		return
 	}
 	g, err := s.active.finish()
-	if s.active = nil; g != nil {
+	s.active = nil
+	if g != nil {
 		s.segments = withSegments(s.segments, g)
 	}
 	if err != nil {
@@ -346,7 +347,8 @@ func (j *Journal) publishStats() {
 			stats.Bytes += j.series[s].bytes()
 			stats.Records += int64(j.position.Last[s].Seq)
 			for _, g := range j.gaps(s) {
-				if stats.Records -= g.records(); !g.expired {
+				stats.Records -= g.records()
+				if !g.expired {
 					stats.Missing += g.records()
 				}
 			}

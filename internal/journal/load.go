@@ -136,7 +136,8 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 			continue
 		}
 		j.seal(series)
-		if end = g.last.Seq; g.sealed() {
+		end = g.last.Seq
+		if g.sealed() {
 			s.segments = append(s.segments, g)
 			continue
 		}
@@ -239,7 +240,8 @@ func (j *Journal) resume(s *segment) (*builder, error) {
 		if err := cmp.Or(r.readBlock(&blk, i), r.loadValues(&blk)); err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
-		if end = h.end(); i == 0 {
+		end = h.end()
+		if i == 0 {
 			b.firstTime = blk.records[0].Mark.Time
 		}
 		for k := range blk.changes {

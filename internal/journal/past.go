@@ -120,7 +120,8 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 			return nil
 		}
 		*k = pastKey{c.prev, rev, omission(p.journal.purges, rev, c), machine.MayBeBusy(&c.now.KeyValue), s.reader.segment, block}
-		if k.state.Key = nil; len(p.keys) > 2*limit {
+		k.state.Key = nil
+		if len(p.keys) > 2*limit {
 			p.prune(limit)
 			f.end = p.next
 		}

@@ -109,7 +109,8 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 		if err != nil {
 			return kv.HistoryPage{}, err
 		}
-		if x.page.Revision = s.Revision; end.revision != 0 {
+		x.page.Revision = s.Revision
+		if end.revision != 0 {
 			x.page.Continue = end.String()
 		}
 		x.page.Gaps = s.publicGaps(scope, func(g *kv.HistoryGap) bool { return x.reached(g, end.revision) })
@@ -180,7 +181,8 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 // newest returns the scanner with the newest record, or nil, and the number of blocks that all have read.
 func newest(scanners []*scanner) (best *scanner, blocks int) {
 	for _, s := range scanners {
-		if blocks += s.blocksRead; s.record != nil && (best == nil || cursorOf(s.record).compare(cursorOf(best.record)) > 0) {
+		blocks += s.blocksRead
+		if s.record != nil && (best == nil || cursorOf(s.record).compare(cursorOf(best.record)) > 0) {
 			best = s
 		}
 	}
@@ -235,7 +237,8 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 		return 0, err
 	}
 	q.decodeAuthor(r.Author)
-	if out.Author = q.author; !q.viewer.Addresses {
+	out.Author = q.author
+	if !q.viewer.Addresses {
 		out.Author.Address = netip.Addr{}
 	}
 	if !readable {
@@ -273,7 +276,8 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 			return nil
 		}
 		k := v.KeyValue
-		if k.Key = out.Key; withValues {
+		k.Key = out.Key
+		if withValues {
 			k.Value = append([]byte{}, b.value(v)...)
 		}
 		return &k

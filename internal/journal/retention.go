@@ -59,7 +59,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 		if size <= share && now.Sub(g.last.Time) <= maxAge || !j.remove(g.name) {
 			break
 		}
-		if size, s.segments = size-g.size, s.segments[1:]; g.last.Seq > expired.Seq {
+		size, s.segments = size-g.size, s.segments[1:]
+		if g.last.Seq > expired.Seq {
 			*expired = g.last
 		}
 	}

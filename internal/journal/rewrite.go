@@ -97,7 +97,8 @@ func (c *copier) endRun() error {
 	}
 	c.out.closeRecord()
 	s, err := c.out.finish()
-	if c.out = nil; s != nil {
+	c.out = nil
+	if s != nil {
 		c.done = append(c.done, s)
 	}
 	return err

@@ -82,7 +82,8 @@ func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, 
 			q.times[s.record.Mark.Revision] = s.record.Mark.Time
 		}
 		s.close()
-		if owner.blocksRead += s.blocksRead; err != nil {
+		owner.blocksRead += s.blocksRead
+		if err != nil {
 			return 0, false, err
 		}
 	}

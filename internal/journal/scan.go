@@ -138,13 +138,15 @@ func (s *scanner) read(b *block, i int) error {
 func (s *scanner) nextSegment() (err error) {
 	s.close()
 	g := s.segments[len(s.segments)-1]
-	if s.segments = s.segments[:len(s.segments)-1]; !s.filter.overlaps(&g.extent) {
+	s.segments = s.segments[:len(s.segments)-1]
+	if !s.filter.overlaps(&g.extent) {
 		return nil
 	}
 	if s.reader, err = s.j.openReader(g); err != nil {
 		return err
 	}
-	if s.indexed = nil; s.filter.key != nil && len(s.filter.end) == 0 {
+	s.indexed = nil
+	if s.filter.key != nil && len(s.filter.end) == 0 {
 		if s.indexed, err = s.reader.blocksWith(s.filter.key); err != nil || s.indexed != nil && len(s.indexed) == 0 {
 			return err
 		}
@@ -196,7 +198,8 @@ func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]
 	if step := cmp.Compare(position, r.before); step < 0 || position >= r.before+len(r.changes) {
-		if i += step; position < 0 || position >= s.record.total || i < 0 || i >= len(table) || !table[i].contains(seq) {
+		i += step
+		if position < 0 || position >= s.record.total || i < 0 || i >= len(table) || !table[i].contains(seq) {
 			return nil, nil
 		}
 		b = new(block)

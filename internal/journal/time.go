@@ -40,7 +40,8 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) 
 		if err != nil {
 			return 0, err
 		}
-		if found = max(found, recorded); found == 0 {
+		found = max(found, recorded)
+		if found == 0 {
 			return 0, kv.Errorf(kv.OutOfRange, "%w: it starts at %s, with revision %d", kv.ErrHistoryGap, timeText(h.Started), h.Start)
 		}
 		return found, s.checkNext(ctx, found, scope)

@@ -37,7 +37,8 @@ func TestAbsentMemberJoinsAgain(t *testing.T) {
 		old := c.nodes[c.openNew()].id
 		c.close(1)
 		c.changeSettings(0, func(s *Settings) {
-			if s.DeadAfter = time.Second; level == machine.Level3 {
+			s.DeadAfter = time.Second
+			if level == machine.Level3 {
 				s.RemoveAfter = time.Second
 			}
 		})

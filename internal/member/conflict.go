@@ -224,7 +224,8 @@ func (n *Node) conflictError() error {
 func (n *Node) conflictCondition() kv.Condition {
 	c := kv.Condition{Name: "cluster_conflict", Next: n.conflictAdvice()}
 	reason, reject := n.conflict()
-	if c.Minor = !reject; reason != "" {
+	c.Minor = !reject
+	if reason != "" {
 		c.Reason = ErrClusterConflict.Message + ": " + reason
 	}
 	if reject {

@@ -188,7 +188,8 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 			response.Addrs = append(response.Addrs, n.peerAddrs(m)...)
 			continue
 		}
-		if known = true; n.ReportOf(ctx, m) != nil { // a failed member sends no report
+		known = true
+		if n.ReportOf(ctx, m) != nil { // a failed member sends no report
 			return failureResponse{Copy: true}, nil
 		}
 		n.RecordFailure(m.ID, r.Cause)

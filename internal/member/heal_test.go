@@ -35,7 +35,8 @@ func (c *testCluster) waitStatus(i int, want string) {
 func (c *testCluster) refusesStart(i int, want string) {
 	c.t.Helper()
 	n, err := openWith(c.t.Context(), c.dirs[i], c.options(i)...)
-	if c.nodes[i] = n; !strings.Contains(fmt.Sprint(err), want) {
+	c.nodes[i] = n
+	if !strings.Contains(fmt.Sprint(err), want) {
 		c.t.Fatalf("open: %v, want %q", err, want)
 	}
 }

@@ -119,7 +119,8 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 		case <-wakeup.After(diskPoll):
 		}
 		was := full
-		if full = n.wal.DiskFull(); !full {
+		full = n.wal.DiskFull()
+		if !full {
 			if was {
 				n.events.Disk(observe.DiskRecovered)
 				n.log.Info("the disk has space again; writes are accepted")

@@ -142,7 +142,8 @@ func (c *checker) keepAlive(ctx context.Context, lease kv.LeaseID) {
 		if errors.Is(err, kv.ErrLeaseNotFound) {
 			return
 		}
-		if wait = checkerTTL / 3; err != nil {
+		wait = checkerTTL / 3
+		if err != nil {
 			wait = retryPause
 		}
 	}
@@ -157,7 +158,8 @@ func (c *checker) setActive(active bool) {
 	m := c.mirror
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.forChecker = nil; active {
+	m.forChecker = nil
+	if active {
 		m.forChecker = map[servicekey.Ref]bool{}
 		m.markAllChecks()
 	}

@@ -133,7 +133,8 @@ func (m *mirror) planRetention(name string) (r retention) {
 	f := &s.failures
 	if len(f.retained) > 0 {
 		remove := f.deregistered
-		if r.ends = 2*s.up >= len(f.retained); r.ends {
+		r.ends = 2*s.up >= len(f.retained)
+		if r.ends {
 			remove = f.retained
 		}
 		for id := range remove { // the order has no effect

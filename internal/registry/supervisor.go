@@ -61,7 +61,8 @@ func (s *supervisor) run(ctx context.Context) {
 		if err != nil && !failing && ctx.Err() == nil && kv.CodeOf(err) != kv.Unavailable {
 			s.log.Warn("cannot update the state of service instances; retrying", "error", err)
 		}
-		if failing = err != nil; failing && retry.Sleep(ctx, retryPause) {
+		failing = err != nil
+		if failing && retry.Sleep(ctx, retryPause) {
 			s.mirror.mu.Lock()
 			s.mirror.markAll()
 			s.mirror.mu.Unlock()

@@ -54,7 +54,8 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 	if !s.sequential || c.now < s.forwardedUntil || c.state.Applied < c.conf.lastChange {
 		return false
 	}
-	if s.delayed = append(s.delayed, m); s.sendAt == 0 {
+	s.delayed = append(s.delayed, m)
+	if s.sendAt == 0 {
 		s.sendAt = c.now + int64(commitDelay)
 	}
 	return true

@@ -81,7 +81,8 @@ func (c *Core) startHealth(receiving func(uint64) bool) {
 func (c *Core) peer(id uint64) *peerHealth {
 	p := c.health.peers[id]
 	if p == nil {
-		if p = new(unknownPeer); len(c.health.peers) < maxContacts {
+		p = new(unknownPeer)
+		if len(c.health.peers) < maxContacts {
 			c.health.peers[id] = p
 		}
 	}

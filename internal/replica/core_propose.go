@@ -83,7 +83,8 @@ func (c *Core) propose() {
 	// The log entry may be too small for all commands. For fairness, alternate between adding local
 	// commands first and adding forwarded commands first.
 	localPacked, forwardedPacked := 0, 0
-	if c.flow.localFirst = !c.flow.localFirst; c.flow.localFirst {
+	c.flow.localFirst = !c.flow.localFirst
+	if c.flow.localFirst {
 		localPacked = p.addLocal(c, local)
 	}
 	for forwardedPacked < len(c.forwarded.groups) && p.add(c.forwarded.groups[forwardedPacked]) {

@@ -162,7 +162,8 @@ func TestSnapshotWaitsForConfChanges(t *testing.T) {
 		done := Applied{Index: task.Install.Index}
 		if n := len(task.Entries); n > 0 {
 			done.Index = task.Entries[n-1].GetIndex()
-			if done.ConfChanged = task.endsWithChange(); done.ConfChanged {
+			done.ConfChanged = task.endsWithChange()
+			if done.ConfChanged {
 				changes++
 			}
 		}

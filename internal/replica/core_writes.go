@@ -114,7 +114,8 @@ func (w *logWrites) storableCommit() uint64 {
 }
 
 func (c *Core) startWrite(w pendingWrite, b Batch) {
-	if b.State.Commit = c.writes.maxCommit(); b.Reset {
+	b.State.Commit = c.writes.maxCommit()
+	if b.Reset {
 		b.State.Commit = max(b.State.Commit, b.Snapshot.Index)
 	}
 	c.writes.lastSeq++

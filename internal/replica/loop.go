@@ -72,7 +72,8 @@ func yieldWhileGrowing(n int, count func() int) {
 	for range 8 {
 		runtime.Gosched()
 		before := n
-		if n = count(); n == before {
+		n = count()
+		if n == before {
 			return
 		}
 	}

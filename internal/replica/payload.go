@@ -89,7 +89,8 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	var header [3]uint64
 	for i := range header {
 		n := 0
-		if header[i], n = binary.Uvarint(data); n <= 0 {
+		header[i], n = binary.Uvarint(data)
+		if n <= 0 {
 			return g, nil, fmt.Errorf("%w: invalid group header", errInvalidEntry)
 		}
 		data = data[n:]

@@ -48,7 +48,8 @@ func (w *waiter) respond(value any, err error) {
 		w.free()
 		return
 	}
-	if w.value, w.failed = value, err != nil; w.failed {
+	w.value, w.failed = value, err != nil
+	if w.failed {
 		w.value = err
 	}
 	if w.state.CompareAndSwap(waiting, answered) {

@@ -85,7 +85,8 @@ func (j *Joiner) probeAll(ctx context.Context, addrs []string) []probe {
 	probes := make([]probe, len(addrs))
 	for i, addr := range addrs {
 		attempts.Go(func() {
-			if probes[i] = j.probe(ctx, addr); probes[i].open() {
+			probes[i] = j.probe(ctx, addr)
+			if probes[i].open() {
 				startGrace()
 			}
 		})

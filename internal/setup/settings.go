@@ -73,7 +73,8 @@ func editSettings(text string, changes Settings) (string, error) {
 	for i, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 		if name, ok := starts[i+1]; ok {
 			at := slices.IndexFunc(changes, func(s Setting) bool { return s.Name == name })
-			if skip = at >= 0; skip {
+			skip = at >= 0
+			if skip {
 				out.WriteString(changes[at].line())
 				changes = slices.Delete(changes, at, at+1)
 			}
@@ -129,7 +130,8 @@ func (s *Setting) line() string {
 	for i, v := range s.Values {
 		plain := v != "" && !strings.EqualFold(v, "null") && !strings.ContainsAny(v[:1], ":-") && !strings.HasSuffix(v, ":") &&
 			strings.Trim(v, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._:-") == ""
-		if items[i] = v; !plain {
+		items[i] = v
+		if !plain {
 			items[i] = fmt.Sprintf("%q", v) // the escapes of Go are also those of YAML
 		}
 	}

@@ -31,12 +31,14 @@ func serviceConfig(cc resolver.ClientConn, policy string) string {
 func defaultServiceConfig(cc resolver.ClientConn) string {
 	v := reflect.ValueOf(cc)
 	for _, field := range []string{"cc", "dopts", "defaultServiceConfigRawJSON"} {
-		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+		v = reflect.Indirect(v)
+		if v.Kind() != reflect.Struct {
 			return ""
 		}
 		v = v.FieldByName(field)
 	}
-	if v = reflect.Indirect(v); v.Kind() != reflect.String {
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.String {
 		return ""
 	}
 	return v.String()

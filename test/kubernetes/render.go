@@ -76,7 +76,8 @@ func (r *release) renderChart(chart *chartv2.Chart) (map[string]string, error) {
 	files, err := engine.Engine{Strict: true, CustomTemplateFuncs: map[string]any{"lookup": r.lookup}}.Render(chart, values)
 	manifests := map[string]string{}
 	for name, text := range files {
-		if text = strings.TrimSpace(text); text != "" && path.Ext(name) == ".yaml" {
+		text = strings.TrimSpace(text)
+		if text != "" && path.Ext(name) == ".yaml" {
 			manifests[strings.TrimPrefix(strings.Replace(name, "/templates/", "/", 1), chart.Name()+"/")] = text + "\n"
 		}
 	}

@@ -63,7 +63,8 @@ func (p *process) restoreState() error {
 	})
 	p.core = core
 	member.expectedLog.outputConf = nil
-	if member.expectedLog.conf = info.ConfState; info.ConfState == nil {
+	member.expectedLog.conf = info.ConfState
+	if info.ConfState == nil {
 		member.expectedLog.conf = &raftpb.ConfState{}
 	}
 	return err

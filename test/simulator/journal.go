@@ -131,7 +131,8 @@ func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
 				violate("%s cannot read its journal: %v", m, err)
 			}
 			records, gaps = append(records, page.Records...), append(gaps, page.Gaps...)
-			if q.Continue = page.Continue; q.Continue == "" {
+			q.Continue = page.Continue
+			if q.Continue == "" {
 				break
 			}
 		}

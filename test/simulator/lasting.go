@@ -64,7 +64,8 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 			pending[m] = true
 			put := kv.Op{Kind: kv.OpPut, Key: []byte("large1"), Value: fmt.Appendf(make([]byte, 9100), "%v %d", m, s.loop.now)}
 			m.propose(s.registerCommand(&command{txn: &kv.Txn{Success: []kv.Op{put}}}), func(_ any, err error) {
-				if pending[m] = err == nil; err == nil {
+				pending[m] = err == nil
+				if err == nil {
 					done[m] = true
 				}
 			})

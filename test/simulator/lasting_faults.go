@@ -13,7 +13,8 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2
 	for _, m := range voters[:1+s.faultRand.IntN(outside)] {
-		if m.failed = true; s.failForGood(m, voters) {
+		m.failed = true
+		if s.failForGood(m, voters) {
 			broken = append(broken, m)
 		}
 	}

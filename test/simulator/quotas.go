@@ -70,7 +70,8 @@ func (txn *modelTxn) exceedsQuota() bool {
 	}
 	keys := maps.Clone(txn.model.keys)
 	for key, v := range txn.written {
-		if keys[key] = v.kv; v.deleted {
+		keys[key] = v.kv
+		if v.deleted {
 			delete(keys, key)
 		}
 	}

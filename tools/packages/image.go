@@ -118,7 +118,8 @@ func (a *archive) add(h tar.Header, data []byte) {
 		h.Typeflag = tar.TypeReg
 	}
 	h.Size, h.ModTime, h.Format = int64(len(data)), a.release.time, tar.FormatPAX
-	if a.err = a.tar.WriteHeader(&h); a.err == nil {
+	a.err = a.tar.WriteHeader(&h)
+	if a.err == nil {
 		_, a.err = a.tar.Write(data)
 	}
 }

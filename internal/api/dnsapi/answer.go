@@ -13,7 +13,8 @@ const maxAliases = 8
 
 func (s *Server) answer(r *response) {
 	question := r.Question[0]
-	if r.Rcode = checkQuestion(question); r.Rcode != dns.RcodeSuccess {
+	r.Rcode = checkQuestion(question)
+	if r.Rcode != dns.RcodeSuccess {
 		return
 	}
 	r.name = question.Name
@@ -115,7 +116,8 @@ func (s *Server) answerInDomain(r *response, labels []string, domain string) (ex
 		return true
 	}
 	if rest, last := cutLast(labels); last == s.cfg.Datacenter {
-		if labels = rest; len(labels) == 0 {
+		labels = rest
+		if len(labels) == 0 {
 			return true
 		}
 	}

@@ -211,7 +211,8 @@ func TestNames(t *testing.T) {
 		response := ask(t, s, query, overUDP)
 		got := dns.RcodeToString[response.Rcode]
 		if got == "NOERROR" {
-			if got = recordsText(response.Answer); got == "" {
+			got = recordsText(response.Answer)
+			if got == "" {
 				got = "NODATA"
 			}
 		}

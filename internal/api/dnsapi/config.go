@@ -131,7 +131,8 @@ func (c Config) withDefaults() Config {
 	for _, domain := range c.Domains {
 		domains = append(domains, lowerASCII(strings.TrimSuffix(domain, ".")))
 	}
-	if c.Domains = domains; len(domains) == 0 {
+	c.Domains = domains
+	if len(domains) == 0 {
 		c.Domains = []string{defaultDomain}
 	}
 	c.Datacenter = lowerASCII(cmp.Or(c.Datacenter, defaultDatacenter))

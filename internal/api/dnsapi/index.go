@@ -77,7 +77,8 @@ func (x *index) records(tag string) *recordSet {
 	}
 	endpoints := x.endpoints
 	if tag != "" {
-		if endpoints = x.withTag(tag); endpoints == nil {
+		endpoints = x.withTag(tag)
+		if endpoints == nil {
 			return &recordSet{} // not stored, because clients can send any number of unknown tags
 		}
 	}

@@ -59,7 +59,8 @@ func (l *limiter) admit(client netip.Addr, now time.Duration) verdict {
 		bucket.fullAt = fullAt
 		return send
 	}
-	if bucket.slipped = !bucket.slipped; bucket.slipped {
+	bucket.slipped = !bucket.slipped
+	if bucket.slipped {
 		return slip
 	}
 	return drop

@@ -67,7 +67,8 @@ func parseRFC2782(labels []string) (name, tag string, ok bool) {
 	if len(labels) < 2 || !strings.HasPrefix(labels[0], "_") || !strings.HasPrefix(labels[1], "_") {
 		return "", "", false
 	}
-	if tag = strings.Join(labels[1:], ".")[1:]; tag == "tcp" {
+	tag = strings.Join(labels[1:], ".")[1:]
+	if tag == "tcp" {
 		return labels[0][1:], "", true
 	}
 	return labels[0][1:], tag, tag != ""

@@ -114,7 +114,8 @@ func (r *response) addTargets(targets []target, domain string) {
 		srv := &dns.SRV{Hdr: r.header(r.name, dns.TypeSRV), Priority: 1, Weight: t.weight, Port: t.port, Target: t.host}
 		var address dns.RR
 		if t.addr.IsValid() {
-			if srv.Target = addrName(t.addr, domain); !seen[t.addr] {
+			srv.Target = addrName(t.addr, domain)
+			if !seen[t.addr] {
 				seen[t.addr], address = true, r.address(srv.Target, t.addr)
 			}
 		}

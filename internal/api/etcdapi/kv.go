@@ -58,7 +58,8 @@ func (s *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}
 	finishRange(r, &res, x.GetWanted())
 	resp := &reply.resp
-	if resp.More, resp.Count = res.More, res.Count; reply.hasTurn && len(res.KVs) >= manyKeys {
+	resp.More, resp.Count = res.More, res.Count
+	if reply.hasTurn && len(res.KVs) >= manyKeys {
 		resp.ProtoReflect().SetUnknown(encodeKVs(res.KVs, x.GetWanted()))
 	} else {
 		resp.Kvs = fromKVs(res.KVs, x.GetWanted())

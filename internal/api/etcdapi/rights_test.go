@@ -103,7 +103,8 @@ func TestLongStream(t *testing.T) {
 		t.Errorf("the stream ended after %d messages with error %v", stream.taken, err)
 	}
 	stream = &countedStream{ctx: callContext(t.Context(), "token", "good.12"), door: &fakeAuthority{}}
-	if d.tokens = newFakeAuthority().tokens; desc.Handler(nil, stream) != nil || stream.taken != many {
+	d.tokens = newFakeAuthority().tokens
+	if desc.Handler(nil, stream) != nil || stream.taken != many {
 		t.Errorf("the stream of an authorized caller ended after %d messages", stream.taken)
 	}
 }

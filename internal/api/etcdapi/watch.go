@@ -366,7 +366,8 @@ func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv
 			continue
 		}
 		ws.sendEvents(w, events[:n])
-		if w.synced = last; n < len(events) {
+		w.synced = last
+		if n < len(events) {
 			w.synced = events[n].KV.ModRevision - 1
 		}
 		ws.delivered = max(ws.delivered, events[n-1].KV.ModRevision)

@@ -101,7 +101,8 @@ func (b Batch) Items() iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		for rest := []byte(b); len(rest) > 0; {
 			var f Field
-			if rest = f.Consume(rest); f.Tag == Malformed {
+			rest = f.Consume(rest)
+			if f.Tag == Malformed {
 				yield(Item{}, errMalformed)
 				return
 			}

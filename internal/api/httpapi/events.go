@@ -404,7 +404,8 @@ func (e *Event) appendHeader(out []byte) []byte {
 
 func appendData(out, data []byte) []byte {
 	for line := range bytes.Lines(data) {
-		if out = append(out, line...); line[len(line)-1] == '\n' {
+		out = append(out, line...)
+		if line[len(line)-1] == '\n' {
 			out = append(out, "data: "...)
 		}
 	}

@@ -134,7 +134,8 @@ func elements(lines []string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, line := range lines {
 			for element := range strings.SplitSeq(line, ",") {
-				if element = strings.TrimSpace(element); element != "" && !yield(element) {
+				element = strings.TrimSpace(element)
+				if element != "" && !yield(element) {
 					return
 				}
 			}

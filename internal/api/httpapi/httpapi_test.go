@@ -193,7 +193,8 @@ func TestStreamEnds(t *testing.T) {
 	if text, err := io.ReadAll(resp.Body); err != nil || string(text) != "retry: 1000\n\n" {
 		t.Errorf("got %q and the error %v, want the end of the stream", text, err)
 	}
-	if resp = openStream(t, streams, route); resp.StatusCode != http.StatusServiceUnavailable {
+	resp = openStream(t, streams, route)
+	if resp.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("after Close: got %s, want 503", resp.Status)
 	}
 }
@@ -254,7 +255,8 @@ func TestLastRevision(t *testing.T) {
 		{"", "after=-3", 0, false, "parameter after"},
 	} {
 		route := &Route{Method: "GET", Path: "/", Params: []string{"after"}, Serve: func(_ http.ResponseWriter, r *Request) error {
-			if r.Header = (http.Header{}); c.header != "" {
+			r.Header = (http.Header{})
+			if c.header != "" {
 				r.Header.Set("Last-Event-ID", c.header)
 			}
 			at, ok, err := r.LastPosition()

@@ -102,7 +102,8 @@ func (s *onceStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	}
 	t.ID = s.id
 	res, err := s.Store.Txn(ctx, t)
-	if s.used = err == nil; s.used {
+	s.used = err == nil
+	if s.used {
 		err = checkResult(&t, &res)
 	}
 	if err != nil {

@@ -58,7 +58,8 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 		}
 		return nil
 	})
-	if err = cmp.Or(context.Cause(ctx), err); !stream.started() {
+	err = cmp.Or(context.Cause(ctx), err)
+	if !stream.started() {
 		return err
 	}
 	stream.Fail(err)

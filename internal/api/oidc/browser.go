@@ -122,7 +122,8 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 		return "", kv.Errorf(kv.Unavailable, "too many logins with a browser; try again")
 	}
 	client, secret, err := s.clientFor(&i)
-	if config.ClientSecret = secret; secret == "" {
+	config.ClientSecret = secret
+	if secret == "" {
 		config.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
 	var token *oauth2.Token

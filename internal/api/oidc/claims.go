@@ -91,7 +91,8 @@ func matches(pattern, value string) bool {
 	literal, pattern, more := strings.Cut(pattern, "*")
 	value, ok := strings.CutPrefix(value, literal)
 	for ok && more {
-		if literal, pattern, more = strings.Cut(pattern, "*"); !more {
+		literal, pattern, more = strings.Cut(pattern, "*")
+		if !more {
 			return strings.HasSuffix(value, literal)
 		}
 		_, value, ok = strings.Cut(value, literal)

@@ -126,7 +126,8 @@ func (s *Service) refresh(c *contact) []jose.JSONWebKey {
 	if err != nil && c.problem == nil && s.ctx.Err() == nil {
 		s.log.Warn("cannot read the keys of an issuer; logins use the stored keys", "issuer", i.Name, "error", err)
 	}
-	if c.problem, c.current = err, err == nil && notStored == nil; err != nil {
+	c.problem, c.current = err, err == nil && notStored == nil
+	if err != nil {
 		c.failedAt = time.Now()
 	}
 	return keys
@@ -206,7 +207,8 @@ func parseKeys(data []byte) (keys []jose.JSONWebKey, stored string, err error) {
 		}
 	}
 	slices.Sort(texts)
-	if stored = `{"keys":[` + strings.Join(texts, ",") + "]}"; len(keys) == 0 || len(keys) > maxKeys || len(stored) > trust.MaxKeyBytes {
+	stored = `{"keys":[` + strings.Join(texts, ",") + "]}"
+	if len(keys) == 0 || len(keys) > maxKeys || len(stored) > trust.MaxKeyBytes {
 		return nil, "", fmt.Errorf("the response has %d usable signing keys, but must have 1 to %d, with at most %d KiB; RSA needs %d bits",
 			len(keys), maxKeys, trust.MaxKeyBytes>>10, minRSABits)
 	}

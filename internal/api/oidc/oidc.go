@@ -111,7 +111,8 @@ func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e
 		return e, err
 	default:
 		e.Name, e.Details = id.name, id.explain(rules)
-		if serials, _ = id.match(rules); serials == nil {
+		serials, _ = id.match(rules)
+		if serials == nil {
 			e.Refused = id.noRule(nil).Error()
 		}
 	}

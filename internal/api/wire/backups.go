@@ -92,7 +92,8 @@ func failedTests(o *kv.Overview) (notes []string) {
 		if m.Test != TestFailed {
 			continue
 		}
-		if names[m.Error] = append(names[m.Error], m.Name); len(names[m.Error]) == 1 {
+		names[m.Error] = append(names[m.Error], m.Name)
+		if len(names[m.Error]) == 1 {
 			reasons = append(reasons, m.Error)
 		}
 	}
@@ -128,7 +129,8 @@ func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	if b == nil {
 		return nil
 	}
-	if notes = failedTests(o); b.Problem != "" && !slices.Contains(notes, b.Problem) {
+	notes = failedTests(o)
+	if b.Problem != "" && !slices.Contains(notes, b.Problem) {
 		notes = slices.Insert(notes, 0, b.Problem)
 	}
 	return append(notes, ignoredSettings(o)...)

@@ -124,7 +124,8 @@ func backupMembers(s *kv.StoredBackupSchedule, o *kv.Overview) []BackupMember {
 		case m.Report.Backups.Own == nil && s.Destination != "":
 			out.Test, out.Error = TestFailed, "its program creates no scheduled backups"
 		case test != nil:
-			if out.Test, out.Error = TestFailed, test.Failure; out.Error == "" {
+			out.Test, out.Error = TestFailed, test.Failure
+			if out.Error == "" {
 				out.Error = otherStorage(m, s.Version, o)
 			}
 			if out.Error == "" {

@@ -132,7 +132,8 @@ const maxWindow = 128 << 20
 func Open(r io.Reader, keys Identities) (io.Reader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	if armored := startsWith(in, armor.Header); armored || startsWith(in, ageMagic) {
-		if r = in; armored {
+		r = in
+		if armored {
 			r = armor.NewReader(in)
 		}
 		plain, err := decrypt(r, keys)

@@ -141,7 +141,8 @@ type download struct {
 func (d *download) Read(p []byte) (int, error) {
 	for {
 		n, err := d.body.Read(p)
-		if d.offset += int64(n); n > 0 || err == nil {
+		d.offset += int64(n)
+		if n > 0 || err == nil {
 			d.failures = 0
 			return n, nil // the next read fails too
 		}

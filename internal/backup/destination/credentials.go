@@ -57,7 +57,8 @@ func (c *credentialSource) RetrieveWithCredContext(cc *credentials.CredContext) 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.expires = time.Now().Add(credentialsAge); !v.Expiration.IsZero() {
+	c.expires = time.Now().Add(credentialsAge)
+	if !v.Expiration.IsZero() {
 		c.expires = time.Now().Add(time.Until(v.Expiration) / 2)
 	}
 	for _, secret := range []string{v.SessionToken, v.SecretAccessKey, v.AccessKeyID} {

@@ -59,7 +59,8 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 	}
 	dir := d.root
 	for part := range strings.SplitSeq(path.Dir(name), "/") { // from the top, because each directory passes its group on
-		if dir = filepath.Join(dir, part); isShared(dir) {
+		dir = filepath.Join(dir, part)
+		if isShared(dir) {
 			continue
 		}
 		if err := vfs.OS().MkdirAll(dir); err != nil {
@@ -93,7 +94,8 @@ func (w *fileWriter) Write(b []byte) (int, error) {
 		}
 	}
 	n, err := w.file.Write(b)
-	if w.unsynced += n; err == nil && w.unsynced >= syncBytes {
+	w.unsynced += n
+	if err == nil && w.unsynced >= syncBytes {
 		w.unsynced, err = 0, w.file.Sync()
 	}
 	return n, err

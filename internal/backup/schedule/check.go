@@ -152,7 +152,8 @@ func (t *term) startBranch(branches series.Branches) {
 // discard removes the times from the status, and requests a full backup.
 func (t *term) discard(cause error) {
 	c := &t.checks
-	if c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause()); time.Since(c.discarded) > t.snapshotAge() {
+	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())
+	if time.Since(c.discarded) > t.snapshotAge() {
 		c.pause = 0
 	}
 	c.discarded = time.Now()

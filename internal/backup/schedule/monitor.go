@@ -29,7 +29,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	connected := true
 	for ok := true; ok; ok = sleep(ctx, cfg.tick()) {
 		was := connected
-		if connected = m.Host.KnowsLeader(); connected && !was {
+		connected = m.Host.KnowsLeader()
+		if connected && !was {
 			next, nextWrite = time.Time{}, time.Time{}
 		}
 		if cluster, _ := m.Host.Leads(); cluster == 0 || time.Now().Before(next) { // a new member may have no state yet
@@ -45,7 +46,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 			err = fmt.Errorf("%w; mount it, or restart the member if you have replaced the directory", err)
 		}
 		m.publish(cfg.Store.String(), markers, err)
-		if next = time.Now().Add(period); err != nil {
+		next = time.Now().Add(period)
+		if err != nil {
 			next, nextWrite = time.Now().Add(cfg.firstPause()), time.Time{}
 			continue
 		}

@@ -51,7 +51,8 @@ func (p *peers) refresh(ctx context.Context) {
 	o, err := p.host.Reports(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listed = err == nil; err != nil {
+	p.listed = err == nil
+	if err != nil {
 		return
 	}
 	var members []peer

@@ -24,7 +24,8 @@ func (s *scheduler) put(ctx context.Context, name string, write func(io.Writer) 
 	if err != nil {
 		return 0, nil, err
 	}
-	if sum = written.Sum(nil); !bytes.Equal(sum, read) {
+	sum = written.Sum(nil)
+	if !bytes.Equal(sum, read) {
 		err := fmt.Errorf("%v returned other data than was written to %s; check the storage", s.Store, name)
 		return 0, nil, errors.Join(err, s.Store.Delete(ctx, name))
 	}

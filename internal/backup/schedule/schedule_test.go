@@ -225,7 +225,8 @@ func TestRestoredClusterKeepsProductionBackups(t *testing.T) {
 			for seen := map[string]bool{}; ctx.Err() == nil; time.Sleep(time.Millisecond) {
 				b, _ := series.List(ctx, f.store, node.Status().Cluster)
 				if s := b.Latest(); len(s.Fulls) == 1 { // the older backups are deleted
-					if seen[s.Fulls[0].Name()] = true; len(seen) == 3 {
+					seen[s.Fulls[0].Name()] = true
+					if len(seen) == 3 {
 						return
 					}
 				}

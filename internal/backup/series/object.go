@@ -128,7 +128,8 @@ func ListAll(ctx context.Context, store destination.Store) (all []Branches, err 
 		return nil, fmt.Errorf("list %v: %w", store, err)
 	}
 	for _, branches := range group(objects) {
-		if branches = slices.DeleteFunc(branches, (*Series).Empty); len(branches) > 0 {
+		branches = slices.DeleteFunc(branches, (*Series).Empty)
+		if len(branches) > 0 {
 			all = append(all, branches)
 		}
 	}

@@ -17,7 +17,8 @@ type chain struct {
 func (s *Series) chain() chain {
 	c := chain{s.Logs, make([]uint64, len(s.Logs))}
 	for i, o := range slices.Backward(s.Logs) {
-		if c.minFirst[i] = o.First; i+1 < len(s.Logs) {
+		c.minFirst[i] = o.First
+		if i+1 < len(s.Logs) {
 			c.minFirst[i] = min(o.First, c.minFirst[i+1])
 		}
 	}
@@ -36,7 +37,8 @@ func (c chain) next(from Object) (Object, bool) {
 // follow returns the uploads that continue from without a gap, until one reaches the index last.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for ok := true; from.Last < last; logs = append(logs, from) {
-		if from, ok = c.next(from); !ok {
+		from, ok = c.next(from)
+		if !ok {
 			break
 		}
 	}

@@ -27,7 +27,8 @@ func logAt(first, last uint64, at time.Duration) Object {
 func seriesOf(objects []Object, further, deleted []string) *Series {
 	names := slices.Clone(further)
 	for _, o := range objects {
-		if names = append(names, o.Name()); o.Verified {
+		names = append(names, o.Name())
+		if o.Verified {
 			names = append(names, o.Name()+ChecksumSuffix)
 		}
 	}

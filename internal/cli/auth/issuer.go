@@ -99,7 +99,8 @@ func newRuleSetCommand(std cmdutil.Streams) *cobra.Command {
 	cmdutil.RejectRepeated(f, "issuer")
 	env.AddYesFlag(f)
 	return env.Command(cmd, trustFormats, func(ctx context.Context, args []string) error {
-		if s.TTLMillis = time.Duration(ttl).Milliseconds(); s.Issuer == "" || len(s.Claims) == 0 || len(s.Roles) == 0 {
+		s.TTLMillis = time.Duration(ttl).Milliseconds()
+		if s.Issuer == "" || len(s.Claims) == 0 || len(s.Roles) == 0 {
 			return clierr.Usagef("a rule needs --issuer, --claim and --role")
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {

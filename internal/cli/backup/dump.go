@@ -67,7 +67,8 @@ func printKeys(w io.Writer, state *backup.State, prefix []byte) error {
 		if err != nil {
 			return err
 		}
-		if more = page.More; more {
+		more = page.More
+		if more {
 			rest.Key = append(slices.Clone(page.KVs[len(page.KVs)-1].Key), 0)
 		}
 		for _, k := range cmdutil.WithoutReserved(page.KVs, prefix) {

@@ -85,7 +85,8 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 	for range 2 { // CLUSTER, and its directories full and log
 		i := strings.LastIndexAny(parent, separators)
 		id, err := strconv.ParseUint(parent[i+1:], 16, 64)
-		if parent = parent[:max(1, i)]; err != nil {
+		parent = parent[:max(1, i)]
+		if err != nil {
 			continue
 		}
 		if above, err := o.open(parent); err == nil {

@@ -53,7 +53,8 @@ func (h *Histogram) CountUpTo(d time.Duration) (n int64) {
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := max(1, int64(math.Ceil(q*float64(h.Count()))))
 	for i := range h.buckets {
-		if rank -= h.buckets[i].Load(); rank <= 0 {
+		rank -= h.buckets[i].Load()
+		if rank <= 0 {
 			return longestOf(i)
 		}
 	}

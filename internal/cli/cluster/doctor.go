@@ -67,7 +67,8 @@ func NewDoctorCommand(std cmdutil.Streams) *cobra.Command {
 
 func (o *doctorOptions) run(ctx context.Context, env *cmdutil.Env) error {
 	const day = 24 * time.Hour
-	if o.Files = o.archive != ""; o.Files {
+	o.Files = o.archive != ""
+	if o.Files {
 		o.Since = cmp.Or(o.Since, 365*day)
 	} else if o.events || o.slow {
 		o.Since = cmp.Or(o.Since, day)

@@ -29,7 +29,8 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 		record := func(state member.PeerState, err error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if states[i] = max(states[i], state); err != nil {
+			states[i] = max(states[i], state)
+			if err != nil {
 				failed = err
 			}
 		}

@@ -221,7 +221,8 @@ func (r *keyRotation) report(ctx context.Context, result *kv.KeyRotationResult) 
 				lines = append(lines, "These users still exist; check their roles and passwords: "+strings.Join(summary.Users, ", "))
 			}
 			trusted, unlisted := c.Issuers(ctx)
-			if lines = append(lines, summary.listRules(trusted.Rules)...); kv.CodeOf(unlisted) != kv.Unsupported {
+			lines = append(lines, summary.listRules(trusted.Rules)...)
+			if kv.CodeOf(unlisted) != kv.Unsupported {
 				err = cmp.Or(err, unlisted)
 			}
 			if r.request.Now {

@@ -141,7 +141,8 @@ func (t *top) addSample(next statusSample) {
 	if t.view.IntervalMillis == 0 {
 		return
 	}
-	if t.rates = append(t.rates, t.view.WriteRate); len(t.rates) > maxRates {
+	t.rates = append(t.rates, t.view.WriteRate)
+	if len(t.rates) > maxRates {
 		t.rates = t.rates[1:]
 	}
 }

@@ -180,7 +180,8 @@ func (s *topScreen) table(members []topMember) []string {
 			}
 			word, style := text(j)
 			pad := strings.Repeat(" ", widths[j]-utf8.RuneCountInString(word))
-			if word = s.paint(style, word); j < fixedColumns {
+			word = s.paint(style, word)
+			if j < fixedColumns {
 				b.WriteString(word + pad)
 			} else {
 				b.WriteString(pad + word)

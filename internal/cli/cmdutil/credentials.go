@@ -79,7 +79,8 @@ func (env *Env) setCredentials(cfg *client.Config) error {
 	}
 	user, token, jwtSource, err := given.resolve()
 	cfg.LoadToken = env.tokenLoader(given.tokenFile)
-	if cfg.Token, cfg.JWTSource = token, jwtSource; err == nil && user != "" {
+	cfg.Token, cfg.JWTSource = token, jwtSource
+	if err == nil && user != "" {
 		cfg.User, cfg.Password, err = env.ReadPassword(user, envvar.Password, "")
 	}
 	return err
@@ -93,7 +94,8 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	if found {
 		return name, password, nil
 	}
-	if password, found = os.LookupEnv(variable); found {
+	password, found = os.LookupEnv(variable)
+	if found {
 		return name, password, nil
 	}
 	terminal := output.Terminal(std.In)

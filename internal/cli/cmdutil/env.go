@@ -104,7 +104,8 @@ func (env *Env) ClientConfig() (cfg client.Config, err error) {
 		p.Endpoints = splitEndpoints(env.Endpoints) // see ForEndpoint
 		cfg, err = env.ProfileConfig(p, password)
 		cfg.Profile = p.Path
-		if cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile); cfg.LoadToken == nil {
+		cfg.LoadToken = env.tokenLoader(env.credentials.tokenFile)
+		if cfg.LoadToken == nil {
 			cfg.LoadToken = p.TokenLoader()
 		}
 		return cfg, err

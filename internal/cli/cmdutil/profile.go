@@ -72,10 +72,12 @@ func (env *Env) Profile() (*profile.Profile, error) {
 	}
 	var name string
 	c.selected = true
-	if name, c.err = env.profileName(); c.err != nil || name == "" {
+	name, c.err = env.profileName()
+	if c.err != nil || name == "" {
 		return nil, c.err
 	}
-	if c.loaded, c.err = profile.Load(name); c.err != nil {
+	c.loaded, c.err = profile.Load(name)
+	if c.err != nil {
 		return nil, c.err
 	}
 	if !env.HasEndpointsFlag() {

@@ -32,7 +32,8 @@ func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
 	if err == nil || kv.CodeOf(err) == kv.Unsupported || kv.CodeOf(err) == kv.NotFound { // etcd and older members have no rules
 		p.values.isSecret, err = secretkey.Matcher(rules.Expression)
 	}
-	if p.values.hideAll = err != nil; err != nil {
+	p.values.hideAll = err != nil
+	if err != nil {
 		fmt.Fprintf(p.Err, "note: all values are hidden, because the secret keys are unknown: %s\n", output.ReplaceUnprintable(err.Error()))
 	}
 }

@@ -49,7 +49,8 @@ func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]config
 				layer.Entries = append(layer.Entries, configfile.Entry{Key: name, Value: k.Value, Source: string(k.Key)})
 			}
 		}
-		if all = append(all, layer); len(layer.Entries) == 0 && !slices.Contains(r.nameless, prefix) {
+		all = append(all, layer)
+		if len(layer.Entries) == 0 && !slices.Contains(r.nameless, prefix) {
 			r.emptyPrefixes = append(r.emptyPrefixes, prefix)
 		}
 	}

@@ -34,7 +34,8 @@ func (r *runner) setLoop(l *reload.Loop) {
 	r.loop, l.Update, l.Spread, l.Settle, l.OneAtATime = l, r.update, r.randomDelay, cmp.Or(r.settle, defaultSettle), r.settle > 0
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes = r.prefixes })
 	l.Good = func(s *keymirror.Snapshot) {
-		if r.previous, r.mayUseCache = r.entries, false; s != nil {
+		r.previous, r.mayUseCache = r.entries, false
+		if s != nil {
 			r.cache.Save(s)
 		}
 	}
@@ -94,7 +95,8 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	case failure != nil:
 		return true, r.returnToOld(ctx, failure)
 	case status.Code == 0 && r.loop.Settling() && !r.wasChanged: // a job that has finished
-		if failure = r.loop.CheckReady(ctx); failure != nil {
+		failure = r.loop.CheckReady(ctx)
+		if failure != nil {
 			return true, r.returnToOld(ctx, failure)
 		}
 	case r.loop.Settling():
@@ -129,7 +131,8 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	var follower sync.WaitGroup
 	follow := func() {
 		r.loop.Started()
-		if notReady = r.loop.Run(watching); notReady != nil || r.restarts {
+		notReady = r.loop.Run(watching)
+		if notReady != nil || r.restarts {
 			stop()
 		}
 	}
@@ -179,7 +182,8 @@ func (r *runner) update(ctx context.Context) (result reload.Result) {
 	if !same && maps.Equal(values, r.failed) {
 		return reject(r.failure.Error(), r.failure, false)
 	}
-	if r.failed = nil; !same {
+	r.failed = nil
+	if !same {
 		err = r.runCheck(ctx, entries)
 	} else if r.files == "" || !r.dir.Outdated(r.entries, revision) {
 		return reload.Result{Keys: snapshot}

@@ -57,7 +57,8 @@ func (s *compiledSchema) violations(d keyschema.Document) (all []kv.Violation) {
 	if s.Strict {
 		puts := make([]kv.Op, len(d.Keys))
 		for i, name := range slices.Sorted(maps.Keys(d.Keys)) {
-			if puts[i] = (kv.Op{Key: []byte(s.Prefix + name), Value: d.Keys[name].Value}); d.Keys[name].Expires {
+			puts[i] = (kv.Op{Key: []byte(s.Prefix + name), Value: d.Keys[name].Value})
+			if d.Keys[name].Expires {
 				puts[i].TTL = 1
 			}
 		}

@@ -49,7 +49,8 @@ func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	_ = r.claim() // the directory can be new; install reports an error
 	limited, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if end = r.reserved.AwaitTurn(limited); limited.Err() == nil || ctx.Err() != nil {
+	end = r.reserved.AwaitTurn(limited)
+	if limited.Err() == nil || ctx.Err() != nil {
 		return end
 	}
 	end()

@@ -46,7 +46,8 @@ type idleDetector struct{ atLastCall, atLastEnd uint64 }
 // more time.
 func (d *idleDetector) loadEnded(allocated, live uint64) bool {
 	ended := allocated-d.atLastCall < idleBytes && allocated-d.atLastEnd >= max(minReleaseBytes, live)
-	if d.atLastCall = allocated; ended {
+	d.atLastCall = allocated
+	if ended {
 		d.atLastEnd = allocated
 	}
 	return ended

@@ -48,7 +48,8 @@ func TestWatchdogRequiresProgress(t *testing.T) {
 			}
 			got += string(b[:n])
 		}
-		if got = strings.TrimSuffix(got, "END"); got != c.want {
+		got = strings.TrimSuffix(got, "END")
+		if got != c.want {
 			t.Errorf("%+v: systemd received %q, want %q", c.checks, got, c.want)
 		}
 	}

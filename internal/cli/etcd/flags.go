@@ -352,7 +352,8 @@ func parseURLs(s string) ([]url.URL, error) {
 func splitList(s string) []string {
 	var list []string
 	for _, text := range strings.Split(s, ",") {
-		if text = strings.TrimSpace(text); text != "" {
+		text = strings.TrimSpace(text)
+		if text != "" {
 			list = append(list, text)
 		}
 	}

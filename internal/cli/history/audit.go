@@ -50,7 +50,8 @@ func NewAuditCommand(std cmdutil.Streams) *cobra.Command {
 		if err := follow.check(cmd.Flags(), env.Format); err != nil {
 			return err
 		}
-		if q.Audit = true; *admin && (len(args) > 0 || q.Series != 0) {
+		q.Audit = true
+		if *admin && (len(args) > 0 || q.Series != 0) {
 			return clierr.Usagef("--admin cannot be combined with KEY and --series")
 		} else if *admin {
 			q.Series, q.HideRoutine = kv.SeriesAdmin, false

@@ -119,7 +119,8 @@ func (o *followOptions) run(ctx context.Context, env *cmdutil.Env, q kv.HistoryQ
 			case !failing:
 				fmt.Fprintf(env.Err, "warning: %s; trying again\n", output.ReplaceUnprintable(err.Error()))
 			}
-			if failing = err != nil; !b.More && !retry.Sleep(ctx, followInterval) {
+			failing = err != nil
+			if !b.More && !retry.Sleep(ctx, followInterval) {
 				return nil
 			}
 		}

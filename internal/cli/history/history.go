@@ -158,7 +158,8 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 			return nil
 		}
 		room := max(0, shownKeys-keys)
-		if keys += len(r.Changes); l.revision == 0 && len(r.Changes) > room {
+		keys += len(r.Changes)
+		if l.revision == 0 && len(r.Changes) > room {
 			r.Changes = r.Changes[:room]
 		}
 		return text(r, continued)

@@ -97,7 +97,8 @@ func awaitKey(ctx context.Context, c *client.Client, opts *waitOptions, key []by
 		}
 		for i := range batch.Events {
 			ev := &batch.Events[i]
-			if exists = ev.Match != kv.MatchLeave; exists && !opts.deleted {
+			exists = ev.Match != kv.MatchLeave
+			if exists && !opts.deleted {
 				return ev.KV, nil
 			}
 		}

@@ -132,7 +132,8 @@ func watchFiltered(ctx context.Context, c *client.Client, w client.FilteredWatch
 				if !started && (kv.CodeOf(err) == kv.Unavailable || retry.WaitsForRate(ctx, err)) {
 					break
 				}
-				if started = true; !yield(batch, err) {
+				started = true
+				if !yield(batch, err) {
 					return
 				}
 			}

@@ -133,7 +133,8 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 		last, due, err = plan.acquireWhileDue(ctx, s, acquire)
 	}
 	if due && err == nil {
-		if last, due, err = plan.isDue(ctx, s); due {
+		last, due, err = plan.isDue(ctx, s)
+		if due {
 			return h.recordAndRun(ctx, coord.Fenced(s, h.lock), plan, last, program)
 		}
 	}

@@ -60,7 +60,8 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 		return err
 	}
 	var failed bool
-	if m.unchanged = m.unchanged && undo == nil; m.Service {
+	m.unchanged = m.unchanged && undo == nil
+	if m.Service {
 		failed, err = m.runService(ctx, state, edited || undo != nil, report)
 	} else {
 		failed, err = m.runForeground(ctx, state, &m.settings, report)

@@ -103,7 +103,8 @@ func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) 
 	if err == nil {
 		err = m.readSettings(state.Phase() == setup.Complete && !slices.Contains(steps, createCluster))
 	}
-	if m.unchanged = err == nil && r.token != nil && m.serviceIsReady(ctx, state); m.unchanged && slices.Contains(steps, renewKeys) {
+	m.unchanged = err == nil && r.token != nil && m.serviceIsReady(ctx, state)
+	if m.unchanged && slices.Contains(steps, renewKeys) {
 		fmt.Fprintln(m.std.Err, "The member runs with the current keys, so the token was not used. "+
 			"If no other machine needs the token, pass it to 'concord token revoke -'.")
 		steps = slices.DeleteFunc(steps, func(s step) bool { return s == renewKeys })

@@ -55,7 +55,8 @@ type pod struct {
 
 func findPod() (p pod, err error) {
 	p.name = os.Getenv("POD_NAME")
-	if p.set, p.number = splitName(p.name); p.number < 0 {
+	p.set, p.number = splitName(p.name)
+	if p.number < 0 {
 		return p, clierr.Usage(errors.New("this is no pod of the Helm chart"), "Run the command with 'kubectl exec'.")
 	}
 	p.domain = p.set + "-headless." + os.Getenv("POD_NAMESPACE") + ".svc"

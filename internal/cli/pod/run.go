@@ -172,7 +172,8 @@ func (s *supervisor) runMember(ctx context.Context) error {
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, expectVariable+"=") })
 	}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	if err = cmd.Run(); running.Err() != nil {
+	err = cmd.Run()
+	if running.Err() != nil {
 		return nil
 	}
 	return cmp.Or(err, clierr.Exit(0))

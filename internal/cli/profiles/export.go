@@ -104,7 +104,8 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	secure, err := p.TLS()
 	endpoints := make([]string, len(p.Endpoints))
 	for i, addr := range p.Endpoints {
-		if endpoints[i] = addr; secure != nil && !strings.Contains(addr, "://") {
+		endpoints[i] = addr
+		if secure != nil && !strings.Contains(addr, "://") {
 			endpoints[i] = "https://" + addr
 		}
 	}

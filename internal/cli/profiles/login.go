@@ -95,8 +95,10 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 		status, _ := c.ClusterStatus(ctx) // after an error, it has only the specified addresses
 		addEndpoints(p, advertisedAddrs(cfg, p, status.Members))
 	}
-	if p.Name = name; name == "" {
-		if p.Name = p.Cluster; profile.CheckName(p.Name) != nil {
+	p.Name = name
+	if name == "" {
+		p.Name = p.Cluster
+		if profile.CheckName(p.Name) != nil {
 			p.Name = "default"
 		}
 	}
@@ -216,7 +218,8 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 	caller, valid := cmp.Or(summarize(old).Caller, "certificate "+old.Cert), true
 	if id, err := kv.ParseSecretToken(old.Token); err == nil {
 		var name string
-		if name, valid = describeToken(ctx, env, *p, old.Token, id); name != "" {
+		name, valid = describeToken(ctx, env, *p, old.Token, id)
+		if name != "" {
 			caller = "token " + name
 		}
 	}

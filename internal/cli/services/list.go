@@ -104,7 +104,8 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	if hidden := len(services[0].Instances) + len(services[0].Crashed) - len(rows) - disabled; hidden > 0 {
 		fmt.Fprintf(printer.Err, "Instances that are not healthy: %d. The flag --all lists them.\n", hidden)
 	}
-	if disabled += len(services[0].Stopped); disabled > 0 {
+	disabled += len(services[0].Stopped)
+	if disabled > 0 {
 		fmt.Fprintf(printer.Err, "Disabled instances: %d. The flag --all lists them.\n", disabled)
 	}
 	return err
@@ -201,7 +202,8 @@ func newServiceWatchCommand(std cmdutil.Streams) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if next = next.WithTags(tags...); !slices.Equal(last.Invalid, next.Invalid) {
+				next = next.WithTags(tags...)
+				if !slices.Equal(last.Invalid, next.Invalid) {
 					reportInvalidKeys(std, next.Invalid)
 				}
 				for _, e := range append(serviceEvents(last.Instances, next.Instances), crashEvents(last.Crashed, next.Crashed)...) {

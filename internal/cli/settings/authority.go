@@ -61,7 +61,8 @@ func (s *Member) joinRefusal() string {
 // HostName returns the default name of a member with --cluster.
 func HostName() (string, error) {
 	host, err := os.Hostname()
-	if host, _, _ = strings.Cut(host, "."); err != nil || host == "" {
+	host, _, _ = strings.Cut(host, ".")
+	if err != nil || host == "" {
 		return "", clierr.Usagef("unknown host name: specify the name of the member with --name")
 	}
 	return host, nil
@@ -174,7 +175,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 	var port string
 	for _, addr := range addrs {
 		var host string
-		if host, port, _ = net.SplitHostPort(addr); cert.VerifyHostname(host) == nil {
+		host, port, _ = net.SplitHostPort(addr)
+		if cert.VerifyHostname(host) == nil {
 			out = append(out, addr)
 		}
 	}
@@ -188,7 +190,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 	}
 	var likely, others []string
 	for _, name := range cert.DNSNames {
-		if name = strings.Replace(name, "*", short, 1); isHost(name) {
+		name = strings.Replace(name, "*", short, 1)
+		if isHost(name) {
 			likely = append(likely, name)
 		} else if !strings.HasPrefix(name, ".") {
 			others = append(others, name)

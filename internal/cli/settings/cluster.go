@@ -109,10 +109,12 @@ func (c *Cluster) ReadSecret(env string) error {
 	if err != nil {
 		return clierr.Usagef("--secret-file: %w; create the file with 'concord secret %s', and copy it to all members", err, c.SecretFile)
 	}
-	if c.secretExposed = certs.CheckSecretFile(c.SecretFile); c.secretExposed != nil && env == "prod" {
+	c.secretExposed = certs.CheckSecretFile(c.SecretFile)
+	if c.secretExposed != nil && env == "prod" {
 		return clierr.Usagef("--secret-file: %w", c.secretExposed)
 	}
-	if c.Secret = strings.Join(textfile.Lines(data), "\n"); c.Secret == "" {
+	c.Secret = strings.Join(textfile.Lines(data), "\n")
+	if c.Secret == "" {
 		return clierr.Usagef("--secret-file: %s contains no secret; use the file of another member, "+
 			"or create a new secret with 'concord secret FILE'", c.SecretFile)
 	}

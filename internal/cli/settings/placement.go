@@ -25,7 +25,8 @@ func (p *Placement) check(s *Member) error {
 	if err := kv.CheckZone(p.Zone); err != nil {
 		return clierr.Usagef("--zone: %w", err)
 	}
-	if p.zone = p.Zone; len(p.ZoneList) == 0 {
+	p.zone = p.Zone
+	if len(p.ZoneList) == 0 {
 		return nil
 	}
 	if p.Zone != "" {

@@ -31,7 +31,8 @@ func TestReloadServe(t *testing.T) {
 	flags := newCommand().Flags()
 	settings := Default()
 	settings.Log.configured = configuredLogLevel(flags, config)
-	if settings.TLS.Cert, settings.TLS.Key, settings.Cluster.SecretFile = cert, key, secret; settings.Cluster.ReadSecret("prod") != nil {
+	settings.TLS.Cert, settings.TLS.Key, settings.Cluster.SecretFile = cert, key, secret
+	if settings.Cluster.ReadSecret("prod") != nil {
 		t.Fatal("cannot read the secret")
 	}
 	level := new(slog.LevelVar)

@@ -26,7 +26,8 @@ type Services struct {
 
 // Check validates the settings.
 func (s *Services) Check() error {
-	if s.dns = nil; s.DNSAddr == "off" {
+	s.dns = nil
+	if s.DNSAddr == "off" {
 		return nil
 	}
 	dns := &concord.DNSConfig{Addr: s.DNSAddr, Domains: s.DNSDomains, Rate: s.DNSRate, TTL: s.DNSTTL, Datacenter: s.Datacenter}

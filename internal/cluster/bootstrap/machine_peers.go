@@ -49,7 +49,8 @@ func (m *Machine) receive(in Input, out *Output) {
 	if p := m.rec.Proposal; p != nil && p.Proposer == s.Record.ID {
 		m.proposerSeenAt = m.now
 	}
-	if o.problem = m.checkPeer(s, in); o.problem != nil {
+	o.problem = m.checkPeer(s, in)
+	if o.problem != nil {
 		return
 	}
 	if old := o.status; old != nil && old.Record.ID == s.Record.ID &&

@@ -168,7 +168,8 @@ func (m *Machine) resolvePromise() bool {
 		o.problem = fmt.Errorf("the other process has lost its data and now has the member ID %x, "+
 			"but this member has promised to form a cluster with its earlier member ID %x. %s", o.status.Record.ID, x.ID, nextStep)
 	case m.now-m.startedAt > m.settings.Lost && (o == nil || !m.reachable(o)):
-		if o = m.peer(m.key(x.ID, x.Name), x.Name); o != nil {
+		o = m.peer(m.key(x.ID, x.Name), x.Name)
+		if o != nil {
 			o.problem = fmt.Errorf("the other process does not respond, and this member has promised to form a cluster with it: "+
 				"start the other process again at %q. %s", x.PeerAddrs, nextStep)
 		}

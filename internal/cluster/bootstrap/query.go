@@ -54,7 +54,8 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 		b.mu.Lock()
 		silent := t.err != nil
 		b.mu.Unlock()
-		if pause = backoff.Next(pause, 0, 8*b.cfg.Interval); !silent || t.name != "" {
+		pause = backoff.Next(pause, 0, 8*b.cfg.Interval)
+		if !silent || t.name != "" {
 			pause = b.cfg.Interval
 		}
 		timer.Reset(pause/2 + rand.N(pause))
@@ -153,7 +154,8 @@ func (b *Bootstrapper) logProblems() {
 	}
 	maps.DeleteFunc(b.logged, func(name string, _ loggedProblem) bool { return problems[name] == nil })
 	if reason := b.waitingReason(problems); reason != b.waitingFor {
-		if b.waitingFor = reason; b.cfg.OnWaiting != nil {
+		b.waitingFor = reason
+		if b.cfg.OnWaiting != nil {
 			b.cfg.OnWaiting(reason)
 		}
 	}

@@ -105,7 +105,8 @@ func (r *registry) current() (a Announcement, ok bool) {
 	a.Cluster, a.GossipAddr = r.cluster, r.selfGossipAddr
 	a.PeerAddrs, a.ClientAddrs = slices.Clone(a.PeerAddrs), slices.Clone(a.ClientAddrs)
 	a = a.truncate()
-	if a.Stamp = r.self.Stamp; !a.SameContent(r.self) {
+	a.Stamp = r.self.Stamp
+	if !a.SameContent(r.self) {
 		changed = true
 		a.Stamp++
 		r.self = a

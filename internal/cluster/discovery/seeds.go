@@ -289,7 +289,8 @@ func readSeedFile(path string) (addrs []string, err error) {
 	lines := bufio.NewScanner(strings.NewReader(textfile.Decode(data)))
 	for lines.Scan() {
 		line, _, _ := strings.Cut(lines.Text(), "#")
-		if line = strings.TrimSpace(line); line != "" && len(addrs) < maxSeedAddrs {
+		line = strings.TrimSpace(line)
+		if line != "" && len(addrs) < maxSeedAddrs {
 			addrs = append(addrs, line)
 		}
 	}

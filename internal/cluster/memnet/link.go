@@ -121,7 +121,8 @@ func (e *conn) Read(b []byte) (int, error) {
 			return 0, nil
 		case !l.route.Cut && arrived > 0:
 			n := copy(b, e.inbox[:arrived])
-			if e.inbox = e.inbox[n:]; len(e.inbox) == 0 {
+			e.inbox = e.inbox[n:]
+			if len(e.inbox) == 0 {
 				e.inbox = nil
 			}
 			l.changed.Broadcast() // the peer can write again

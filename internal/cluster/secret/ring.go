@@ -124,7 +124,8 @@ func (r *Ring) withFreshCertificate() *ringState {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s = r.current.Load(); time.Since(s.issuedAt) < certificateAge {
+	s = r.current.Load()
+	if time.Since(s.issuedAt) < certificateAge {
 		return s
 	}
 	next := &ringState{secrets: s.secrets, keys: s.keys}

@@ -129,7 +129,8 @@ func (f *frameReader) makeRoom(n int) {
 		n = min(n, max(trustedLength, 2*(f.end-f.start)))
 	}
 	slab := f.slab
-	if n = max(n, f.size); !f.reuse || len(slab) < n {
+	n = max(n, f.size)
+	if !f.reuse || len(slab) < n {
 		slab = make([]byte, n)
 	}
 	f.end = copy(slab, f.slab[f.start:f.end])

@@ -108,7 +108,8 @@ func (t *Transport) acceptHandshake(conn net.Conn) (h hello, l *inboundLink, err
 	}
 	reason := UnknownVersion
 	if known {
-		if reason = t.checkHello(h); reason == 0 {
+		reason = t.checkHello(h)
+		if reason == 0 {
 			l, reason = t.admit(conn, h)
 		}
 	}

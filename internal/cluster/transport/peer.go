@@ -115,7 +115,8 @@ func (p *peer) run() {
 				continue
 			}
 		}
-		if wait = p.waitForRetry(wait); wait == 0 {
+		wait = p.waitForRetry(wait)
+		if wait == 0 {
 			attempt = -1 // the addresses may be new: start with the first one
 		}
 	}
@@ -367,7 +368,8 @@ func (l *outboundLink) serve() (next *outboundLink) {
 		case <-p.renew:
 		case <-retry.C:
 		}
-		if next = p.renewLink(l); next != nil {
+		next = p.renewLink(l)
+		if next != nil {
 			return next
 		}
 		retry.Reset(renewRetry)

@@ -150,7 +150,8 @@ func parseTrees(format Format, text string) (trees []tree, err error) {
 		err = fmt.Errorf("unknown format %q", format)
 	default:
 		var root *node
-		if root, err = parse(text); root != nil {
+		root, err = parse(text)
+		if root != nil {
 			trees = []tree{{root, 1}}
 		}
 	}

@@ -16,7 +16,8 @@ import (
 // parseJSON accepts the comments and trailing commas of JSONC. It returns nil for a file without content.
 func parseJSON(text string) (*node, error) {
 	data, err := blankComments(text)
-	if text = string(data); err != nil || strings.TrimSpace(text) == "" {
+	text = string(data)
+	if err != nil || strings.TrimSpace(text) == "" {
 		return nil, err
 	}
 	if err := json.Unmarshal(data, new(json.RawMessage)); err != nil {
@@ -42,11 +43,13 @@ func blankComments(text string) ([]byte, error) {
 		c, size := text[i], 0
 		switch rest := text[i:]; {
 		case strings.HasPrefix(rest, "//"):
-			if size = strings.IndexAny(rest, "\r\n"); size < 0 {
+			size = strings.IndexAny(rest, "\r\n")
+			if size < 0 {
 				size = len(rest)
 			}
 		case strings.HasPrefix(rest, "/*"):
-			if size = strings.Index(rest[2:], "*/") + len("/**/"); size < len("/**/") {
+			size = strings.Index(rest[2:], "*/") + len("/**/")
+			if size < len("/**/") {
 				return nil, fmt.Errorf("line %d: the comment that starts with /* does not end", lineAt(text, i))
 			}
 		case c == ' ' || c == '\t' || c == '\r' || c == '\n':
@@ -61,7 +64,8 @@ func blankComments(text string) ([]byte, error) {
 			data[comma] = ' '
 		}
 		if size == 0 {
-			if comma = -1; c == ',' && strings.IndexByte("[{,:", last) < 0 {
+			comma = -1
+			if c == ',' && strings.IndexByte("[{,:", last) < 0 {
 				comma = i
 			}
 			last = c

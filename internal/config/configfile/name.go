@@ -72,7 +72,8 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 			if inBrackets { // a[b/c] makes a[b] no map
 				rest = "."
 			}
-			if start = end + 1; !yield(name, roleBefore(rest)) {
+			start = end + 1
+			if !yield(name, roleBefore(rest)) {
 				return
 			}
 		}

@@ -143,7 +143,8 @@ func (c *collector) unescapeProperty(text string, line int) (string, error) {
 		case i >= 0:
 			r = rune("\t\n\r\f"[i])
 		case r == 'u':
-			if r, size = unicodeEscape(rest); size == 0 {
+			r, size = unicodeEscape(rest)
+			if size == 0 {
 				return "", fmt.Errorf(`line %d: \u starts no complete character such as \u00e9; write \\ for a backslash`, line)
 			}
 		case !warned && (unicode.IsLetter(r) || unicode.IsDigit(r) || r == '.'):
@@ -171,7 +172,8 @@ func unicodeEscape(text string) (r rune, size int) {
 	case !utf16.IsSurrogate(r):
 		return r, len("u00e9")
 	}
-	if r = utf16.DecodeRune(r, unit(text[len("ud83d"):], `\u`)); r == utf8.RuneError {
+	r = utf16.DecodeRune(r, unit(text[len("ud83d"):], `\u`))
+	if r == utf8.RuneError {
 		return 0, 0
 	}
 	return r, len(`ud83d\ude00`)

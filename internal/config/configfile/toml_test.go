@@ -60,7 +60,8 @@ func TestLargeTOML(t *testing.T) {
 	}
 	var small, large time.Duration
 	for range 3 { // other programs can delay a measurement
-		if small, large = parse(500, 100), parse(50_000, 1); large < 10*small {
+		small, large = parse(500, 100), parse(50_000, 1)
+		if large < 10*small {
 			return
 		}
 	}

@@ -25,7 +25,8 @@ func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string)
 		if !LooksTyped(e.Value) {
 			continue
 		}
-		if typed[i].typed = typeOf(format, e.Value); typed[i].typed == nil {
+		typed[i].typed = typeOf(format, e.Value)
+		if typed[i].typed == nil {
 			untyped = append(untyped, e.Key)
 		}
 	}

@@ -74,7 +74,8 @@ func TestValuesInAllPositions(t *testing.T) {
 				want := v.text
 				if strings.Contains(position[1], "[") && want != fails {
 					quoted, _ := json.Marshal(want)
-					if want = v.inList; want == "" {
+					want = v.inList
+					if want == "" {
 						want = string(quoted)
 					}
 				}

@@ -95,7 +95,8 @@ func (s *yamlSource) markText(n *yaml.Node) {
 
 // commentStart returns the first two bytes of a comment that follows the spaces at the start of text, or "".
 func commentStart(text string) string {
-	if text = strings.TrimLeft(text, " \t"); strings.HasPrefix(text, "#") {
+	text = strings.TrimLeft(text, " \t")
+	if strings.HasPrefix(text, "#") {
 		return strings.TrimRight(text[:min(2, len(text))], "\r\n")
 	}
 	return ""

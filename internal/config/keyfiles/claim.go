@@ -63,7 +63,8 @@ type FileClaim struct{ marker *os.File }
 // Hold reserves the file at path, which must contain no symbolic links. Call it before each write, because the
 // directory can have been deleted, or a link can have a new target.
 func (c *FileClaim) Hold(path, source string) error {
-	if path = Marker(path, "lock"); holds(c.marker, path) {
+	path = Marker(path, "lock")
+	if holds(c.marker, path) {
 		return nil
 	}
 	marker, err := claim(path, fmt.Sprintf("%x\n", sha256.Sum256([]byte(source))))

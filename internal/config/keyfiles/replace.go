@@ -228,7 +228,8 @@ func (f *Files) write(dir string, names []string, entries []configfile.Entry) er
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
 		for parent := name; err == nil && parent != "."; {
-			if parent = slashpath.Dir(parent); !prepared[parent] {
+			parent = slashpath.Dir(parent)
+			if !prepared[parent] {
 				prepared[parent], err = true, directoryAccess(f.Access).Set(filepath.Join(dir, filepath.FromSlash(parent)))
 			}
 		}

@@ -42,7 +42,8 @@ func (t *visit) checkValue() {
 		if t.failed() || a.onlyFor != "" && a.onlyFor != v.jsonType() {
 			continue
 		}
-		if t.certain = t.certain && t.v.hasData(); !a.accepts(&t.budget, v) {
+		t.certain = t.certain && t.v.hasData()
+		if !a.accepts(&t.budget, v) {
 			t.fail(a.keyword, a.expected)
 			t.failures[len(t.failures)-1].otherType = a.types != nil && !a.types[actual]
 		}
@@ -209,7 +210,8 @@ func (c *compiler) pattern(at *value, source string) pattern {
 	}
 	tree, err := syntax.Parse(translated, syntax.Perl)
 	if err == nil {
-		if p.size = patternSize(tree); c.spend(2 * p.size) {
+		p.size = patternSize(tree)
+		if c.spend(2 * p.size) {
 			p.regexp, err = regexp.Compile(translated)
 		}
 	}

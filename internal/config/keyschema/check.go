@@ -125,7 +125,8 @@ func (t *visit) checkCombinations() {
 	t.checkAlternatives("oneOf", t.n.oneOf)
 	if t.n.not != nil && !t.done() {
 		r := t.test(t.n.not)
-		if t.certain = t.certain && r.failed(); r.certain {
+		t.certain = t.certain && r.failed()
+		if r.certain {
 			t.fail("not", `a value that does not match the schema in "not"`)
 		}
 	}

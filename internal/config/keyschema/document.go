@@ -174,7 +174,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		c.spend(maxSteps - parser.steps)
 		if text := strings.TrimRight(string(k.Value), "\r\n"); c.schema.strict && len(all) > 1 && all[1].jsonType() == "number" {
 			lenient = scalar(all[1].data)
-			if all[1].notInteger = strings.ContainsAny(text, ".eE"); !json.Valid([]byte(text)) {
+			all[1].notInteger = strings.ContainsAny(text, ".eE")
+			if !json.Valid([]byte(text)) {
 				all = all[:1]
 			}
 		}
@@ -194,7 +195,8 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 		if f == nil {
 			return v, nil
 		}
-		if tried = tried || !f.otherType || f.at != v; best == nil || !f.wrongType(v) {
+		tried = tried || !f.otherType || f.at != v
+		if best == nil || !f.wrongType(v) {
 			best = f
 		}
 	}

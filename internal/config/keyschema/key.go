@@ -89,11 +89,13 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	}
 	choices, declared := c.nextNames(parent, parts)
 	for _, choice := range choices {
-		if first = cmp.Or(first, choice.failure); choice.failure != nil {
+		first = cmp.Or(first, choice.failure)
+		if choice.failure != nil {
 			continue
 		}
 		path, f, confirmed := c.locateBelow(choice.path, choice.rest)
-		if first = cmp.Or(first, f); path != nil || confirmed || !declared && choice.isMap {
+		first = cmp.Or(first, f)
+		if path != nil || confirmed || !declared && choice.isMap {
 			return path, first, true
 		}
 	}

@@ -109,7 +109,10 @@ func follow(v *value, pointer string) *value {
 	for name := range strings.SplitSeq(pointer, "/") {
 		if i, err := strconv.Atoi(name); err == nil && v.byName == nil && i >= 0 && i < len(v.children) {
 			v = v.children[i]
-		} else if v = v.byName[strings.ReplaceAll(strings.ReplaceAll(name, "~1", "/"), "~0", "~")]; v == nil {
+			continue
+		}
+		v = v.byName[strings.ReplaceAll(strings.ReplaceAll(name, "~1", "/"), "~0", "~")]
+		if v == nil {
 			return nil
 		}
 	}

@@ -132,13 +132,17 @@ func (l *Loop) Record(r Result) {
 	if r.Repeat {
 		l.pause = backoff.Next(l.pause, time.Second, 30*time.Second)
 		l.schedule(l.pause)
-	} else if l.pause = 0; r.Refresh != 0 {
-		l.schedule(r.Refresh)
+	} else {
+		l.pause = 0
+		if r.Refresh != 0 {
+			l.schedule(r.Refresh)
+		}
 	}
 	if r.Problem != "" && r.Problem != l.problem {
 		l.Print(r.Problem)
 	}
-	if l.problem = r.Problem; r.Keys == nil {
+	l.problem = r.Problem
+	if r.Keys == nil {
 		return
 	}
 	reads := r.Keys.Record().Reads
@@ -149,14 +153,16 @@ func (l *Loop) Record(r Result) {
 	}
 	l.Reporter.Update(func(state *kv.ConfigReader) {
 		state.Prefixes, state.Keys = spansOf(reads)
-		if state.Rejected, state.Reason = 0, r.Reason; r.Reason != "" {
+		state.Rejected, state.Reason = 0, r.Reason
+		if r.Reason != "" {
 			state.Rejected = int64(l.revision)
 		}
 	})
 	if r.Reason != "" {
 		return
 	}
-	if l.unproven, l.unprovenRevision = r.Keys, l.revision; r.New {
+	l.unproven, l.unprovenRevision = r.Keys, l.revision
+	if r.New {
 		l.Started()
 	} else if !l.Settling() {
 		l.Prove()

@@ -53,7 +53,8 @@ func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64
 // parser returns a function that ignores white space, such as the line end of a file. An empty text is the zero value.
 func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
 	return func(text string) (zero T, _ error) {
-		if text = strings.TrimSpace(text); text == "" {
+		text = strings.TrimSpace(text)
+		if text == "" {
 			return zero, nil
 		}
 		return parse(text)

@@ -57,7 +57,8 @@ func (e *execution) lookupIP(name string) []string {
 	c := &e.template.hosts
 	h, ok := c.used[name]
 	if !ok {
-		if h = c.earlier[name]; time.Since(h.resolved) >= DNSInterval {
+		h = c.earlier[name]
+		if time.Since(h.resolved) >= DNSInterval {
 			h = c.lookup(e.ctx, name, h.addresses)
 		}
 		c.used[name] = h

@@ -139,7 +139,8 @@ func byKey(pairs []*pair) map[string]map[string]*pair {
 	for _, p := range pairs {
 		inner := *p
 		group, rest, _ := strings.Cut(p.Key, "/")
-		if inner.Key = rest; rest == "" {
+		inner.Key = rest
+		if rest == "" {
 			continue
 		}
 		if groups[group] == nil {
@@ -173,7 +174,8 @@ func explodeMap(flat map[string]any) (map[string]any, error) {
 				level[name] = map[string]any{}
 			}
 			var ok bool
-			if level, ok = level[name].(map[string]any); !ok {
+			level, ok = level[name].(map[string]any)
+			if !ok {
 				return nil, fmt.Errorf("%q and %q: %w", strings.Join(names[:i+1], "/"), path, errValueAndMap)
 			}
 		}

@@ -90,7 +90,8 @@ func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, e
 		t.now = time.Now()
 		out, err = (&execution{ctx: ctx, template: t, snapshot: s, now: t.now}).run()
 	}
-	if t.failed = err != nil; t.failed {
+	t.failed = err != nil
+	if t.failed {
 		return nil, err
 	}
 	if i := bytes.Index(out, []byte(noValue)); i >= 0 {

@@ -104,7 +104,8 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 		q.tags, text = []string{tag}, text[dot+1:]
 	}
 	for state := range strings.SplitSeq(cmp.Or(states, passing), ",") {
-		if state = strings.TrimSpace(state); !slices.Contains(filters, state) {
+		state = strings.TrimSpace(state)
+		if !slices.Contains(filters, state) {
 			return q, fmt.Errorf("invalid state %q: must be one of %s", state, strings.Join(filters, ", "))
 		}
 		q.states = append(q.states, state)

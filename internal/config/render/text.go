@@ -67,7 +67,8 @@ func envOrDefault(name, fallback string) string {
 
 // split ignores white space around the text, but not around its parts.
 func split(separator, text string) []string {
-	if text = strings.TrimSpace(text); text == "" {
+	text = strings.TrimSpace(text)
+	if text == "" {
 		return []string{}
 	}
 	return strings.Split(text, separator)

@@ -54,7 +54,8 @@ func (r *run) value() any {
 		return nil
 	}
 	var ok bool
-	if r.whole, ok = decode(r.jsonText()); !ok {
+	r.whole, ok = decode(r.jsonText())
+	if !ok {
 		r.whole = string(r.key.Value)
 	}
 	return r.whole

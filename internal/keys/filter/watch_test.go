@@ -50,7 +50,8 @@ func expectSelected(t *testing.T, s kv.Store, start kv.Revision, selection Selec
 		if err != nil || !ok {
 			t.Fatalf("watch ended with %v, want %q", err, w)
 		}
-		if b.Events = selection.Select(b.Events); describe(b) != w {
+		b.Events = selection.Select(b.Events)
+		if describe(b) != w {
 			t.Errorf("batch %q, want %q", describe(b), w)
 		}
 	}
@@ -145,16 +146,20 @@ func TestFind(t *testing.T) {
 	if len(res.KVs) != 1 || !res.More || string(res.KVs[0].Key) != "svc/2993" {
 		t.Errorf("last change: %+v", res)
 	}
-	if res = find(func(r *kv.Range) { r.CountOnly = true }, `key endsWith "7"`); res.Count != 300 || res.KVs != nil {
+	res = find(func(r *kv.Range) { r.CountOnly = true }, `key endsWith "7"`)
+	if res.Count != 300 || res.KVs != nil {
 		t.Errorf("count: %+v", res)
 	}
-	if res = find(func(*kv.Range) {}, "wieght == 3"); !strings.Contains(res.Hint, "no value has the field wieght; the closest field is weight") {
+	res = find(func(*kv.Range) {}, "wieght == 3")
+	if !strings.Contains(res.Hint, "no value has the field wieght; the closest field is weight") {
 		t.Errorf("misspelled field: hint %q", res.Hint)
 	}
-	if res = find(func(*kv.Range) {}, "weight == three"); !strings.Contains(res.Hint, `write it in quotes: "three"`) {
+	res = find(func(*kv.Range) {}, "weight == three")
+	if !strings.Contains(res.Hint, `write it in quotes: "three"`) {
 		t.Errorf("missing quotes: hint %q", res.Hint)
 	}
-	if res = find(func(*kv.Range) {}, "revision > 3"); !strings.Contains(res.Hint, "mod_revision") {
+	res = find(func(*kv.Range) {}, "revision > 3")
+	if !strings.Contains(res.Hint, "mod_revision") {
 		t.Errorf("revision as a field: hint %q", res.Hint)
 	}
 	r := all

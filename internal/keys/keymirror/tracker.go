@@ -240,7 +240,8 @@ func (s *Snapshot) read(ctx context.Context, sp span) ([]kv.KeyValue, error) {
 }
 
 func (s *Snapshot) add(sp span, keys []kv.KeyValue) {
-	if s.spans[sp] = keys; s.first == nil {
+	s.spans[sp] = keys
+	if s.first == nil {
 		s.first = sp.keys().Key
 	}
 	if sp.prefix {

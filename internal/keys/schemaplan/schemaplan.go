@@ -66,7 +66,8 @@ func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	hasPrefix := func(prefix string) bool { return has(prefix, kv.Prefix([]byte(prefix))) }
 	ok = hasPrefix(required + "/")
 	for name := required; !ok && failure == nil && strings.LastIndexByte(name, '/') > 0; {
-		if name = name[:strings.LastIndexByte(name, '/')]; hasPrefix(name + "/") {
+		name = name[:strings.LastIndexByte(name, '/')]
+		if hasPrefix(name + "/") {
 			break
 		}
 		ok = name+"/" == optional || has(name, []byte(name+"\x00"))

@@ -113,7 +113,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 			at, out = len(out), append(out, kv.Op{Kind: kv.OpPut, Key: key})
 		}
 		put := &out[at]
-		if put.Lease, put.TTL = 0, 0; !put.IgnoreValue {
+		put.Lease, put.TTL = 0, 0
+		if !put.IgnoreValue {
 			put.Value = ParseHealth(put.Value).During(ParseMaintenance(value)).Value()
 		}
 	}

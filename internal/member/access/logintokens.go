@@ -59,7 +59,8 @@ func (a *Access) TokenCaller(ctx context.Context, id kv.TokenID) (kv.Caller, err
 		if err := a.host.Barrier(ctx, kv.Strong); err != nil {
 			return kv.Caller{}, err
 		}
-		if c, renew, ok = a.findCaller(id); !ok {
+		c, renew, ok = a.findCaller(id)
+		if !ok {
 			return kv.Caller{}, kv.ErrInvalidAuthToken
 		}
 	}

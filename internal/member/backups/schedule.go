@@ -84,7 +84,8 @@ func (h *Host) Report() kv.BackupReport {
 	r := kv.BackupReport{Stored: h.Machine.BackupSchedule()}
 	if scheduler := h.scheduler.Load(); scheduler != nil {
 		own, test := (*scheduler).Report()
-		if r.Own = &own; test != nil && test.Version == r.Stored.Version {
+		r.Own = &own
+		if test != nil && test.Version == r.Stored.Version {
 			r.Test = test
 		}
 	}

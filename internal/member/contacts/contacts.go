@@ -123,7 +123,8 @@ func (e *Exchange) Run(ctx context.Context) {
 		if ctx.Err() == nil {
 			h.Histories.endRound(began)
 		}
-		if pause = backoff.Next(pause, 0, slowRounds*h.Interval); h.Histories.Conflict() != nil || len(h.Copies()) > 0 {
+		pause = backoff.Next(pause, 0, slowRounds*h.Interval)
+		if h.Histories.Conflict() != nil || len(h.Copies()) > 0 {
 			pause = h.Interval
 		}
 	}

@@ -183,7 +183,8 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 			return nil
 		}
 		o, err := d.host.Reports.Overview(ctx)
-		if last = time.Now(); err != nil || !o.Commits {
+		last = time.Now()
+		if err != nil || !o.Commits {
 			return nil
 		}
 		return seen.confirmed(d.findingsOf(ctx, &o))
@@ -246,7 +247,8 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 			return previous
 		}
 		found, err := s.Data(ctx, d.host.Store)
-		if next = began.Add(min(200*time.Since(began), 5*time.Minute)); err != nil {
+		next = began.Add(min(200*time.Since(began), 5*time.Minute))
+		if err != nil {
 			return previous
 		}
 		revision = current

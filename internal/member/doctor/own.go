@@ -32,7 +32,8 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	self := kv.MemberOverview{Member: kv.Member{ID: h.ID, Name: h.Name}}
 	r := h.Reports.ReportOf(ctx, self.Member)
 	self.Report, self.Learner, r.Findings = r, r.Role == kv.LearnerRole, nil
-	if e.all = self.Findings(); e.crashed && r.UpTime < wiring.Linger {
+	e.all = self.Findings()
+	if e.crashed && r.UpTime < wiring.Linger {
 		e.add("crash", h.Name, "read the end of its previous log, and search the kernel's log for a lack of memory or a reboot",
 			"%s has started after a crash: its previous process ended without a clean stop", h.Name)
 	}
@@ -94,7 +95,8 @@ func (e *ownExamination) checkWatches() {
 	before := e.unread
 	e.unread = map[string]kv.Revision{}
 	for caller, w := range e.host.Watches.Lags() { // the order has no effect
-		if e.unread[caller] = w.From; w.Revisions >= maxLag || w.Revisions >= stuckLag && before[caller] == w.From {
+		e.unread[caller] = w.From
+		if w.Revisions >= maxLag || w.Revisions >= stuckLag && before[caller] == w.From {
 			e.add("watch_lag", caller, "check whether this program still reads its events", "a watch of %s from %s is %d revisions behind on %s",
 				caller, w.Address, w.Revisions, e.host.Name)
 		}

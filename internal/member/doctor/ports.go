@@ -69,7 +69,8 @@ func connect(ctx context.Context, addrs []string) error {
 			continue
 		}
 		conn, err := (&net.Dialer{Timeout: 3 * interval / 4}).DialContext(ctx, "tcp", addr)
-		if failure = err; err == nil {
+		failure = err
+		if err == nil {
 			return conn.Close()
 		} else if lacksDescriptors(err) {
 			return errUntested

@@ -74,7 +74,8 @@ func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 
 func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes int) {
 	use := kv.KeyUse{Operation: cmp.Or(map[kv.OpKind]string{kv.OpRange: "get", kv.OpDelete: "delete"}[kind], "put")}
-	if use.Caller, use.Address = events.ClientOf(ctx); use.Caller == "" {
+	use.Caller, use.Address = events.ClientOf(ctx)
+	if use.Caller == "" {
 		return
 	}
 	if len(end) > 0 {

@@ -254,7 +254,8 @@ func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 		if lacking != nil {
 			r.Missing = journal.Intersect(lacking, r.Missing)
 		}
-		if lacking = r.Missing; len(lacking) == 0 {
+		lacking = r.Missing
+		if len(lacking) == 0 {
 			return false
 		}
 	}

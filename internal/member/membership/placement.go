@@ -70,7 +70,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	m.Learner = true
 	if ms.host.Machine.ClusterLevel() < machine.Level3 {
-		if m.Zone = ""; m.NeverVote { // the code makes the new member stop its attempts
+		m.Zone = ""
+		if m.NeverVote { // the code makes the new member stop its attempts
 			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
 		}
 	}

@@ -55,7 +55,8 @@ func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) 
 		maps.DeleteFunc(p.until, func(_ string, t time.Time) bool { return t.Before(now) })
 	}
 	ahead := max(0, p.until[prefix].Sub(now))
-	if wait = ahead - paceBurst; wait <= maxPaceWait {
+	wait = ahead - paceBurst
+	if wait <= maxPaceWait {
 		p.until[prefix] = now.Add(ahead + cost)
 	}
 	return wait

@@ -255,7 +255,8 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			view.Unacknowledged = !leader.Verdict.works(m.ID)
 		}
 		if s := byID[m.ID]; s != nil {
-			if view.Report = &s.Report; o.Tolerance == nil && s.Fault != "" {
+			view.Report = &s.Report
+			if o.Tolerance == nil && s.Fault != "" {
 				view.Fault, view.Unacknowledged = s.Fault, true
 			}
 			view.LostData = s.Fault == replica.FaultNoDirectory.String()

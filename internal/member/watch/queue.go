@@ -108,7 +108,8 @@ func (q *queue) take(starting bool) (w *Watch, call func()) {
 		q.first++
 		q.taken++
 	default:
-		if q.waiting, q.first = q.waiting[:0], 0; cap(q.waiting) > maxIdleQueue {
+		q.waiting, q.first = q.waiting[:0], 0
+		if cap(q.waiting) > maxIdleQueue {
 			q.waiting = nil
 		}
 	}

@@ -72,7 +72,8 @@ func (h *Host) Add(addr string) {
 
 // AddHost adds an IP address or a host name.
 func (h *Host) AddHost(host string) {
-	if host = normalizeHost(host); host != "" && !slices.Contains(h.Addrs, host) {
+	host = normalizeHost(host)
+	if host != "" && !slices.Contains(h.Addrs, host) {
 		h.Addrs = append(h.Addrs, host)
 	}
 }
@@ -97,7 +98,8 @@ func normalizeHost(host string) string {
 	if err != nil {
 		return strings.TrimSuffix(strings.ToLower(host), ".")
 	}
-	if addr = Normalize(addr); addr.IsLoopback() {
+	addr = Normalize(addr)
+	if addr.IsLoopback() {
 		return loopback
 	}
 	return addr.String()

@@ -13,7 +13,8 @@ import (
 func Certificates(cfg *tls.Config, listeners []net.Listener) (all []*x509.Certificate, expiry time.Time) {
 	add := func(cfg *tls.Config) {
 		chain := certs.ChainOf(defaultCertificate(cfg))
-		if all = append(all, chain...); len(chain) > 0 && (expiry.IsZero() || chain[0].NotAfter.Before(expiry)) {
+		all = append(all, chain...)
+		if len(chain) > 0 && (expiry.IsZero() || chain[0].NotAfter.Before(expiry)) {
 			expiry = chain[0].NotAfter
 		}
 	}

@@ -11,7 +11,8 @@ func TestFirstViewNeedsFewSmallFiles(t *testing.T) {
 	size, links := len(page.compressed), regexp.MustCompile(`(?:href|src)="(.*?)"`).FindAllSubmatch(page.plain, -1)
 	for _, link := range links {
 		f := load("ui/" + string(link[1]))
-		if size += len(f.compressed); len(f.plain) == 0 {
+		size += len(f.compressed)
+		if len(f.plain) == 0 {
 			t.Errorf("%s is not embedded", link[1])
 		}
 	}

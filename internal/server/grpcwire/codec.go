@@ -147,14 +147,16 @@ func countElements(txn []byte, most, depth int) (n int) {
 	for len(txn) > 0 && n <= most {
 		var num protowire.Number
 		var op []byte
-		if num, op, txn = consumeField(txn); op == nil || num < fieldCompare || num > fieldFailure {
+		num, op, txn = consumeField(txn)
+		if op == nil || num < fieldCompare || num > fieldFailure {
 			continue
 		}
 		n++
 		for num != fieldCompare && len(op) > 0 && n <= most {
 			var kind protowire.Number
 			var inner []byte
-			if kind, inner, op = consumeField(op); kind == fieldNested {
+			kind, inner, op = consumeField(op)
+			if kind == fieldNested {
 				n += countElements(inner, most-n, depth+1)
 			}
 		}
@@ -169,13 +171,16 @@ func consumeField(b []byte) (num protowire.Number, value, rest []byte) {
 	if n < 0 {
 		return 0, nil, nil
 	}
-	if b = b[n:]; typ == protowire.BytesType {
-		if value, n = protowire.ConsumeBytes(b); n < 0 {
+	b = b[n:]
+	if typ == protowire.BytesType {
+		value, n = protowire.ConsumeBytes(b)
+		if n < 0 {
 			return 0, nil, nil
 		}
 		return num, value, b[n:]
 	}
-	if n = protowire.ConsumeFieldValue(num, typ, b); n < 0 {
+	n = protowire.ConsumeFieldValue(num, typ, b)
+	if n < 0 {
 		return 0, nil, nil
 	}
 	return num, nil, b[n:]

@@ -146,7 +146,8 @@ func (i *Parser) OnRead(b []byte) {
 	for len(b) > 0 {
 		var piece []byte
 		var header bool
-		if piece, b, header = i.fromClient.next(b); header {
+		piece, b, header = i.fromClient.next(b)
+		if header {
 			i.frameStart()
 		} else if i.current != nil {
 			i.payload(piece)
@@ -172,7 +173,8 @@ func (i *Parser) frameStart() {
 	case frameHeaders:
 		if i.calls[f.streamID()] == nil {
 			c := i.spare
-			if i.spare = nil; c == nil {
+			i.spare = nil
+			if c == nil {
 				c = new(pendingCall)
 			}
 			i.calls[f.streamID()] = c
@@ -181,13 +183,15 @@ func (i *Parser) frameStart() {
 			i.charge(c, PendingCallMemory+int64(f.length()))
 		}
 	case frameData:
-		if i.current = i.calls[f.streamID()]; i.current != nil && i.current.complete {
+		i.current = i.calls[f.streamID()]
+		if i.current != nil && i.current.complete {
 			i.current = nil
 		}
 		if c := i.current; c != nil && (c.large == nil || c.large.reservation == nil) {
 			i.charge(c, FrameMemory(f.length()))
 		}
-		if i.padding = 0; f.isPadded() {
+		i.padding = 0
+		if f.isPadded() {
 			i.padding = -1
 		}
 	}
@@ -246,7 +250,8 @@ func (i *Parser) payload(piece []byte) {
 				c.messageSize = c.messageSize<<8 | uint32(piece[0])
 			}
 			c.prefixRead++
-			if piece = piece[1:]; c.prefixRead < messagePrefix {
+			piece = piece[1:]
+			if c.prefixRead < messagePrefix {
 				continue
 			}
 			c.messageLeft, c.prefixRead, c.messageSize = int64(c.messageSize), 0, 0
@@ -278,7 +283,8 @@ func (i *Parser) payload(piece []byte) {
 func (i *Parser) onWrite(b []byte) {
 	for len(b) > 0 {
 		var header bool
-		if _, b, header = i.fromServer.next(b); !header {
+		_, b, header = i.fromServer.next(b)
+		if !header {
 			continue
 		}
 		kind := i.fromServer.frameType()

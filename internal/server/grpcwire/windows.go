@@ -30,7 +30,8 @@ func (i *Parser) Write(p []byte) (int, error) {
 	defer i.writing.Unlock()
 	frames := p
 	if i.large.Load() > 0 {
-		if frames = i.delayWindows(p); len(frames) == 0 {
+		frames = i.delayWindows(p)
+		if len(frames) == 0 {
 			return len(p), nil
 		}
 	}
@@ -60,7 +61,8 @@ func (i *Parser) delayWindows(p []byte) []byte {
 	for rest := p; len(rest) > 0; {
 		start := len(p) - len(rest) - f.headerRead
 		var header bool
-		if _, rest, header = f.next(rest); !header || f.frameType() != frameWindowUpdate || f.streamID() == 0 {
+		_, rest, header = f.next(rest)
+		if !header || f.frameType() != frameWindowUpdate || f.streamID() == 0 {
 			continue
 		}
 		if start < 0 || len(rest) < 4 {

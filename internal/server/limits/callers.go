@@ -109,7 +109,8 @@ func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration
 		p.value, p.extra = now, int64(interval)
 	}
 	done := max(p.value, now) + int64(interval)
-	if wait = max(0, time.Duration(done-now)-burst); wait > longest {
+	wait = max(0, time.Duration(done-now)-burst)
+	if wait > longest {
 		return wait, false
 	}
 	p.value = done

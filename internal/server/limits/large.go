@@ -97,7 +97,8 @@ func (b *largeBody) wait() (err error) {
 func (b *largeBody) reserve(p *Pool, size int64) (r *Reservation, err error) {
 	c := b.open.get(gate.ConnOfRequest(b.request.Context()))
 	start := time.Now()
-	if r = p.TryReserve(c, size); r == nil {
+	r = p.TryReserve(c, size)
+	if r == nil {
 		r, err = p.Reserve(b.request.Context(), c, size)
 		b.waited += time.Since(start)
 		_ = b.control.SetReadDeadline(time.Now().Add(bodyGrace)) // the old deadline may have passed

@@ -100,7 +100,8 @@ func New(o Options) *Limits {
 	l.addresses.max, l.open.onShed = l.cfg.Connections, l.callerShed
 	l.incomplete = newIncompleteLimit(l.cfg.ArrivingBytes, l.connectionClosed)
 	l.Requests.StallGrace = stallGrace
-	if l.episodes.all = map[[3]string]*episode{}; o.Doctor != nil {
+	l.episodes.all = map[[3]string]*episode{}
+	if o.Doctor != nil {
 		l.slowAfter = o.Doctor.SlowAfter()
 	}
 	if o.Stats != nil {

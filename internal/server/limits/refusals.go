@@ -55,7 +55,8 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 		e.Began, s.all[id] = now.UnixMilli(), e
 	}
 	e.last, e.count, e.sum = now, e.count+1, e.sum+amount
-	if e.matters = describe(e); id[1] != subject {
+	e.matters = describe(e)
+	if id[1] != subject {
 		e.Problem = "many further callers count together: " + e.Problem
 	}
 }

@@ -78,7 +78,8 @@ func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c = r.byKey[key]; c == nil {
+	c = r.byKey[key]
+	if c == nil {
 		for len(r.byKey) >= maxCallers && r.evict() {
 		}
 		c = &caller{key: key, name: name()}
@@ -142,7 +143,8 @@ func (r *callerRegistry) measure(now time.Time) {
 			Rejected: rejected, RejectedRate: float64(rejected-c.measured.Rejected) / passed.Seconds(),
 			Cost: c.measure(c.measured.Cost, passed),
 		}
-		if c.inactive += passed; c.measured.RequestRate > 0 || c.hasStreams() {
+		c.inactive += passed
+		if c.measured.RequestRate > 0 || c.hasStreams() {
 			c.inactive = 0
 		} else if c.inactive >= forgetAfter {
 			delete(r.byKey, key)

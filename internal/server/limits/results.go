@@ -82,7 +82,8 @@ func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next 
 }
 
 func (m clientMemory) Add(bytes int64) (remove func(), err error) {
-	if remove = m.limits.open.addMemory(m.conn, bytes); remove == nil {
+	remove = m.limits.open.addMemory(m.conn, bytes)
+	if remove == nil {
 		return nil, m.limits.memoryError(kv.ErrTooManyWatches, "is full")
 	}
 	return remove, nil

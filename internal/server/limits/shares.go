@@ -50,7 +50,8 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 			continue
 		}
 		n, key := c.usage.bytes(), c.callerKey()
-		if total += n; c.usage.calls.Load() == 0 {
+		total += n
+		if c.usage.calls.Load() == 0 {
 			idle += n
 			continue
 		}
@@ -59,7 +60,8 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 			s = new(callerShare)
 			shares[key] = s
 		}
-		if s.conns, s.bytes = append(s.conns, c), s.bytes+n; n > s.largestBytes {
+		s.conns, s.bytes = append(s.conns, c), s.bytes+n
+		if n > s.largestBytes {
 			s.largest, s.largestBytes = c, n
 		}
 	}
@@ -121,7 +123,8 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	shares, _, _ := t.sum()
 	delete(shares, address) // the anonymous clients
 	for _, s := range shares {
-		if s.conns = slices.DeleteFunc(s.conns, func(c *Account) bool { return c.address != address }); len(s.conns) > tolerated {
+		s.conns = slices.DeleteFunc(s.conns, func(c *Account) bool { return c.address != address })
+		if len(s.conns) > tolerated {
 			closed += t.reportShed(s, causeAddress, t.closeBusy(s.conns, closeBatch*connMemory))
 		}
 	}

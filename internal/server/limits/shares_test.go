@@ -147,7 +147,8 @@ func TestRateOfToken(t *testing.T) {
 		l.callers.measure(time.Now())
 		want := kv.CallerUsage{Name: "token:a", Requests: 61, RequestRate: 30.5, Rejected: 1, RejectedRate: 0.5}
 		got := l.Callers()[0]
-		if want.Cost = got.Cost; got != want || got.Cost.Refusals["TOKEN_SUSPENDED"] != 1 {
+		want.Cost = got.Cost
+		if got != want || got.Cost.Refusals["TOKEN_SUSPENDED"] != 1 {
 			t.Errorf("usage %+v, want %+v", got, want)
 		}
 	})

@@ -210,7 +210,8 @@ func (t *connTable) limitMemory(budget int64) (closed int) {
 		return 0
 	}
 	if size := heaviest.largestBytes; idle >= size {
-		if closed = t.closeIdle(min(total-budget, idle-size+1)); closed > 0 || heaviest.largest == nil {
+		closed = t.closeIdle(min(total-budget, idle-size+1))
+		if closed > 0 || heaviest.largest == nil {
 			return closed
 		}
 	}

@@ -132,7 +132,8 @@ func TestReservedDescriptors(t *testing.T) {
 	}
 	defer client.Close()
 	table := newConnTable()
-	if table.descriptors = 1 << 20; !table.makeRoom(client) {
+	table.descriptors = 1 << 20
+	if !table.makeRoom(client) {
 		t.Error("a connection was rejected although there are descriptors")
 	}
 	table.descriptors = 1

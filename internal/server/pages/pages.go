@@ -164,7 +164,8 @@ func activeAlarm(m Member, excluded []string) string {
 func healthProblem(ctx context.Context, m Member, local bool) string {
 	level := kv.Eventual
 	if !local {
-		if level = kv.Strong; m.Cluster.Status().Leader == 0 {
+		level = kv.Strong
+		if m.Cluster.Status().Leader == 0 {
 			return "RAFT NO LEADER"
 		}
 	}

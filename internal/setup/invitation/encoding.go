@@ -88,7 +88,8 @@ type reader struct {
 }
 
 func (r *reader) bytes(n int) []byte {
-	if r.failed = r.failed || n > len(r.rest); r.failed {
+	r.failed = r.failed || n > len(r.rest)
+	if r.failed {
 		return make([]byte, n)
 	}
 	b := r.rest[:n]

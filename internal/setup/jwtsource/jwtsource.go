@@ -60,7 +60,8 @@ func Absolute(spec string) string {
 
 // checked keeps other secrets, and a file that is being replaced, from reaching a member.
 func checked(text, origin string) (string, error) {
-	if text = strings.TrimSpace(text); !trust.IsJWT(text) {
+	text = strings.TrimSpace(text)
+	if !trust.IsJWT(text) {
 		return "", errors.New(origin + " contains no JWT")
 	}
 	return text, nil

@@ -242,7 +242,8 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 	serverName := p.ServerName
 	return func() *tls.Config {
 		cfg := source.Client()
-		if cfg.ServerName = serverName; trusted == nil {
+		cfg.ServerName = serverName
+		if trusted == nil {
 			return cfg
 		}
 		cfg.RootCAs = trusted.roots()

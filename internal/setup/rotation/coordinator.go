@@ -164,7 +164,8 @@ func (s *service) ask(ctx context.Context, p *participant) error {
 	var group sync.WaitGroup
 	for i := range tries {
 		group.Go(func() {
-			if errs[i] = s.call(ctx, &tries[i], request{}); errs[i] == nil {
+			errs[i] = s.call(ctx, &tries[i], request{})
+			if errs[i] == nil {
 				cancel()
 			}
 		})
@@ -174,14 +175,16 @@ func (s *service) ask(ctx context.Context, p *participant) error {
 	if at < 0 {
 		return fmt.Errorf("does not respond: %w", append(errs, errors.New("it has no peer address"))[0])
 	}
-	if *p = tries[at]; p.report.Unsettled != "" {
+	*p = tries[at]
+	if p.report.Unsettled != "" {
 		return errors.New(p.report.Unsettled)
 	}
 	return nil
 }
 
 func (s *service) call(ctx context.Context, p *participant, r request) (err error) {
-	if r.To = p.ID; p.ID == s.host.ID {
+	r.To = p.ID
+	if p.ID == s.host.ID {
 		p.report, err = s.serve(ctx, r)
 		return err
 	}

@@ -97,7 +97,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	}
 	// Old tokens end before the old authority does, because members then accept join tokens again.
 	if lowest == secretRetired || lowest == authorityRetired {
-		if d.revoke = obsoleteTokens(d.version, members, tokens); len(d.revoke) > 0 {
+		d.revoke = obsoleteTokens(d.version, members, tokens)
+		if len(d.revoke) > 0 {
 			d.step = kv.KeysTokensRevoked
 			return d, nil
 		}

@@ -61,8 +61,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 			}
 		} else if now := s.Files.state.Load(); s.retire(ctx, append(Fingerprints(now.Retired, ""), first...), now) != nil {
 			retry = time.After(askTimeout)
-		} else if tokensChecked = tokensChecked || s.replaceOldTokens(ctx, now) == nil; !tokensChecked {
-			retry = time.After(time.Second)
+		} else if !tokensChecked {
+			tokensChecked = s.replaceOldTokens(ctx, now) == nil
+			if !tokensChecked {
+				retry = time.After(time.Second)
+			}
 		}
 		select {
 		case <-ctx.Done():

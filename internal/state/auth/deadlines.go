@@ -66,7 +66,8 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 			a.deadline = int64(r.atMost(math.MaxInt64))
 		}
 	}
-	if t.accessTokens = newAccessTokens(t.accessTokens.list); len(r.data) > 0 {
+	t.accessTokens = newAccessTokens(t.accessTokens.list)
+	if len(r.data) > 0 {
 		return errInvalidTables
 	}
 	return r.err

@@ -86,7 +86,8 @@ func coveringRules(rules []kv.Rule, key, end []byte) (selected []kv.Rule, missin
 		for i := range rules {
 			r := intervalOf(&rules[i].Permission)
 			if r.begin <= at && (r.end == "" || r.end > reach) {
-				if best, reach = i, r.end; reach == "" {
+				best, reach = i, r.end
+				if reach == "" {
 					break
 				}
 			}

@@ -47,7 +47,8 @@ func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int
 		if creator := find(a.creator); creator != nil && creator != a && creator.created <= a.created && depth < maxLineage {
 			l = tokenLineage(creator, find, depth+1)
 		} else {
-			if l = (lineage{unknownCaller}); a.origin != "" {
+			l = (lineage{unknownCaller})
+			if a.origin != "" {
 				l = l.with(machinePrefix + a.origin)
 			}
 			l = l.with(qualified(a.creator))
@@ -99,7 +100,8 @@ func (s *Subject) lineage() lineage {
 // RecordTokenCreator completes tables to which this token has just been added.
 func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	a := t.findAccessToken(id)
-	if a.lineage = caller.lineage(); a.lineage != nil {
+	a.lineage = caller.lineage()
+	if a.lineage != nil {
 		return
 	}
 	// A machine gets its token after its invitation is gone. That invitation has created the reservation of its name.

@@ -183,7 +183,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 		}
 		return s
 	}
-	if s.Action = ""; slices.Contains(l, unknownCaller) {
+	s.Action = ""
+	if slices.Contains(l, unknownCaller) {
 		s.Action, s.Reason = UnknownOrigin, "its origin is not recorded"
 	}
 	return s
@@ -192,7 +193,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {
-			if found = true; s.Ends() {
+			found = true
+			if s.Ends() {
 				s.Action, s.Reason = KeepCredential, reason
 			}
 		}
@@ -206,7 +208,8 @@ func (t *Tables) keepLastRoot(steps []Step) {
 	for i := range steps {
 		s := &steps[i]
 		if s.Root && (s.User == kv.RootName || s.Token != kv.TokenID{} && t.findAccessToken(s.Token).isPermanentRoot()) {
-			if last = s; !s.Ends() {
+			last = s
+			if !s.Ends() {
 				return
 			}
 		}

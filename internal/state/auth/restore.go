@@ -105,7 +105,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 			u.hash, u.credentialsRevision = "", t.revision
 			ended.add(old.grants.root, "user %q: password changed; it is disabled until you set a new one", u.name)
 		}
-		if u.roles = commonRoles(u.roles, l.roles); len(u.roles) < len(old.roles) {
+		u.roles = commonRoles(u.roles, l.roles)
+		if len(u.roles) < len(old.roles) {
 			ended.add(old.grants.root, "user %q: lost a role", u.name)
 		}
 		u.grants = cache.grantsFor(t, u.roles)

@@ -59,11 +59,13 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 	if token == nil && c.Revision == 0 && s.named {
 		return t.accessTokenSubject(c.Name, c.Mark)
 	}
-	if s.invalidToken = token == nil || now >= token.Deadline || token.User != string(c.Name); s.invalidToken {
+	s.invalidToken = token == nil || now >= token.Deadline || token.User != string(c.Name)
+	if s.invalidToken {
 		return s
 	}
 	s.revision = token.Revision
-	if s.invalidToken = s.user == nil || s.credentialsChanged(); !s.invalidToken {
+	s.invalidToken = s.user == nil || s.credentialsChanged()
+	if !s.invalidToken {
 		s.revision = t.revision
 	}
 	return s

@@ -29,7 +29,8 @@ func (t *Table) countLeases(name string, n int64) string {
 		return ""
 	}
 	c, _ := t.creators.Get(name)
-	if c = (creator{cmp.Or(c.name, name), c.leases + n}); c.leases == 0 {
+	c = (creator{cmp.Or(c.name, name), c.leases + n})
+	if c.leases == 0 {
 		t.creators.Delete(name)
 	} else {
 		t.creators.Set(c.name, c)

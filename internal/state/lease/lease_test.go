@@ -174,7 +174,8 @@ func (m *modelTest) step() {
 	case 6:
 		expires := kv.Time(m.rng.IntN(2)) * (m.now + kv.Time(1+m.rng.IntN(300)))
 		m.table.SetTTL([]byte(key), m.ttls[key], expires)
-		if m.ttls[key] = expires; expires == 0 {
+		m.ttls[key] = expires
+		if expires == 0 {
 			delete(m.ttls, key)
 		}
 	case 7:

@@ -263,7 +263,8 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 }
 
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
-	if prev, existed = tx.Delete(key); existed {
+	prev, existed = tx.Delete(key)
+	if existed {
 		m.recorder.noteDelete(&prev.KeyValue, m.account(key, weightOf(&prev), weight{}))
 		m.updateLeaseTable(key, &prev, 0, 0)
 		m.applied.writtenBytes += int64(len(key)) + recordOverhead

@@ -56,7 +56,8 @@ func appendCaller(dst []byte, c *kv.Caller) (flag byte, _ []byte) {
 		return flagAnonymous, dst
 	}
 	start := len(dst)
-	if flag = flagCaller; c.Token != 0 {
+	flag = flagCaller
+	if c.Token != 0 {
 		flag, dst = flagToken, binary.LittleEndian.AppendUint64(dst, c.Token)
 	} else {
 		dst = binary.AppendUvarint(dst, c.AuthRevision)
@@ -96,7 +97,8 @@ func (d *decoder) caller(flags byte) (c commandCaller) {
 	} else if mark := trailer.take(8); mark != nil {
 		c.token = binary.LittleEndian.Uint64(mark)
 	}
-	if c.name = trailer.data; len(c.name) == 0 { // after an error, data is nil
+	c.name = trailer.data
+	if len(c.name) == 0 { // after an error, data is nil
 		d.fail(errTruncated)
 	}
 	return c

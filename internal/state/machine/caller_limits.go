@@ -18,7 +18,8 @@ var errTokenLimit = kv.Errorf(kv.InvalidArgument, "invalid limit of an access to
 func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	dst = append(append(dst, byte(kindTokenLimits), 0), id[:]...)
 	for _, n := range [...]*int64{c.Rate, c.Watches, c.Leases} {
-		if dst = append(dst, boolByte(n != nil)); n != nil {
+		dst = append(dst, boolByte(n != nil))
+		if n != nil {
 			dst = binary.AppendUvarint(dst, uint64(*n))
 		}
 	}
@@ -69,7 +70,8 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 	case old.Suspended && !now.Suspended:
 		m.audit("token resume", token, "")
 	}
-	if old.Suspended, now.Suspended = false, false; old != now {
+	old.Suspended, now.Suspended = false, false
+	if old != now {
 		m.audit("token set", token, fmt.Sprintf("%s; before: %s", cmp.Or(now.String(), "no limits"), cmp.Or(old.String(), "no limits")))
 	}
 }

@@ -128,7 +128,8 @@ func (d *decoder) ttl() time.Duration {
 func (d *decoder) requestID(flags byte) (id kv.RequestID) {
 	if flags&flagRequestID != 0 {
 		copy(id.Client[:], d.take(uint64(len(id.Client))))
-		if id.Seq = d.uint(); id.Seq == 0 {
+		id.Seq = d.uint()
+		if id.Seq == 0 {
 			d.fail(errRange)
 		}
 	}

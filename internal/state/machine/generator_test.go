@@ -56,10 +56,12 @@ func (g *generator) op(depth int) kv.Op {
 	switch n := g.IntN(10); {
 	case n < 5:
 		op := kv.Op{Kind: kv.OpPut, Key: g.key(), PrevKV: g.IntN(3) == 0, TTL: time.Duration(g.IntN(2)*g.IntN(2000)) * time.Millisecond}
-		if op.IgnoreValue = g.IntN(10) == 0; !op.IgnoreValue {
+		op.IgnoreValue = g.IntN(10) == 0
+		if !op.IgnoreValue {
 			op.Value = g.value()
 		}
-		if op.IgnoreLease = g.IntN(10) == 0; !op.IgnoreLease && g.IntN(3) == 0 {
+		op.IgnoreLease = g.IntN(10) == 0
+		if !op.IgnoreLease && g.IntN(3) == 0 {
 			op.Lease = g.lease()
 		}
 		return op

@@ -254,7 +254,8 @@ func (m *Machine) runHistory(d *decoder) any {
 		m.recorder.wall = wall
 	}
 	next := new(*old)
-	if next.HistorySettings = settings; settings.Enabled != old.Enabled {
+	next.HistorySettings = settings
+	if settings.Enabled != old.Enabled {
 		next = m.newHistory(settings)
 	}
 	if old.Enabled && !next.Enabled {

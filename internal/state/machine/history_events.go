@@ -245,7 +245,8 @@ func (b *Batch) Events(yield func(*Event)) {
 		if flags&eventAuthor != 0 {
 			e.Author = d.bytes()
 		}
-		if e.Series, e.Admin = Series(flags&eventSeries), nil; e.Series == Admin {
+		e.Series, e.Admin = Series(flags&eventSeries), nil
+		if e.Series == Admin {
 			e.Admin = d.bytes()
 		} else {
 			revision++

@@ -91,7 +91,8 @@ func (f *Feed) add(b *Batch, after FeedPosition) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.position = after; len(f.batches) == 0 {
+	f.position = after
+	if len(f.batches) == 0 {
 		select {
 		case f.ready <- struct{}{}:
 		default:

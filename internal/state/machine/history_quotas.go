@@ -39,7 +39,8 @@ func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	if !h.Enabled {
 		return
 	}
-	if h.Quotas = slices.Clone(h.Quotas); !ends {
+	h.Quotas = slices.Clone(h.Quotas)
+	if !ends {
 		h.Quotas = append(h.Quotas, QuotaPeriod{prefix, m.store.Revision(), ongoing})
 	}
 	var ended []int

@@ -121,7 +121,8 @@ func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
 // renew is true for a login token with less than half of its TTL left.
 func (m *Machine) TokenCaller(id kv.TokenID, hour int64) (c kv.Caller, renew, ok bool) {
 	access, now := m.access.published.Load(), kv.Time(m.clusterTime.Load())
-	if c, ok = access.tables.UseAccessToken(id, hour); ok {
+	c, ok = access.tables.UseAccessToken(id, hour)
+	if ok {
 		return c, false, true
 	}
 	if token, ok := access.tokens.External.Find(id, now); ok {

@@ -385,7 +385,8 @@ func (m *Machine) ApplyMembers(at Position, context []byte) any {
 	var denied error
 	var flags byte
 	if len(d.data) > 0 {
-		if flags = d.byte(); flags == 0 || flags&^byte(callerFlags|flagAuthor) != 0 {
+		flags = d.byte()
+		if flags == 0 || flags&^byte(callerFlags|flagAuthor) != 0 {
 			d.fail(errUnknown)
 		}
 	}

@@ -69,7 +69,8 @@ func (q *quota) count(store *mvcc.Store) (total growth) {
 func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
 	dst = appendBytes(append(dst, byte(kindQuota), 0), c.Prefix)
 	for _, limit := range [...]*int64{c.MaxBytes, c.MaxKeys} {
-		if dst = append(dst, boolByte(limit != nil)); limit != nil {
+		dst = append(dst, boolByte(limit != nil))
+		if limit != nil {
 			dst = binary.AppendUvarint(dst, uint64(*limit))
 		}
 	}

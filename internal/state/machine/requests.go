@@ -205,7 +205,8 @@ func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots
 
 func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	if seq > w.highest {
-		if w.highest = seq; seq > windowSlots {
+		w.highest = seq
+		if seq > windowSlots {
 			w.floor = max(w.floor, seq-windowSlots)
 		}
 	}

@@ -33,7 +33,8 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		return true
 	}
 	if compacted := m.store.CompactRevision(); !cleaned() && m.room.awaited != compacted {
-		if m.room.awaited = compacted; m.feed != nil {
+		m.room.awaited = compacted
+		if m.feed != nil {
 			m.feed.Shed(0)
 		}
 		m.options.Await(cleaned)

@@ -146,7 +146,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if err = cmp.Or(CheckSchemaOwner(caller, s.Prefix), err); err != nil {
 		return err
 	}
-	if e.Schemas, e.Changes = next, append(e.Changes, s); s.Strict {
+	e.Schemas, e.Changes = next, append(e.Changes, s)
+	if s.Strict {
 		e.Strict = append(e.Strict, next.Get(s.Prefix))
 	}
 	return nil

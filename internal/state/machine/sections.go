@@ -266,7 +266,8 @@ func (c *stateSnapshot) readAuth(s *sectionReader) {
 		c.access.tables, c.access.tokens, s.err = auth.Decode(data, s.version < 5)
 	}
 	if s.version > level2Snapshot {
-		if data = s.bytes(math.MaxInt32); s.err == nil {
+		data = s.bytes(math.MaxInt32)
+		if s.err == nil {
 			s.err = c.access.tables.DecodeProvenances(data)
 		}
 	}

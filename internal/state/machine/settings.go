@@ -169,7 +169,8 @@ func (d *decoder) settings(s *Settings) {
 		s.RemoveAfter = d.ttl()
 	}
 	if bits&settingLeaderZone != 0 {
-		if s.LeaderZone = string(d.bytes()); len(s.LeaderZone) > kv.MaxZoneBytes {
+		s.LeaderZone = string(d.bytes())
+		if len(s.LeaderZone) > kv.MaxZoneBytes {
 			d.reject(errRange)
 		}
 	}

@@ -276,7 +276,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	if string(magic) != snapshotMagic {
 		return nil, kv.Errorf(kv.DataLoss, "the data is not a Concord snapshot: %w", kv.ErrCorrupt)
 	}
-	if s.version = s.byte(); s.err == nil && (s.version < oldestSnapshot || s.version > snapshotVersion) {
+	s.version = s.byte()
+	if s.err == nil && (s.version < oldestSnapshot || s.version > snapshotVersion) {
 		return nil, kv.Errorf(kv.Unsupported, "unsupported snapshot format version %d: this program supports versions %d to %d; "+
 			"use a newer version of concord: %w", s.version, oldestSnapshot, snapshotVersion, kv.ErrUnsupported)
 	}

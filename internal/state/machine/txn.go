@@ -297,7 +297,8 @@ func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
 		if len(op.End) > 0 {
 			m.keysToDelete = m.keysToDelete[:0]
 			x.tx.Ascend(from, op.End, func(r mvcc.Record) bool {
-				if from, more = r.Key, len(m.keysToDelete) == batch; !more {
+				from, more = r.Key, len(m.keysToDelete) == batch
+				if !more {
 					m.keysToDelete = append(m.keysToDelete, r.Key)
 				}
 				return !more

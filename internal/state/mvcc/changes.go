@@ -148,7 +148,8 @@ func (v View) previous(c version) (p version, ok bool) {
 		return p, false
 	}
 	for r := c.prev(); r != 0; r = p.prev() {
-		if p = v.store.version(r); p.mod() != c.mod() { // a transaction can change a key several times
+		p = v.store.version(r)
+		if p.mod() != c.mod() { // a transaction can change a key several times
 			return p, !p.tombstone()
 		}
 	}

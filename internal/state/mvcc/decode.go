@@ -195,8 +195,11 @@ func (d *decoder) decodeVersion(flags byte, mod kv.Revision) ref {
 		size := d.uvarint("the length of a value")
 		if flags&wireLarge == 0 {
 			f.value = d.bytes(size, "a value")
-		} else if large = d.largeValue(size); large != nil {
-			f.value = large.bytes
+		} else {
+			large = d.largeValue(size)
+			if large != nil {
+				f.value = large.bytes
+			}
 		}
 	}
 	head, size := encodeHead(&f, mod, tombstone)
@@ -255,7 +258,8 @@ func (d *decoder) addToIndex(mod kv.Revision, sub int64, r ref) {
 	p := x.slot(mod)
 	if p == nil {
 		d.loader.mu.Lock()
-		if p = x.slot(mod); p == nil {
+		p = x.slot(mod)
+		if p == nil {
 			x.grow(mod)
 			p = x.slot(mod)
 		}

@@ -91,7 +91,8 @@ func (h *Hub) Register(w *Watcher, r *kv.WatchRequest, waker Waker) {
 func (h *Hub) hash(key []byte) uint32 { return uint32(h.s.hash.sum(key) >> 32) }
 
 func (w *Watcher) prepend(first *Watcher) *Watcher {
-	if w.next = first; first != nil {
+	w.next = first
+	if first != nil {
 		first.prev = w
 	}
 	return w
@@ -124,7 +125,8 @@ func (w *Watcher) Close() {
 	case w.prev != nil:
 		w.prev.next = w.next
 	case w.node != nil:
-		if w.node.watchers = w.next; w.next == nil {
+		w.node.watchers = w.next
+		if w.next == nil {
 			h.ranges.remove(w.node)
 		}
 	case w.next != nil:

@@ -38,7 +38,8 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	s := v.store
 	counted := r.NoCount
 	if !counted && len(r.End) > 0 && (r.CountOnly || r.Limit > 0 && !isFiltered(r) && !isSorted(r)) {
-		if result.Count, counted = s.count(r.Key, r.End, rev); counted && r.CountOnly {
+		result.Count, counted = s.count(r.Key, r.End, rev)
+		if counted && r.CountOnly {
 			return result, nil
 		}
 	}
@@ -54,7 +55,8 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 		}
 		reserve = nil
 	}
-	if result.More = found.more; !counted {
+	result.More = found.more
+	if !counted {
 		result.Count += found.scanned
 	}
 	if len(found.keys) == 0 {

@@ -112,7 +112,8 @@ func (s *Store) scan(key, end []byte, rev kv.Revision, yield func(found []keyVer
 			}
 			v := s.version(r)
 			if v.mod() > rev {
-				if r = s.visibleVersion(s.key(b.refs[i]), rev); r == 0 {
+				r = s.visibleVersion(s.key(b.refs[i]), rev)
+				if r == 0 {
 					continue
 				}
 			} else if v.tombstone() {

@@ -169,7 +169,8 @@ func (t *tree) search(l *leaf, perm uint64, key []byte) (i int, found bool) {
 		f := l.fragments[at]
 		c := -1
 		if f == frag {
-			if c = bytes.Compare(t.keyAt(l, at), key); c == 0 {
+			c = bytes.Compare(t.keyAt(l, at), key)
+			if c == 0 {
 				return mid, true
 			}
 		} else if f > frag {

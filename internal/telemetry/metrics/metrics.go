@@ -152,7 +152,8 @@ type sample struct {
 func makeNamesValid(peers []kv.PeerStats) {
 	seen := map[string]bool{}
 	for i := range peers {
-		if peers[i].Name = strings.ToValidUTF8(peers[i].Name, "\uFFFD"); seen[peers[i].Name] {
+		peers[i].Name = strings.ToValidUTF8(peers[i].Name, "\uFFFD")
+		if seen[peers[i].Name] {
 			peers[i].Name = ""
 		}
 		seen[peers[i].Name] = true

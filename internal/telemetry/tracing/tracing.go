@@ -99,7 +99,8 @@ func (c Config) sampling() sampling {
 	share := DefaultSample
 	if arg := os.Getenv("OTEL_TRACES_SAMPLER_ARG"); arg != "" {
 		n, err := strconv.ParseFloat(arg, 64)
-		if share = n; err != nil || !(n >= 0 && n <= 1) {
+		share = n
+		if err != nil || !(n >= 0 && n <= 1) {
 			share = DefaultSample
 			c.logger().Warn("ignoring invalid OTEL_TRACES_SAMPLER_ARG: must be 0 to 1", "value", arg)
 		}

@@ -125,7 +125,8 @@ func utf16Order(data []byte) binary.ByteOrder {
 // Lines decodes data and returns the [Content] of each line that is neither empty nor a comment.
 func Lines(data []byte) (lines []string) {
 	for line := range strings.Lines(Decode(data)) {
-		if line = Content(line); line != "" {
+		line = Content(line)
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}
@@ -135,7 +136,8 @@ func Lines(data []byte) (lines []string) {
 // Content returns a line without surrounding white space, or "" for a comment. A comment is a line
 // that starts with #. A # later in the line is data, for example in a cluster secret.
 func Content(line string) string {
-	if line = strings.TrimSpace(line); strings.HasPrefix(line, "#") {
+	line = strings.TrimSpace(line)
+	if strings.HasPrefix(line, "#") {
 		return ""
 	}
 	return line
@@ -160,7 +162,8 @@ func FirstLine(r io.Reader, content func(line string) string) (string, error) {
 		}
 		for line := range strings.Lines(Decode(received)) {
 			text, complete := strings.CutSuffix(line, "\n")
-			if text = content(text); text != "" && (complete || ended) {
+			text = content(text)
+			if text != "" && (complete || ended) {
 				return text, nil
 			}
 		}

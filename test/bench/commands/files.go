@@ -84,7 +84,8 @@ func (m *member) timePuts(ctx context.Context, prefix string, n int) (time.Durat
 	for w := range writers {
 		running.Go(func() {
 			c, err := m.connect()
-			if errs[w] = err; err != nil {
+			errs[w] = err
+			if err != nil {
 				return
 			}
 			defer c.Close()

@@ -192,7 +192,8 @@ func (s *settings) compare(ctx context.Context, clusters []*servers, op string) 
 	for _, callers := range s.clients {
 		last := 0
 		for _, conns := range s.conns {
-			if conns = min(conns, callers); conns == last {
+			conns = min(conns, callers)
+			if conns == last {
 				continue
 			}
 			last = conns

@@ -84,7 +84,8 @@ func (c *servers) protect(ctx context.Context, token bool) error {
 			return err
 		}
 	}
-	if c.login = (login{user: user, password: password}); token {
+	c.login = (login{user: user, password: password})
+	if token {
 		out, err := exec.CommandContext(ctx, c.program, "token", "create", "--name", user, "--role", "role0", "--role", "role1", "--role", "role2", "--role", "role3",
 			"--endpoints", strings.Join(c.endpoints, ",")).Output()
 		if err != nil {

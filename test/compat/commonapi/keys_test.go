@@ -156,7 +156,8 @@ func compareRange(t *testing.T, ctx context.Context, w *world, q *pb.RangeReques
 	if got.Header.GetRevision() != revision {
 		t.Errorf("%v: response at revision %d, want %d", q, got.Header.GetRevision(), revision)
 	}
-	if got.Header = nil; !proto.Equal(got, want) {
+	got.Header = nil
+	if !proto.Equal(got, want) {
 		t.Errorf("%v:\n got %v\nwant %v", q, got, want)
 	}
 }

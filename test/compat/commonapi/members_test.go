@@ -95,7 +95,8 @@ func doRemoveMember(t *testing.T, ctx context.Context, w *world) {
 		status := get[*clientv3.StatusResponse](t)(c.Status(ctx, f.Endpoints()[0]))
 		var other uint64
 		for _, m := range members(t, ctx, c) {
-			if other = m.ID; other != status.Header.MemberId {
+			other = m.ID
+			if other != status.Header.MemberId {
 				break
 			}
 		}

@@ -218,7 +218,8 @@ func moveLeader(t *testing.T, g *target) {
 	if out, failed := g.run(t, "move-leader "+to, ""); failed || !strings.Contains(out, "Leadership transferred from "+was[1]+" to "+to) {
 		t.Fatalf("%q", out)
 	}
-	if status, _ = g.run(t, "endpoint status --cluster", ""); leader.FindStringSubmatch(status) == nil || leader.FindStringSubmatch(status)[1] != to {
+	status, _ = g.run(t, "endpoint status --cluster", "")
+	if leader.FindStringSubmatch(status) == nil || leader.FindStringSubmatch(status)[1] != to {
 		t.Fatalf("%q", status)
 	}
 }

@@ -35,7 +35,8 @@ func testCustom(t *testing.T, servers []*server) {
 	c.patch(mergePatch, widgets+"/w00/status", object{"status": object{"phase": "done"}})
 	applied := object{"apiVersion": group + "/v1", "kind": "Widget", "metadata": object{"name": "w01"}, "spec": object{"payload": "z"}}
 	a.patch(applyPatch, widgets+"/w01?fieldManager=one&force=true", applied)
-	if o = a.get(widgets + "/w00"); o.text("status", "phase") != "done" || o.text("spec", "payload") != "y" {
+	o = a.get(widgets + "/w00")
+	if o.text("status", "phase") != "done" || o.text("spec", "payload") != "y" {
 		t.Errorf("w00 is %v", o)
 	}
 	a.fails(http.StatusUnprocessableEntity, "Invalid", call{method: http.MethodPost, path: widgets, body: object{

@@ -103,7 +103,8 @@ func testServerSideApply(a api, path string) {
 		a.t.Errorf("after a forced apply: %v", o)
 	}
 	before := o.version()
-	if o = a.patch(applyPatch, path+"/s?fieldManager=two", body("2")); o.version() != before {
+	o = a.patch(applyPatch, path+"/s?fieldManager=two", body("2"))
+	if o.version() != before {
 		a.t.Errorf("repeated apply created version %s; previous version %s", o.version(), before)
 	}
 }

@@ -308,7 +308,8 @@ func events(t *testing.T, stream, key string) (out []string) {
 		if data == "" {
 			continue
 		}
-		if out = append(out, data); len(out) == 1 {
+		out = append(out, data)
+		if len(out) == 1 {
 			_ = send(http.MethodPut, key, `{"port":3}`).Body.Close()
 			_ = send(http.MethodDelete, key, "").Body.Close()
 		}

@@ -59,7 +59,8 @@ func historySum(ctx context.Context, m *Member, last *kv.Revision) (sum string, 
 				return "", 0, err
 			}
 		}
-		if records, q.Continue = records+len(page.Records), page.Continue; q.Continue == "" {
+		records, q.Continue = records+len(page.Records), page.Continue
+		if q.Continue == "" {
 			return string(hash.Sum(nil)), records, nil
 		}
 	}

@@ -48,7 +48,8 @@ func cutPower(d *cluster.Disk) error {
 func restorePower(d *cluster.Disk) error {
 	var other error
 	err := cluster.Retry(context.Background(), time.Minute, func(context.Context) error {
-		if other = errors.Join(d.Mount(), checkWritable(d.Dir)); errors.Is(other, unix.EIO) {
+		other = errors.Join(d.Mount(), checkWritable(d.Dir))
+		if errors.Is(other, unix.EIO) {
 			return other
 		}
 		return nil

@@ -145,7 +145,8 @@ func key(n int) []byte { return fmt.Appendf(nil, "key/%08d", n) }
 func (r *run) write(kind kv.OpKind, first, count, step int) error {
 	var t kv.Txn
 	for i := range count {
-		if t.Success = append(t.Success, kv.Op{Kind: kind, Key: key(first + i*step)}); kind == kv.OpPut {
+		t.Success = append(t.Success, kv.Op{Kind: kind, Key: key(first + i*step)})
+		if kind == kv.OpPut {
 			t.Success[i].Value = r.value
 		}
 	}

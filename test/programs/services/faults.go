@@ -61,7 +61,8 @@ func observe(ctx context.Context, server string) (samples []sample) {
 	for cluster.Pause(ctx, queryInterval) == nil {
 		s := sample{period: period{from: time.Now()}}
 		s.answer, s.err = query(context.WithoutCancel(ctx), server, "web")
-		if s.to = time.Now(); len(samples) > 0 && slices.Equal(s.addrs, samples[len(samples)-1].addrs) {
+		s.to = time.Now()
+		if len(samples) > 0 && slices.Equal(s.addrs, samples[len(samples)-1].addrs) {
 			s.addrs = samples[len(samples)-1].addrs // saves memory in a long run
 		}
 		samples = append(samples, s)
@@ -130,11 +131,13 @@ func (t *test) stopMembers(ctx context.Context, end time.Time, h *history) error
 				return err
 			}
 			f := fault{member: slices.Index(t.members, leader), signal: []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM}[kind/2]}
-			if f.leader = kind%2 == 0; !f.leader {
+			f.leader = kind%2 == 0
+			if !f.leader {
 				f.member = (f.member + 1 + rng.IntN(memberCount-1)) % memberCount
 			}
 			err = t.inject(ctx, &f, between(rng, time.Second, t.ttl+2*time.Second))
-			if h.faults = append(h.faults, f); err != nil {
+			h.faults = append(h.faults, f)
+			if err != nil {
 				return fmt.Errorf("%v: %w", f, err)
 			}
 		}
@@ -146,7 +149,8 @@ func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (er
 	m := t.members[f.member]
 	f.began = time.Now()
 	defer func() {
-		if f.current = time.Now(); f.resumed.IsZero() { // an error has prevented the restart
+		f.current = time.Now()
+		if f.resumed.IsZero() { // an error has prevented the restart
 			f.resumed = f.current
 		}
 	}()
@@ -158,14 +162,16 @@ func (t *test) inject(ctx context.Context, f *fault, duration time.Duration) (er
 	default:
 		err = m.Cmd.Process.Signal(f.signal)
 	}
-	if f.elected = f.began; err == nil && f.leader {
+	f.elected = f.began
+	if err == nil && f.leader {
 		_, err = t.leader(ctx, m)
 		f.elected = time.Now()
 	}
 	if err := errors.Join(err, cluster.Pause(ctx, time.Until(f.began.Add(duration)))); err != nil {
 		return err
 	}
-	if f.resumed = time.Now(); f.signal == syscall.SIGSTOP {
+	f.resumed = time.Now()
+	if f.signal == syscall.SIGSTOP {
 		err = m.Cmd.Process.Signal(syscall.SIGCONT)
 	} else {
 		err = m.Start()

@@ -199,7 +199,8 @@ func (h *history) lastFault(at time.Time) string {
 func (r *result) print(h *history) {
 	var elections, recoveries []time.Duration
 	for _, f := range h.faults {
-		if recoveries = append(recoveries, f.current.Sub(f.resumed)); f.leader {
+		recoveries = append(recoveries, f.current.Sub(f.resumed))
+		if f.leader {
 			elections = append(elections, f.elected.Sub(f.began))
 		}
 	}

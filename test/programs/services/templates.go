@@ -131,7 +131,8 @@ func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 				response, err := client.Post(url, "text/plain", nil)
 				if err == nil {
 					_, err = io.Copy(io.Discard, response.Body)
-					if err = errors.Join(err, response.Body.Close()); response.StatusCode != http.StatusOK {
+					err = errors.Join(err, response.Body.Close())
+					if response.StatusCode != http.StatusOK {
 						err = fmt.Errorf("POST %s: %s", url, response.Status)
 					}
 				}
@@ -171,7 +172,8 @@ func (t *test) benchTemplate(ctx context.Context) error {
 		began := time.Now()
 		err := put(port)
 		for text := []byte(nil); err == nil && !strings.Contains(string(text), fmt.Sprintf(":%d weight", port)); {
-			if err = cluster.Pause(ctx, 2*time.Millisecond); time.Since(began) > patience {
+			err = cluster.Pause(ctx, 2*time.Millisecond)
+			if time.Since(began) > patience {
 				err = errors.New("the file does not contain the new instance")
 			}
 			text, _ = os.ReadFile(file) // it does not exist at first

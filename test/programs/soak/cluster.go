@@ -165,7 +165,8 @@ func (c *testCluster) await(ctx context.Context, try func(context.Context) error
 	var exited error
 	err := cluster.Retry(ctx, timeout, func(ctx context.Context) error {
 		err := try(ctx)
-		if exited = c.checkProcesses(); exited != nil {
+		exited = c.checkProcesses()
+		if exited != nil {
 			return nil
 		}
 		if err != nil {

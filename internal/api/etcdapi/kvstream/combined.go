@@ -207,7 +207,8 @@ func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler,
 	c := &combinedCall{id: item.Call, ctx: callContext{parent: s.responses.Context()}, handle: handle, request: item.Data}
 	for !s.closed && len(s.calls) > 0 { // the memory of the stream itself includes one call
 		if len(s.calls) < extension.MaxCombinedCalls {
-			if c.reserved = s.memory.ReserveCall(len(item.Data)); c.reserved > 0 {
+			c.reserved = s.memory.ReserveCall(len(item.Data))
+			if c.reserved > 0 {
 				break
 			}
 		}
@@ -323,7 +324,8 @@ func (s *combinedStream) sendResults() {
 			return
 		}
 		batch, sent, unfinished = fill(batch[:0], waiting)
-		if waiting = waiting[len(sent):]; unfinished != nil {
+		waiting = waiting[len(sent):]
+		if unfinished != nil {
 			waiting = waiting[1:]
 		}
 		_ = s.responses.SendMsg(batch.Message()) // an error ends the stream, and the loop then frees the results
@@ -342,7 +344,8 @@ func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, se
 			return batch, waiting[:i], nil
 		}
 		if len(c.unsent) > 0 {
-			if c.unsent[0] = c.unsent[0][len(data):]; len(c.unsent[0]) == 0 {
+			c.unsent[0] = c.unsent[0][len(data):]
+			if len(c.unsent[0]) == 0 {
 				c.unsent = c.unsent[1:]
 			}
 		}

@@ -149,7 +149,8 @@ func (s *kvStream) answer(decode func(any) error) error {
 		return s.end
 	}
 	var response any
-	if response, s.end = s.handle(s.srv, s.responses.Context(), decode, nil); s.end == nil {
+	response, s.end = s.handle(s.srv, s.responses.Context(), decode, nil)
+	if s.end == nil {
 		s.end = s.responses.SendMsg(response)
 	}
 	return s.end

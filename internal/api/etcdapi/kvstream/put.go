@@ -20,7 +20,8 @@ func decodePlainPut(b []byte, r *pb.PutRequest) bool {
 		return false
 	}
 	for b = rest; len(b) > 0; {
-		if b = other.Consume(b); other.Tag.Number() < firstConcordField {
+		b = other.Consume(b)
+		if other.Tag.Number() < firstConcordField {
 			return false
 		}
 	}

@@ -65,7 +65,8 @@ func parseETags(name string, lines []string) (t etags, err error) {
 		quoted := strings.HasPrefix(rest, `"`)
 		if quoted {
 			var closed bool
-			if tag, rest, closed = strings.Cut(rest[1:], `"`); !closed {
+			tag, rest, closed = strings.Cut(rest[1:], `"`)
+			if !closed {
 				return t, errETag(name)
 			}
 		} else if end := strings.IndexAny(rest, ", \t"); end >= 0 {
@@ -145,7 +146,8 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 	read := kv.Range{Key: op.Key, KeysOnly: true}
 	t.Failure = []kv.Op{{Kind: kv.OpRange, Range: &read}}
 	var single bool
-	if t.Compare, single = c.compares(op.Key); single {
+	t.Compare, single = c.compares(op.Key)
+	if single {
 		res, err := r.Store.Txn(r.Context(), t)
 		if err == nil && !res.Succeeded {
 			err = conditionFailed(w, op.Key, firstKey(res.Ops[0].Range))

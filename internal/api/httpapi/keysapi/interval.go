@@ -93,7 +93,8 @@ func (ws *watch) endInterval() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	c := ws.combiner
-	if c.timer = nil; c.revision > c.sent && ws.stream.Context().Err() == nil {
+	c.timer = nil
+	if c.revision > c.sent && ws.stream.Context().Err() == nil {
 		_ = ws.sendCombined() // an error closes the stream
 	}
 }

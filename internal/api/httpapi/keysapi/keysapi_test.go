@@ -193,7 +193,8 @@ func TestTooLarge(t *testing.T) {
 		}
 		text, _ := io.ReadAll(resp.Body)
 		next := map[string]string{"declared length": "max-request-bytes", "JSON in chunks": "smaller body", "chunks": "smaller patches"}[name]
-		if _ = resp.Body.Close(); resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), next) {
+		_ = resp.Body.Close()
+		if resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), next) {
 			t.Errorf("%s: got %s %s, want 413 and the next step", name, resp.Status, text)
 		}
 	}

@@ -81,7 +81,8 @@ func TestList(t *testing.T) {
 			next, all := fmt.Sprintf("%s%slimit=%d", query, sep, limit), ""
 			for next != "" {
 				p, got := m.list(next)
-				if next = p.NextPage; len(p.Keys) > limit || p.More != (next != "") {
+				next = p.NextPage
+				if len(p.Keys) > limit || p.More != (next != "") {
 					t.Fatalf("%s: got %d items, more %t and the next page %q", query, len(p.Keys), p.More, next)
 				}
 				all += " " + got

@@ -91,12 +91,14 @@ func mergeMemory(k *kv.KeyValue, change []byte) int64 {
 func merged(op *kv.Op, p *httpapi.Params, k *kv.KeyValue, now kv.Time, change []byte) (err error) {
 	var old []byte
 	if k != nil {
-		if old = bytes.TrimPrefix(k.Value, []byte("\uFEFF")); !json.Valid(old) {
+		old = bytes.TrimPrefix(k.Value, []byte("\uFEFF"))
+		if !json.Valid(old) {
 			return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the value of the key %s is not JSON; nothing was done", shown(k.Key)),
 				"replace the value with PUT")
 		}
 		if !p.Has("ttl") && !p.Has("lease") {
-			if op.Lease, op.TTL = k.Lease, 0; k.Expires != 0 {
+			op.Lease, op.TTL = k.Lease, 0
+			if k.Expires != 0 {
 				op.TTL = max(time.Millisecond, k.Expires.Sub(now))
 			}
 		}

@@ -57,7 +57,8 @@ func TestConcurrentPatches(t *testing.T) {
 				return
 			}
 			text, _ := io.ReadAll(resp.Body)
-			if _ = resp.Body.Close(); resp.StatusCode == http.StatusCreated {
+			_ = resp.Body.Close()
+			if resp.StatusCode == http.StatusCreated {
 				created.Add(1)
 			} else if resp.StatusCode != http.StatusOK {
 				t.Errorf("%s %s", resp.Status, text)

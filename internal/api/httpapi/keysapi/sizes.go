@@ -43,7 +43,8 @@ func (l *list) levelBytes(prefix []byte, count int64) (size int64, err error) {
 	p := pager.Pager{Store: l.store, Rest: kv.Range{Key: prefix, End: kv.Prefix(prefix), Revision: l.Rest.Revision, Level: kv.Eventual}}
 	for l.budget.bytes > 0 {
 		page, err := p.Next(l.ctx, 0)
-		if size += l.spend(page.KVs...); err != nil || !page.More {
+		size += l.spend(page.KVs...)
+		if err != nil || !page.More {
 			return size, err
 		}
 	}

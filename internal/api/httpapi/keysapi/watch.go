@@ -73,7 +73,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 			return err
 		}
 	}
-	if ws.cluster = r.Member.Cluster(); after.Cluster != 0 && after.Cluster != ws.cluster {
+	ws.cluster = r.Member.Cluster()
+	if after.Cluster != 0 && after.Cluster != ws.cluster {
 		if !initial {
 			return httpapi.OtherCluster(ws.cluster)
 		}
@@ -175,7 +176,8 @@ func (ws *watch) synced() kv.Revision {
 func (ws *watch) follow(r *httpapi.Request, ranges []keyRange, start kv.Revision) (err error) {
 	defer func() {
 		for _, s := range ws.parts {
-			if s.stale = err != nil; s.stale {
+			s.stale = err != nil
+			if s.stale {
 				s.feed.AskProgress() // the next call of Take ends the source
 			}
 		}

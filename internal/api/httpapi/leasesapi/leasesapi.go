@@ -46,7 +46,8 @@ func list(r *httpapi.Request, _ *wire.None) (out wire.Leases, err error) {
 			return out, err
 		}
 		at, found := slices.BinarySearch(page, after)
-		if page = page[at:]; found {
+		page = page[at:]
+		if found {
 			page = page[1:]
 		}
 	}

@@ -267,7 +267,8 @@ func TestInvalidRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _ = resp.Body.Close(); resp.StatusCode != http.StatusBadRequest {
+	_ = resp.Body.Close()
+	if resp.StatusCode != http.StatusBadRequest {
 		t.Errorf("options in the body: got %s, want 400", resp.Status)
 	}
 	m.want("GET /v1/locks", 200, `{"locks":[]}`)

@@ -48,7 +48,8 @@ func (w *idleWorkers) count(name string, change int) *watchTurn {
 		turn = &watchTurn{taken: make(chan struct{}, 1)}
 		w.byQueue[name] = turn
 	}
-	if turn.requests += change; turn.requests == 0 {
+	turn.requests += change
+	if turn.requests == 0 {
 		delete(w.byQueue, name)
 	}
 	return turn

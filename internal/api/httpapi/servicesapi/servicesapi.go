@@ -189,7 +189,8 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	if in.Service != "" && !strings.EqualFold(in.Service, name) || in.ID != "" && id != "" && in.ID != id {
 		return out, httpapi.Invalid("the body contains another instance than the path", `remove the fields "service" and "id" from the body`)
 	}
-	if in.Service = name; id != "" {
+	in.Service = name
+	if id != "" {
 		in.ID = id
 	}
 	if ttl == 0 && in.Check == nil {

@@ -79,7 +79,8 @@ func eventBytes(s *service.Service) (n int64) {
 func (fs *feeds) join(s kv.Store, name string) (f *feed, leave func()) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f = fs.byName[name]; f == nil || f.latest().err != nil {
+	f = fs.byName[name]
+	if f == nil || f.latest().err != nil {
 		ctx, stop := context.WithCancel(context.Background())
 		f = &feed{stop: stop, ended: make(chan struct{}), seed: maphash.MakeSeed(), current: &update{replaced: make(chan struct{})}}
 		if fs.byName == nil {
@@ -131,7 +132,8 @@ func (f *feed) encode(u *update, q *query) encoded {
 	e, ok := u.encoded[key]
 	if !ok {
 		e.data = q.eventData([]service.Service{q.selected(*u.service)}, true)
-		if e.hash = maphash.Bytes(f.seed, e.data); len(u.encoded) < maxEncoded && int64(len(u.encoded))*u.bytes < maxEncodedBytes {
+		e.hash = maphash.Bytes(f.seed, e.data)
+		if len(u.encoded) < maxEncoded && int64(len(u.encoded))*u.bytes < maxEncodedBytes {
 			u.encoded[key] = e
 		}
 	}

@@ -223,7 +223,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 		case own.Released: // the configuration that contains the key deletes it
 		case slices.ContainsFunc(others, func(e applyrecord.Entry) bool { return !e.Released && e.Created == found.CreateRevision }):
 			own.Released = true
-			if p.record.keys[key] = own; !wroteLast {
+			p.record.keys[key] = own
+			if !wroteLast {
 				delete(p.record.keys, key)
 			}
 			p.Released, p.record.moved = append(p.Released, key), true
@@ -254,7 +255,8 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 // created a key below prefix, or has deleted a key prefix+name. If values is true, it also fails after a change of a value.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
-	if all.Number = int64(p.revision) + 1; values {
+	all.Number = int64(p.revision) + 1
+	if values {
 		all.Target = kv.CompareMod
 	}
 	p.related = append(p.related, all)

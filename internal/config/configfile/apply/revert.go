@@ -59,7 +59,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	res, err := kv.GetKeys(ctx, s, 0, keys...)
 	current := map[string]*kv.KeyValue{}
 	for i, k := range res.KVs {
-		if current[keys[i]] = k; (k == nil) != (p.Changes[i].New == nil) || k != nil && k.ModRevision != written {
+		current[keys[i]] = k
+		if (k == nil) != (p.Changes[i].New == nil) || k != nil && k.ModRevision != written {
 			return nil, kv.Errorf(kv.FailedPrecondition, "another client has changed %q since", keys[i])
 		}
 	}
@@ -93,7 +94,8 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 		back.compare, back.ops = append(back.compare, unchanged(c.Key, applyrecord.VersionOf(current[c.Key]).Changed)), append(back.ops, op)
 		record.written(c.Key, current[c.Key], old != nil && p.owned[c.Key].Version == applyrecord.VersionOf(old))
 	}
-	if back.record = record; !p.NoRecord {
+	back.record = record
+	if !p.NoRecord {
 		back.compare, back.ops = append(back.compare, unchanged(record.key, record.revision)), append(back.ops, record.op())
 	}
 	record.moved = true // Commit must not omit the last write

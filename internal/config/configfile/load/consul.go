@@ -88,8 +88,11 @@ func (s *scanner) nextElement() (data []byte, number int, err error) {
 	if s.items == 0 {
 		expect("[")
 		c = expect("{]")
-	} else if c = expect(",]"); c == ',' {
-		c = expect("{")
+	} else {
+		c = expect(",]")
+		if c == ',' {
+			c = expect("{")
+		}
 	}
 	if err == nil && c == ']' {
 		if _, err = s.skipSpace(); err == nil {
@@ -97,7 +100,8 @@ func (s *scanner) nextElement() (data []byte, number int, err error) {
 		}
 		return nil, s.number + 1, err
 	}
-	if number = s.number + 1; err == nil {
+	number = s.number + 1
+	if err == nil {
 		data, err = s.object()
 	}
 	if errors.Is(err, io.EOF) {

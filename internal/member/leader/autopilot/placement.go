@@ -87,7 +87,8 @@ func (c *cluster) moveVote(d *Decision) *Action {
 // betterVoter returns a voter and one of the learners that should have its vote, and the reason. to is nil if
 // there are none.
 func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string) {
-	if from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote }); from != nil {
+	from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote })
+	if from != nil {
 		return from, c.mostUseful(learners, without(c.voters, from)), "which should never vote"
 	}
 	from, to = c.leastUseful(c.voters, func(*Member) bool { return true }), c.mostUseful(learners, c.voters)
@@ -191,7 +192,8 @@ func (c *Contacts) Update(v *View, now time.Duration) {
 	since := map[kv.MemberID]time.Duration{}
 	for i := range v.Members {
 		m := &v.Members[i]
-		if m.Steady = false; !v.works(m) {
+		m.Steady = false
+		if !v.works(m) {
 			continue
 		}
 		start, ok := c.since[m.ID]

@@ -67,7 +67,8 @@ func TestRank(t *testing.T) {
 	if v.Rank(2) != v.Rank(3) || v.Rank(3) >= v.Rank(4) || v.Rank(4) >= v.Rank(5) {
 		t.Errorf("ranks %d, %d, %d and %d, want two equal ones and then rising ones", v.Rank(2), v.Rank(3), v.Rank(4), v.Rank(5))
 	}
-	if v.LeaderZone = "c"; v.Rank(4) >= v.Rank(2) {
+	v.LeaderZone = "c"
+	if v.Rank(4) >= v.Rank(2) {
 		t.Errorf("rank %d in the leader zone, want less than %d", v.Rank(4), v.Rank(2))
 	}
 }

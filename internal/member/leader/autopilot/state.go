@@ -103,7 +103,8 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 func (v *View) ReadSettings(m *machine.Machine) {
 	s := m.Settings()
 	v.Enabled, v.TargetVoters, v.DeadAfter, v.LeaderZone = s.Autopilot, m.VoterTarget(), s.DeadAfter, s.LeaderZone
-	if v.CanDemote = s.Level >= machine.Level3; v.CanDemote {
+	v.CanDemote = s.Level >= machine.Level3
+	if v.CanDemote {
 		v.RemoveAfter, v.LastPromoted = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), m.LastPromoted()
 	}
 }

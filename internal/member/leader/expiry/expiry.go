@@ -127,7 +127,8 @@ func (s *Scheduler) Step() (p Proposal, wait time.Duration) {
 		return p, time.Duration(left) * time.Millisecond
 	}
 	command, more := s.cfg.Deadlines.Expiry(term, now, MaxBatch)
-	if wait = minPause; more {
+	wait = minPause
+	if more {
 		wait = 0
 	}
 	return Proposal{Term: term, Command: command}, wait
