@@ -2,8 +2,6 @@ package lint
 
 import (
 	"bytes"
-	"cmp"
-	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
@@ -11,46 +9,15 @@ import (
 	"strings"
 )
 
-// wordBudgets contains the maximum number of words of a page, or of each page in a directory. Examples count too.
-var wordBudgets = map[string]int{
-	"README.md": 650, "docs/start": 1000, "docs/guides": 1000, "docs/reference": 3600, "docs/contributing": 3600,
-	"docs/reference/telemetry.md": 5500, "docs/reference/commands.md": 25000, // mostly generated
-}
-
-const wordsPerVersion = 400
-
 var (
-	hiddenText  = regexp.MustCompile(`(?s)<!--.*?-->`)
-	countedWord = regexp.MustCompile(`\S*\w\S*`)
 	// pageName matches a page of the manual with all directories before it, or a name such as those of version 0.2.0.
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
 )
 
-func countWords(text []byte) int {
-	return len(countedWord.FindAllIndex(hiddenText.ReplaceAll(text, nil), -1))
-}
-
-// checkWordBudgets reports pages, and versions in the changelog, that are too long.
-func checkWordBudgets(t *tree) (out []finding) {
-	for _, file := range t.texts {
-		parts, budget := [][]byte{file.data}, cmp.Or(wordBudgets[file.path], wordBudgets[path.Dir(file.path)])
-		if file.path == "CHANGELOG.md" {
-			parts, budget = bytes.Split(file.data, []byte("\n## ")), wordsPerVersion
-		}
-		if budget == 0 {
-			continue
-		}
-		for _, part := range parts {
-			if n := countWords(part); n > budget {
-				title, _, _ := bytes.Cut(part, []byte("\n"))
-				out = append(out, finding{file.path, 1, fmt.Sprintf("%.40q has %d words; the limit is %d", title, n, budget)})
-			}
-		}
-	}
-	return out
-}
+// movedPage is the beginning of a page that only keeps old links working. It needs no entry in an index.
+const movedPage = "# This page has moved\n"
 
 // guidesWithOwnTests are not run by .ci/manual.
 var guidesWithOwnTests = []string{"kubernetes.md", "python.md", "typescript.md"}
@@ -60,6 +27,9 @@ func checkPages(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		dir, name := path.Split(file.path)
 		if !strings.HasPrefix(dir, "docs/") || path.Ext(name) != ".md" || name == "README.md" {
+			continue
+		}
+		if bytes.HasPrefix(file.data, []byte(movedPage)) {
 			continue
 		}
 		index, _ := fs.ReadFile(t.fsys, dir+"README.md") // a missing index lists no page

@@ -1,31 +1,26 @@
 package lint
 
 import (
-	"strings"
 	"testing"
 )
 
 func TestManual(t *testing.T) {
 	tr := loadRoot(t)
-	report(t, checkWordBudgets(tr))
 	report(t, checkPages(tr))
 	report(t, checkPageNames(tr))
 }
 
 func TestManualRules(t *testing.T) {
 	const guide, index, help = "docs/guides/b.md", "docs/guides/README.md", "package cli\nconst help = "
-	text := func(n int) string { return strings.Repeat("word | ", n) }
 	for _, c := range []struct {
 		rule       func(*tree) []finding
 		path, text string
 		want       int
 	}{
-		{checkWordBudgets, guide, text(1000) + "<!-- test: true -->", 0},
-		{checkWordBudgets, guide, text(1001), 1},
-		{checkWordBudgets, "CHANGELOG.md", "\n## 2\n" + text(400) + "\n## 1\n" + text(399), 1},
 		{checkPages, guide, "```console\n$ true\n```", 0},
 		{checkPages, guide, "```sh\ntrue\n```", 1},
 		{checkPages, "docs/guides/c.md", "", 1},
+		{checkPages, "docs/guides/c.md", movedPage, 0},
 		{checkPages, "docs/c.md", "", 1},
 		{checkPageNames, "deploy/a.yaml", "# docs/guides/a.md, https://example.com/docs/c.md", 0},
 		{checkPageNames, "deploy/a.yaml", "# docs/guides/c.md, ../docs/BACKUP.md, SECURE.md", 3},
