@@ -36,7 +36,8 @@ configuration and service discovery. It supports the etcd v3 API.
   concord serve                   run one member of a cluster
   concord put greeting hello      write a key
   concord get greeting            read a key
-  concord watch --prefix svc/     print changes as they happen`
+  concord watch --prefix svc/     print changes as they happen
+  concord manual                  list the pages of the manual`
 
 // NewRootCommand returns the command concord with all its subcommands.
 func NewRootCommand(std cmdutil.Streams) *cobra.Command { return newRootFor(nil, std) }
@@ -118,7 +119,7 @@ func addCommands(root *cobra.Command, args []string, std cmdutil.Streams) {
 			}
 		}
 	}
-	root.AddCommand(newVersionCommand(std), newCommandTreeCommand(std), cluster.NewDefragCommand(std))
+	root.AddCommand(newManualCommand(std), newVersionCommand(std), newCommandTreeCommand(std), cluster.NewDefragCommand(std))
 	root.AddCommand(cmdutil.HelpTopics()...)
 }
 

@@ -21,6 +21,7 @@ const anyStore = helpers + "kv internal/layout/... internal/keys/... "
 var mayImport = map[string]string{
 	// Shared types and helpers.
 	"observe":         "",
+	"docs":            "",
 	"kv":              "kv observe",
 	"internal/layout": "kv internal/layout/...",
 	"internal/text":   "internal/text/...",
@@ -73,8 +74,8 @@ var mayImport = map[string]string{
 	"api":         "kv internal/api/httpapi/... internal/api/wire internal/keys/wiring internal/member",
 	"internal/setup": helpers + "kv client internal/setup/... internal/api/wire internal/backup internal/cluster/secret " +
 		"internal/layout/trust internal/member/keyhost internal/storage/...",
-	"internal/cli": anyStore + ". client coord history schema service server internal/cli/... internal/config/... internal/setup/... " +
-		"internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
+	"internal/cli": anyStore + ". client coord docs history schema service server internal/cli/... internal/config/... " +
+		"internal/setup/... internal/api/dnsapi internal/api/wire internal/backup/... internal/cluster/discovery internal/cluster/secret " +
 		"internal/member internal/member/backups internal/member/keyhost internal/member/memlimit " +
 		"internal/registry/target internal/server/pages internal/storage/vfs internal/telemetry/tracing",
 	"cmd/concord": "internal/cli",

@@ -46,33 +46,59 @@ func checkPages(t *tree) (out []finding) {
 	return out
 }
 
-// installedManual is the directory in which the packages have the directory docs.
-const installedManual = "/usr/share/doc/concord/"
-
 // withInventedPages are tests whose data contains names of pages.
 var withInventedPages = []string{"test/lint/rules_test.go", "test/lint/manual_test.go", "tools/packages/markdown_test.go"}
 
-// checkPageNames reports names of missing pages in code, scripts and charts. Help texts and messages
-// must use the path of an installed page.
+// checkPageNames reports paths of missing pages in code, scripts and charts. It also reports paths of pages
+// in help texts and messages, because a user who has only the program cannot open them.
 func checkPageNames(t *tree) (out []finding) {
 	for _, file := range t.texts {
 		if path.Ext(file.path) == ".md" || slices.Contains(withInventedPages, file.path) {
 			continue
 		}
-		isCommand := inDirectory(path.Dir(file.path), "internal/cli") && !strings.HasSuffix(file.path, "_test.go") &&
-			!bytes.Contains(file.data, []byte("\npackage main\n"))
 		for i, line := range strings.Split(string(file.data), "\n") {
 			if !strings.Contains(line, ".md") {
 				continue
 			}
+			isComment := strings.HasPrefix(strings.TrimSpace(line), "//")
 			for _, m := range pageName.FindAllStringSubmatch(line, -1) {
-				switch prefix, page := m[1], m[2]; {
-				case prefix != installedManual && strings.Trim(prefix, "./") != "": // of another project or directory
+				prefix, page := m[1], m[2]
+				switch {
+				case printsMessages(file) && !isComment:
+					out = append(out, finding{file.path, i + 1, "name the page " + page + " as 'concord manual PART/PAGE'"})
+				case strings.Trim(prefix, "./") != "": // of another project or directory
 				case !exists(t.fsys, page) && !exists(t.fsys, path.Join(path.Dir(file.path), page)):
 					out = append(out, finding{file.path, i + 1, "the page " + page + " does not exist"})
-				case isCommand && prefix != installedManual && !strings.HasPrefix(strings.TrimSpace(line), "//"):
-					out = append(out, finding{file.path, i + 1, "users have this page as " + installedManual + page})
 				}
+			}
+		}
+	}
+	return out
+}
+
+// printsMessages reports whether the file belongs to the code that writes help texts and messages for users.
+func printsMessages(file text) bool {
+	if strings.HasSuffix(file.path, "_test.go") {
+		return false
+	}
+	return inDirectory(file.path, "internal/cli") || inDirectory(file.path, "internal/setup")
+}
+
+// manualCommand matches a command that prints a page. A help text can have a line break between its words.
+var manualCommand = regexp.MustCompile(`concord\s+manual\s+([a-z]+/[\w/-]+)`)
+
+// checkManualCommands reports commands 'concord manual PAGE' whose page is missing or has moved.
+func checkManualCommands(t *tree) (out []finding) {
+	for _, file := range t.texts {
+		if slices.Contains(withInventedPages, file.path) {
+			continue
+		}
+		for _, m := range manualCommand.FindAllSubmatchIndex(file.data, -1) {
+			page := "docs/" + string(file.data[m[2]:m[3]]) + ".md"
+			content, err := fs.ReadFile(t.fsys, page)
+			if err != nil || bytes.HasPrefix(content, []byte(movedPage)) {
+				line := 1 + bytes.Count(file.data[:m[0]], []byte("\n"))
+				out = append(out, finding{file.path, line, "the page " + page + " does not exist or has moved"})
 			}
 		}
 	}

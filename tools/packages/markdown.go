@@ -6,18 +6,24 @@ import (
 	"regexp"
 )
 
-// manualDir is the place of the manual that help texts and messages name.
+// manualDir is the directory in which the packages install the manual.
 const manualDir = "/usr/share/doc/concord"
 
 var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]+)[#)]`)
 
 // linkedFiles returns the named files and all files that their links lead to. The files keep their
-// relative paths, so that every link works in the installed manual.
+// relative paths, so that the links work in the installed manual. Go source and test data are omitted.
 func linkedFiles(repository fs.FS, names ...string) (all []document, err error) {
 	seen := map[string]bool{}
 	add := func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || seen[name] {
+		if err != nil {
 			return err
+		}
+		if entry.IsDir() && entry.Name() == "testdata" {
+			return fs.SkipDir
+		}
+		if entry.IsDir() || seen[name] || path.Ext(name) == ".go" {
+			return nil
 		}
 		seen[name] = true
 		data, err := fs.ReadFile(repository, name)

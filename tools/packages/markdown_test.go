@@ -8,10 +8,12 @@ import (
 
 func TestLinkedFiles(t *testing.T) {
 	repository := fstest.MapFS{
-		"README.md":     {Data: []byte("[a](docs/a.md#top) [web](https://example.com/b.md) [here](#top)")},
-		"docs/a.md":     {Data: []byte("[back](../README.md) [directory](../deploy)")},
-		"deploy/a.conf": {},
-		"unlinked.md":   {Data: []byte("[broken](missing.md)")},
+		"README.md":              {Data: []byte("[a](docs/a.md#top) [web](https://example.com/b.md) [here](#top)")},
+		"docs/a.md":              {Data: []byte("[back](../README.md) [directory](../deploy)")},
+		"deploy/a.conf":          {},
+		"deploy/a.go":            {},
+		"deploy/testdata/a.conf": {},
+		"unlinked.md":            {Data: []byte("[broken](missing.md)")},
 	}
 	files, err := linkedFiles(repository, "README.md")
 	var got []string

@@ -35,7 +35,7 @@ In a directory, each file is a key: the name of the key is the path of the file,
 value is the content. In a YAML, JSON, TOML, .env or .properties file, each value is a key:
 the name of the key contains the names of all levels, joined with /. Values are stored as
 written, for example "no" or "0644". A list is stored as JSON. The keys have no lease or TTL
-afterwards. See /usr/share/doc/concord/docs/guides/configuration.md.
+afterwards. See 'concord manual guides/configuration'.
 
 Repeat -f to merge several inputs. If they contain the same name, the later input wins, also
 if one has db.host and the other db: {host: ...}. If a YAML or .properties file has several

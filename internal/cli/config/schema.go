@@ -26,7 +26,7 @@ with the prefix app/, the property db.port describes the key app/db/port.
 
 With --strict, the cluster accepts a write only if the whole prefix is valid or empty afterwards.
 Without it, the cluster checks each key by itself, and only 'concord apply' checks all together.
-See /usr/share/doc/concord/docs/guides/schemas.md.`
+See 'concord manual guides/schemas'.`
 
 // NewSchemaCommand returns the command 'concord schema'.
 func NewSchemaCommand(std cmdutil.Streams) *cobra.Command {
@@ -80,7 +80,7 @@ func loadSchemaFile(std cmdutil.Streams, path string, s kv.Schema) (_ *compiledS
 	}
 	compiled, err := compileSchema(s)
 	if err != nil {
-		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. See /usr/share/doc/concord/docs/reference/schemas.md.")
+		return nil, clierr.Usage(fmt.Errorf("%s: %w", path, err), "Nothing was changed. See 'concord manual reference/schemas'.")
 	}
 	return compiled, nil
 }

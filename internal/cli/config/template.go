@@ -41,7 +41,7 @@ the command is interrupted. All values are from one revision. For example:
 
 The functions have the names and results of those of consul-template: key, keyOrDefault,
 keyExists, ls, tree, service, services, env, parseJSON, toJSON, parseYAML, toYAML and others.
-/usr/share/doc/concord/docs/reference/templates.md lists them all.
+'concord manual reference/templates' lists them all.
 
 If the output differs from FILE, the command writes a temporary file, runs --check with it,
 replaces FILE atomically, and runs --reload. If a key is missing or cannot be read, or the
@@ -171,7 +171,7 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 			return nil, clierr.Usage(err, "Replace the functions of confd: getv by key or keyOrDefault, gets and getvs by ls, lsdir by tree, "+
 				"exists by keyExists, getenv by env, and json by parseJSON.")
 		}
-		return nil, clierr.Usage(err, "Correct the template. /usr/share/doc/concord/docs/reference/templates.md lists the functions.")
+		return nil, clierr.Usage(err, "Correct the template. 'concord manual reference/templates' lists the functions.")
 	}
 	if r.template.ChangedLineEnds {
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+

@@ -38,7 +38,7 @@ the keys of locks, queues and services.
 Keys whose lease or TTL has ended are skipped and listed. If the history lacks an old value,
 the command changes nothing, unless --partial is set. An undo is an ordinary change: the
 command prints how to revert it.
-See /usr/share/doc/concord/docs/guides/history.md.`
+See 'concord manual guides/history'.`
 
 // shownChanges is the number of changes and of skipped keys that an undo prints without --dry-run.
 const shownChanges = 100

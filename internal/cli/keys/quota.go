@@ -22,7 +22,7 @@ const quotaHelp = `Limit the size and the number of the keys with a prefix. The 
 would exceed a limit. A quota never rejects deletions, or writes that reduce the use.
 
 The size is the total length of the current keys and values. Quotas do not nest.
-See /usr/share/doc/concord/docs/guides/quotas.md.`
+See 'concord manual guides/quotas'.`
 
 // NewQuotaCommand returns the command 'concord quota'.
 func NewQuotaCommand(std cmdutil.Streams) *cobra.Command {

@@ -76,7 +76,7 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 	if id.NoJoin != "" {
 		return token, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member accepts no join tokens: %s", id.NoJoin),
 			"to add a member, copy the settings, the secret and the certificates of a member to the machine, and start it with --join; "+
-				"its certificate must contain its name. To convert a cluster, see /usr/share/doc/concord/docs/reference/credentials.md")
+				"its certificate must contain its name. To convert a cluster, see 'concord manual reference/credentials'")
 	}
 	target, members, err := cmdutil.Target(ctx, c, &id)
 	if err != nil {

@@ -63,7 +63,7 @@ func (s *service) Rotate(ctx context.Context, r kv.KeyRotation) (result kv.KeyRo
 
 func refusal(member, reason string) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "%s cannot replace its keys: %s", member, reason),
-		"replace them by hand, as described in /usr/share/doc/concord/docs/reference/credentials.md")
+		"replace them by hand, as described in 'concord manual reference/credentials'")
 }
 
 func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRotationResult) error {
