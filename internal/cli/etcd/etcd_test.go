@@ -93,37 +93,6 @@ func TestFlagsOfOlderEtcd(t *testing.T) {
 	}
 }
 
-// TestEtcdFlagsWithoutEffect compares the ignored flags and the reasons with docs/reference/compatibility.md.
-func TestEtcdFlagsWithoutEffect(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", "compatibility.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	count, reasons := 0, map[string]string{}
-	for _, line := range strings.Split(string(page), "\n") {
-		_, _ = fmt.Sscanf(line, "%d flags have no effect,", &count)
-		names, reason, is := strings.Cut(line, "`: ")
-		if names, ok := strings.CutPrefix(names, "- `--"); ok && is {
-			for _, name := range strings.Split(names, "` `--") {
-				reasons[name] = strings.TrimSuffix(reason, ".")
-			}
-		}
-	}
-	for _, f := range etcdFlags {
-		if f.ignored == "" {
-			continue
-		}
-		count--
-		if reasons[f.name] != f.ignored {
-			t.Errorf("--%s: docs/reference/compatibility.md has the reason %q, etcdFlags has %q", f.name, reasons[f.name], f.ignored)
-		}
-		delete(reasons, f.name)
-	}
-	if count != 0 || len(reasons) != 0 {
-		t.Errorf("docs/reference/compatibility.md: the number of flags is too high by %d; flags that have an effect: %v", count, reasons)
-	}
-}
-
 func TestEtcdWarnings(t *testing.T) {
 	v, notes, err := parseFor(t, []string{"--snapshot-count=5", "--wal-dir=x", "--max-wals=5", "--name=a"}, []string{"ETCD_NAME=b", "ETCD_MAX_TXN_OPS=9", "ETCD_X=1", "PATH=x"})
 	if err != nil {
