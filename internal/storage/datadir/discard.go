@@ -14,8 +14,11 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// Discard moves the data in dir to a new directory, whose path it returns, and leaves only the identity next. After a
-// crash or an error, [FinishReplace] results in the old data or in next, so dir never looks new.
+// Discard moves the data in dir to a new directory, whose path it returns. Afterwards, the data in dir consists only of a
+// member.json with the content next.
+//
+// Discard is a replacement, and does not first move the data and then write the file. After a crash between these two steps,
+// dir would look new, and the member could form a second cluster. With [FinishReplace], dir has either the old data or next.
 func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err error) {
 	lock, err := fsys.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
@@ -44,7 +47,8 @@ func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic permits the deletion of the copy aside after a later automatic discard. A copy without the mark stays.
+// MarkAutomatic marks the discarded data in the directory aside, so that it can be deleted after a later automatic discard.
+// successor is the new ID of the member. A copy without the mark is never deleted.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -53,8 +57,11 @@ func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	return errors.Join(f.Close(), fsys.SyncDir(aside))
 }
 
-// OlderCopies returns the copies of dir from automatic discards in this cluster, except the one that this member has
-// replaced. It returns none if the member has another origin, such as a recovery, after which the copies may be needed.
+// OlderCopies returns the copies of dir that may be deleted: those from automatic discards in this cluster, except the
+// copy that this member has replaced.
+//
+// If no copy names this member as its successor, the current data has another origin, such as a recovery. The copies
+// may then still be needed, and the result is empty.
 func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []string) {
 	own := markOf(cluster, member)
 	inCluster := fmt.Sprintf("%s%016x-", markPrefix, cluster)
@@ -90,8 +97,8 @@ func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	return paths
 }
 
-// RemoveCopy deletes a result of [OlderCopies], except for files that somebody has added. It deletes the mark last, so that
-// the next start continues after a crash.
+// RemoveCopy deletes a result of [OlderCopies], except for files that do not belong to the data of a member. It deletes the
+// mark last, so that the next start finds the copy again after a crash.
 func RemoveCopy(fsys vfs.FS, aside string) error {
 	names, err := fsys.ReadDir(aside)
 	if err != nil {
@@ -111,7 +118,8 @@ func RemoveCopy(fsys vfs.FS, aside string) error {
 			return err
 		}
 	}
-	if len(data)+len(marks) < len(names) {
+	hasForeignFiles := len(data)+len(marks) < len(names)
+	if hasForeignFiles {
 		return nil
 	}
 	return fsys.Remove(aside)

@@ -35,7 +35,7 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	staged := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !stagedName.MatchString(name) })
 	hasForeignFiles := len(staged) < len(names)
 	if hasForeignFiles && len(staged) == 0 {
-		return nil
+		return nil // the directory belongs to an application
 	}
 	log, err := wal.Verify(fsys, filepath.Join(dir, "wal"))
 	if _, damaged := errors.AsType[*wal.CorruptError](err); damaged {
@@ -44,12 +44,14 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
+	// A recovery leaves the log without entries after its snapshot. installRecovered checks that this snapshot is the staged one.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
 			return err
 		}
 	}
+	// The remaining files belong to a recovery that has not taken effect, or are no longer needed.
 	for _, name := range staged {
 		if err := RemoveAll(fsys, filepath.Join(staging, name)); err != nil {
 			return err
@@ -64,7 +66,8 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(dir)
 }
 
-// installRecovered moves the snapshot at a position from RecoveryDir to the other snapshots, unless these contain it.
+// installRecovered moves the snapshot with the position at from RecoveryDir to the snapshots of the member. It does nothing
+// if the member already has this snapshot, or if RecoveryDir does not contain it.
 func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	snaps, err := snapshot.Open(fsys, filepath.Join(dir, "snap"), snapshot.Options{})
 	if err != nil {
@@ -78,7 +81,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// After a failed sync, the reset can be in the page cache only. Open makes it durable.
+	// After a failed sync, the reset of the log can be in the page cache only. Open makes it durable. Otherwise, a power
+	// failure could leave the old log together with the recovered snapshot.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err
@@ -86,15 +90,16 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// The move ends the recovery, so it is the last step.
-	if err := clearVerdicts(fsys, dir); err != nil {
+	// The move is the last step. After it, a repeated call returns early, and would never clear the flags.
+	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}
 	return staged.MoveTo(snaps, at.Index)
 }
 
-// clearVerdicts clears what member.json records about the old cluster. A start would otherwise refuse or discard the recovered data.
-func clearVerdicts(fsys vfs.FS, dir string) error {
+// clearOldClusterFlags clears what member.json records about the old cluster: a removal, lost entries and differing data.
+// A start would otherwise refuse or discard the recovered data.
+func clearOldClusterFlags(fsys vfs.FS, dir string) error {
 	f, err := memberfile.Load(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); damaged || errors.Is(err, fs.ErrNotExist) {
 		return nil // the caller reports this when it reads the file

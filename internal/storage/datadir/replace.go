@@ -1,4 +1,3 @@
-// Package datadir replaces the content of a data directory, and completes a replacement after a crash.
 package datadir
 
 import (
@@ -20,16 +19,16 @@ import (
 // continue after a crash. The data directory itself is never renamed, because it can be a mount
 // point or a symlink, or its parent can be read-only.
 const (
-	BuildingDir   = "new.building"   // The new data is incomplete. The existing data is still valid.
-	CompleteDir   = "new.complete"   // The existing data is being moved to replacedDir.
-	InstallingDir = "new.installing" // The new data is being moved up.
-	replacedDir   = "replaced"
+	BuildingDir   = "new.building"   // Step 1: the new data is being written. The existing data is still valid.
+	CompleteDir   = "new.complete"   // Step 2: the new data is valid. The old data is being moved to replacedDir.
+	InstallingDir = "new.installing" // Step 3: the new data is being moved into the data directory.
+	replacedDir   = "replaced"       // Step 4, if only this name remains: the old data is being moved aside.
 )
 
-// KeysDir contains the keys of the machine after their replacement. It can be in a data directory, but is no part of the data.
+// KeysDir contains the keys of this machine after a key rotation. It can be in a data directory, but is no part of the data.
 const KeysDir = "rotated-keys"
 
-// DiagnosisDir contains the record of events. It remains when the data is replaced, because it explains why.
+// DiagnosisDir contains the record of events. It stays when the data is replaced, because the events explain the replacement.
 const DiagnosisDir = "diagnosis"
 
 // isData reports whether name belongs to the data of a member. An application can keep other files in the directory.
@@ -48,18 +47,26 @@ func DataNames(fsys vfs.FS, dir string) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !isData(name) }), err
 }
 
-// Contents lists the data in dir and the files of other programs. It omits the files that stay when the data is replaced.
+// Contents lists the data in dir and the files of other programs. It omits Concord's auxiliary files, such as the lock.
 func Contents(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.ReadDir(dir)
-	return slices.DeleteFunc(names, func(name string) bool {
-		return strings.HasPrefix(name, "aside-") || name == DiagnosisDir ||
-			slices.Contains([]string{"LOCK", "lost+found", KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir}, name)
-	}), err
+	return slices.DeleteFunc(names, isAuxiliary), err
+}
+
+// isAuxiliary reports whether name is a file that Concord or the file system keeps beside the data of a member.
+func isAuxiliary(name string) bool {
+	switch name {
+	case "LOCK", "lost+found", DiagnosisDir, KeysDir, KeysDir + ".old", BuildingDir, CompleteDir, InstallingDir, replacedDir:
+		return true
+	}
+	return strings.HasPrefix(name, "aside-")
 }
 
 // Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
 func Replace(fsys vfs.FS, dir string) (aside string, err error) {
+	// The rename declares the new data complete, so the names of its files must be durable first. The caller has synced
+	// their content.
 	if err := fsys.SyncDir(filepath.Join(dir, BuildingDir)); err != nil {
 		return "", err
 	}
@@ -80,9 +87,11 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace completes a replacement of the data in dir after a crash. It returns the new path of
-// the old data, or "" if there is none. It returns an error if dir is empty because a restore was
-// interrupted. dir must be locked.
+// FinishReplace executes the remaining steps of a replacement of the data in dir. It does nothing if there is no
+// replacement, or if the new data is incomplete. It may be repeated after a crash. dir must be locked.
+//
+// It returns the new path of the old data, or "" if there is none. It returns an error if dir has no data because a
+// restore was interrupted in step 1.
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -92,35 +101,49 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	if err != nil {
 		return "", err
 	}
-	installing := filepath.Join(dir, InstallingDir)
-	if slices.Contains(names, CompleteDir) {
+	// The names of the subdirectories show which steps remain.
+	mustMoveOld := slices.Contains(names, CompleteDir)
+	mustInstallNew := mustMoveOld || slices.Contains(names, InstallingDir)
+	mustMoveAside := mustMoveOld || slices.Contains(names, replacedDir)
+
+	// Without this error, the directory would look new, and the member would start empty instead of with the backup.
+	onlyIncompleteData := !mustInstallNew && len(data) == 0 && slices.Contains(names, BuildingDir)
+	if onlyIncompleteData {
+		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because a backup restore was interrupted; "+
+			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
+	}
+	if mustMoveOld {
+		// Old and new files have the same names. While CompleteDir exists, all data in dir is old; after the rename, it is new.
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}
 		if err := renameStage(fsys, dir, CompleteDir, InstallingDir); err != nil {
 			return "", err
 		}
-		names = append(names, InstallingDir, replacedDir)
 	}
-	if slices.Contains(names, InstallingDir) {
-		created, err := fsys.ReadDir(installing)
-		if err == nil {
-			err = moveFiles(fsys, installing, dir, created)
-		}
-		if err == nil {
-			err = fsys.Remove(installing)
-		}
-		if err != nil {
+	if mustInstallNew {
+		if err := installNew(fsys, dir); err != nil {
 			return "", err
 		}
-	} else if len(data) == 0 && slices.Contains(names, BuildingDir) {
-		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because a backup restore was interrupted; "+
-			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
-	if !slices.Contains(names, replacedDir) {
-		return "", nil
+	if mustMoveAside {
+		return moveAside(fsys, dir)
 	}
-	return moveAside(fsys, dir)
+	return "", nil
+}
+
+// installNew moves the files in InstallingDir to dir, and removes InstallingDir. The removal needs no sync: if the empty
+// directory returns after a power failure, FinishReplace removes it again.
+func installNew(fsys vfs.FS, dir string) error {
+	installing := filepath.Join(dir, InstallingDir)
+	names, err := fsys.ReadDir(installing)
+	if err != nil {
+		return err
+	}
+	if err := moveFiles(fsys, installing, dir, names); err != nil {
+		return err
+	}
+	return fsys.Remove(installing)
 }
 
 // moveFiles durably moves files and directories to another directory, which it creates if needed.
@@ -137,6 +160,7 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 			return err
 		}
 	}
+	// The new names become durable before the old names vanish durably, so that a power failure leaves each file with a name.
 	if err := fsys.SyncDir(to); err != nil {
 		return err
 	}
@@ -148,17 +172,13 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 // for example because DIR is a mount point, the new name is DIR/aside-N.
 func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	old := filepath.Join(dir, replacedDir)
-	if names, err := fsys.ReadDir(old); err != nil || len(names) == 0 {
+	names, err := fsys.ReadDir(old)
+	if err != nil || len(names) == 0 {
 		return "", errors.Join(err, fsys.Remove(old))
 	}
 	for _, prefix := range asidePrefixes(dir) {
-		for i := 1; ; i++ {
-			aside = fmt.Sprintf("%s%d", prefix, i)
-			if _, err = fsys.ReadDir(aside); err != nil {
-				break
-			}
-		}
-		if errors.Is(err, fs.ErrNotExist) {
+		aside, err = unusedPath(fsys, prefix)
+		if err == nil {
 			err = fsys.Rename(old, aside)
 		}
 		if err == nil {
@@ -168,7 +188,21 @@ func moveAside(fsys vfs.FS, dir string) (aside string, err error) {
 	return "", fmt.Errorf("rename the old data: %w", err)
 }
 
-// asidePrefixes returns the paths for the old data of dir without their number, the preferred one first.
+// unusedPath appends to prefix the lowest number for which no directory exists.
+func unusedPath(fsys vfs.FS, prefix string) (string, error) {
+	for i := 1; ; i++ {
+		path := fmt.Sprintf("%s%d", prefix, i)
+		_, err := fsys.ReadDir(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			return path, nil
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+}
+
+// asidePrefixes returns the possible paths for the old data of dir, without the final number. The preferred path comes first.
 func asidePrefixes(dir string) []string {
 	inside := filepath.Join(dir, "aside-")
 	if strings.HasSuffix(filepath.Clean(dir), ".") { // "." and ".." have no name
@@ -184,7 +218,7 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	err = fsys.MkdirAll(filepath.Join(dir, CompleteDir)) // no new data
+	err = fsys.MkdirAll(filepath.Join(dir, CompleteDir)) // a replacement with empty new data
 	if err != nil {
 		return "", errors.Join(err, unlock.Close())
 	}
@@ -196,13 +230,16 @@ func SetAside(fsys vfs.FS, dir string) (string, error) {
 // Only a command of an earlier Concord release can leave this state. Those releases built the data
 // in a directory next to dir, and then renamed that directory to dir.
 func CheckInterrupted(fsys vfs.FS, dir string) error {
-	if names, err := fsys.ReadDir(dir); len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil // in use or not readable; other code reports errors
+	names, err := fsys.ReadDir(dir)
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if len(names) > 0 || unreadable {
+		return nil // the caller reports an error when it opens the directory
 	}
 	dir = filepath.Clean(dir)
 	for _, created := range []string{dir + ".tmp", dir + ".aside-1", dir + ".aside-2"} {
 		names, _ := fsys.ReadDir(created)
-		if slices.Contains(names, memberfile.Name) && (created == dir+".tmp" || slices.Contains(names, "BUILDING")) {
+		isNewData := created == dir+".tmp" || slices.Contains(names, "BUILDING")
+		if isNewData && slices.Contains(names, memberfile.Name) {
 			return kv.Errorf(kv.FailedPrecondition, "%s has no data, because a command was interrupted before it renamed %s; "+
 				"rename %[2]s to %[1]s, or delete it to start without data", dir, created)
 		}

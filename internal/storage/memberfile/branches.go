@@ -17,13 +17,14 @@ const BranchesName = "branches.json"
 // Branches describes the history of a cluster that a member belongs to. Each recovery from one member starts a
 // new history. The file exists only after a recovery or a conflict.
 type Branches struct {
-	// Recoveries have led to the history of this member, oldest first.
+	// Recoveries are the recoveries that have led to the history of this member, oldest first.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
-	// Others are the members of other histories that have responded.
+	// Others are the members of other histories that have responded. Each of them means a conflict.
 	Others []Other `json:"others,omitempty"`
-	// Discardable is set if the member discards its data when it is started to rejoin.
+	// Discardable is set if the member has found the conflict while it ran without the option to rejoin. Only then does a
+	// start with that option discard the data. An option that was set before the conflict must not decide it.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable is set if a start with the option to keep the data is a decision about a known conflict.
+	// Keepable is like Discardable, for the option to keep the data.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
@@ -64,13 +65,18 @@ type Other struct {
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns the recoveries without the last one if that was interrupted. A recovery saves this file before
-// it removes the other members. self is the ID of this member, and removed reads its state.
+// Completed returns the recoveries that have taken effect. A recovery saves this file before it removes the other members,
+// so the last one in the file may have been interrupted. self is the ID of this member. removed reports whether the
+// state of this member records the removal of an ID.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
-	if n := len(b.Recoveries); n > 0 {
-		if last := &b.Recoveries[n-1]; last.Member == self && len(last.Removed) > 0 && !removed(last.Removed[0]) {
-			return b.Recoveries[:n-1]
-		}
+	n := len(b.Recoveries)
+	if n == 0 {
+		return b.Recoveries
+	}
+	last := &b.Recoveries[n-1]
+	removesMembersHere := last.Member == self && len(last.Removed) > 0
+	if removesMembersHere && !removed(last.Removed[0]) {
+		return b.Recoveries[:n-1]
 	}
 	return b.Recoveries
 }

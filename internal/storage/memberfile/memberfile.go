@@ -46,8 +46,8 @@ type File struct {
 	// RejoinAt contains peer addresses of the cluster that has removed the member while it was absent. The
 	// member joins there with a new ID, and then clears the field.
 	RejoinAt []string `json:"rejoin_at,omitempty"`
-	// JoinOnly is true from the moment at which a member discards its data until it has joined again. It then knows
-	// that its cluster exists.
+	// JoinOnly is true from the moment at which a member discards its data until it has joined again. Its cluster
+	// still exists, so the member must not form a new one.
 	JoinOnly bool `json:"join_only,omitempty"`
 	// DataMismatch is set if the member's state differed from the state of a majority, or from the
 	// state of another cluster with the same name. The member then discards the data in this
@@ -118,7 +118,7 @@ func Load(fs vfs.FS, dir string) (File, error) {
 	return parse(path, b)
 }
 
-// LoadPrevious returns the content before the last Save, if the file system has kept it.
+// LoadPrevious returns the content before the last [Save]. Only file systems that can exchange two files keep that version.
 func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 	path := filepath.Join(dir, Name+".tmp")
 	b, err := read(fs, path)
@@ -173,11 +173,16 @@ func parse(path string, b []byte) (File, error) {
 	if err := json.Unmarshal(b, &f); err != nil {
 		return File{}, &CorruptError{File: path, Reason: err.Error()}
 	}
-	if want, err := f.encode(); err != nil || len(b) > maxBytes || f.ID == 0 || !bytes.Equal(b, want) {
+	want, err := f.encode() // computes the checksum again
+	unchanged := err == nil && bytes.Equal(b, want)
+	if !unchanged || !f.isStorable(b) {
 		return File{}, &CorruptError{File: path, Reason: "the content does not match the checksum; the file was damaged or edited"}
 	}
 	return f, nil
 }
+
+// isStorable reports whether f, whose encoding is b, is within the limits of the format.
+func (f File) isStorable(b []byte) bool { return f.ID != 0 && len(b) <= maxBytes }
 
 func (f File) encode() ([]byte, error) {
 	f.Checksum = 0
@@ -186,7 +191,8 @@ func (f File) encode() ([]byte, error) {
 		return nil, err
 	}
 	f.Checksum = crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli))
-	if b, err = json.MarshalIndent(f, "", "  "); err != nil {
+	b, err = json.MarshalIndent(f, "", "  ")
+	if err != nil {
 		return nil, err
 	}
 	return append(b, '\n'), nil
@@ -205,34 +211,59 @@ const reserveBytes = 1 << 20
 func Save(fs vfs.FS, dir string, f File) error {
 	f.Format = Format
 	f.LossIsFinal = f.LogLost
-	path := filepath.Join(dir, Name)
-	b, err := f.encode()
-	if err == nil && (f.ID == 0 || len(b) > maxBytes) {
-		err = fmt.Errorf("the member ID is 0 or the file is too large: ID %x, size %d bytes, limit %d bytes", f.ID, len(b), maxBytes)
+	if err := replace(fs, dir, f); err != nil {
+		return fmt.Errorf("save %s: %w", filepath.Join(dir, Name), err)
 	}
-	if err == nil {
-		err = write(fs, path+".tmp", b)
-	}
-	reserve := filepath.Join(dir, ReserveName)
-	if vfs.IsNoSpace(err) && fs.Remove(reserve) == nil {
-		err = write(fs, path+".tmp", b)
-	}
-	if err == nil && vfs.Exchange(fs, path+".tmp", path) != nil {
-		err = fs.Rename(path+".tmp", path) // there is no old file, or the file system cannot exchange files
-	}
-	if err == nil {
-		err = fs.SyncDir(dir)
-	}
-	if err != nil {
-		return fmt.Errorf("save %s: %w", path, err)
-	}
-	if f, err := fs.OpenFile(reserve, os.O_RDWR|os.O_CREATE); err == nil {
-		_ = errors.Join(f.Allocate(0, reserveBytes), f.Close()) // without a reserve, only a full disk is a problem
-	}
+	allocateReserve(fs, dir)
 	return nil
 }
 
-func write(fs vfs.FS, path string, b []byte) (err error) {
+// replace writes f to a temporary file, and then gives that file the name member.json.
+func replace(fs vfs.FS, dir string, f File) error {
+	b, err := f.encode()
+	if err != nil {
+		return err
+	}
+	if !f.isStorable(b) {
+		return fmt.Errorf("the member ID is 0 or the file is too large: ID %x, size %d bytes, limit %d bytes", f.ID, len(b), maxBytes)
+	}
+	path := filepath.Join(dir, Name)
+	temporary := path + ".tmp"
+
+	// The content is synced before the rename. Otherwise, a power failure could leave a member.json without its content.
+	err = writeAndSync(fs, temporary, b)
+	if vfs.IsNoSpace(err) {
+		removeErr := fs.Remove(filepath.Join(dir, ReserveName))
+		if removeErr == nil {
+			err = writeAndSync(fs, temporary, b)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	// An exchange keeps the old file under the temporary name, for LoadPrevious and as the space for the next Save.
+	// It fails if there is no old file, or if the file system cannot exchange files.
+	if err := vfs.Exchange(fs, temporary, path); err != nil {
+		if err := fs.Rename(temporary, path); err != nil {
+			return err
+		}
+	}
+	return fs.SyncDir(dir) // until this sync, a power failure can bring back the old file
+}
+
+// allocateReserve creates the reserve file if it is missing. It ignores errors, because only a full disk needs the reserve.
+func allocateReserve(fs vfs.FS, dir string) {
+	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return
+	}
+	_ = f.Allocate(0, reserveBytes)
+	_ = f.Close()
+}
+
+// writeAndSync overwrites a file in place. It truncates the file only afterwards, so that the write reuses the old blocks.
+func writeAndSync(fs vfs.FS, path string, b []byte) (err error) {
 	f, err := fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return err

@@ -13,8 +13,10 @@ import (
 	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
-// Inspect returns the facts that need no reading of the log and the snapshots. It changes nothing. identityErr
-// describes a missing or damaged member.json. All other errors, such as that of a newer format, are in err.
+// Inspect collects the facts about dir, without reading the content of the log or the snapshots. It changes no file.
+//
+// A missing or damaged member.json is a fact, and identityErr describes it. Every other problem, such as a file with a newer
+// format, is returned in err and ends the start.
 func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	f.File, identityErr = memberfile.Load(fsys, dir)
 	_, damaged := errors.AsType[*memberfile.CorruptError](identityErr)
@@ -27,7 +29,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 		return f, nil, identityErr
 	}
 	if f.Identity != Valid {
-		f.File, _ = memberfile.LoadPrevious(fsys, dir) // not every file system keeps it
+		// The previous version names the cluster, so that the member can still heal. Not every file system keeps that version.
+		f.File, _ = memberfile.LoadPrevious(fsys, dir)
 		f.Used, err = wasUsed(fsys, dir, f.File)
 		if err != nil {
 			return f, nil, fmt.Errorf("read the data directory: %w", err)
@@ -37,7 +40,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	if err != nil {
 		return f, nil, err
 	}
-	branches, branchesErr := memberfile.LoadBranches(fsys, dir) // the member reports the error when it opens its state
+	// An unreadable file may record a conflict, so it counts as one. The member reports the error when it opens its state.
+	branches, branchesErr := memberfile.LoadBranches(fsys, dir)
 	f.Conflict = branchesErr != nil || len(branches.Others) > 0
 	f.Discardable = branches.Discardable
 	return f, identityErr, nil
@@ -58,6 +62,6 @@ func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
 			return true, nil
 		}
 	}
-	journal, _ := fsys.ReadDir(filepath.Join(dir, "history")) // it is optional
+	journal, _ := fsys.ReadDir(filepath.Join(dir, "history")) // a member can run without a journal
 	return slices.ContainsFunc(journal, func(name string) bool { return strings.HasSuffix(name, ".seg") }), nil
 }

@@ -1,5 +1,3 @@
-// Package start decides what a member does with its data directory when it starts. [Inspect] collects the facts, and
-// [Decide] is a pure function of them. The member, 'concord check' and the simulator all call it.
 package start
 
 import "github.com/concord-kv/concord/internal/storage/memberfile"
@@ -9,17 +7,20 @@ type Facts struct {
 	// Identity is the state of member.json. If it is not [Valid], File is the previous version of the file, or zero.
 	Identity Identity
 	File     memberfile.File
-	// Used is true if other files show that the directory has belonged to a cluster.
+	// Used is true if other files show that the directory has belonged to a cluster. It is set only if Identity is not Valid.
 	Used bool
 	// HasLog is true if the directory contains a log, which can be empty.
 	HasLog bool
-	// Conflict is true if the member has found another history of its cluster, or if the record of such histories is
-	// damaged. Discardable is true if it has found that history while it ran without Options.Rejoin.
-	Conflict, Discardable bool
+	// Conflict is true if the member has found another history of its cluster: members that have continued separately
+	// after a recovery. It is also true if branches.json, which records such conflicts, cannot be read.
+	Conflict bool
+	// Discardable is true if the member has found the conflict while it ran without Options.Rejoin. Only then does Rejoin
+	// discard the data. Otherwise, a setting that an operator has forgotten to remove would decide a later conflict.
+	Discardable bool
 
 	// The caller of Inspect adds the following facts.
 
-	// OtherOwner is true if the directory has the name of another cluster, or of another member in the list of peers.
+	// OtherOwner is true if member.json names another cluster than the settings do, or another member of the list of peers.
 	OtherOwner bool
 	// HealedRecently is true if the member has discarded damaged data by itself within a day. Its disk is probably broken.
 	HealedRecently bool
@@ -49,23 +50,31 @@ const (
 	MixedFiles          // the files belong to different members or clusters
 )
 
-// Answer tells whether the other members can replace the data of a damaged member.
+// Answer states whether the other members can replace the data of a damaged member.
 type Answer uint8
 
 // The answers of the other members.
 const (
 	NotAsked     Answer = iota
-	Replaceable         // they have a leader without this member, and all committed entries that it can read
-	MayBeNeeded         // they have refused, or have not responded
+	Replaceable         // they have a leader without this member, and every committed entry that this member can still read
+	MayBeNeeded         // they have rejected the request, or have not responded
 	OriginalRuns        // another process runs with the ID of this member
 )
 
 // Options are the settings of a member that affect its start.
 type Options struct {
-	Rejoin, Heal, KeepData bool
-	// HasPeers is true if the member has a list of peers or a cluster name, and Discovers if it has a cluster name.
-	HasPeers, Discovers bool
-	// OperatorManaged is true if only an operator adds and removes members.
+	// Rejoin is the request of an operator to discard data with which the member cannot run, or which differs from the
+	// data of the cluster.
+	Rejoin bool
+	// Heal permits the member to discard damaged data without an operator, if the other members can replace it.
+	Heal bool
+	// KeepData is the request of an operator to prefer this data in a conflict. It disables Heal.
+	KeepData bool
+	// HasPeers is true if the member can find other members: it has a list of peers or a cluster name.
+	HasPeers bool
+	// Discovers is true if the member finds the other members by a cluster name.
+	Discovers bool
+	// OperatorManaged is true if only an operator adds and removes members. It disables Heal.
 	OperatorManaged bool
 }
 
@@ -78,14 +87,14 @@ const (
 	Refuse Action = iota
 	// Run continues with the stored ID and data. A new member forms or joins a cluster.
 	Run
-	// Wait needs the other members. A member in the state [Joining] waits until they admit it, and forms no cluster.
-	// A damaged member asks them for [Facts].Answer, and decides again.
+	// Wait means that the member needs the other members first. In the state [Joining], it waits until they admit it, and
+	// never forms a new cluster. In all other states, it requests [Facts].Answer from them and calls [Decide] again.
 	Wait
 	// Discard moves the data aside. The directory is then in the state [Joining], with a new member ID.
 	Discard
 )
 
-// State is the most important fact about a directory.
+// State is the kind of a directory. If several states apply, stateOf selects one.
 type State uint8
 
 // The states of a directory.
@@ -96,7 +105,7 @@ const (
 	Removed                         // its member has left the cluster, or an operator has removed it
 	RemovedWhileAbsent              // the autopilot has removed its member
 	OtherOwner                      // see Facts.OtherOwner
-	Differs                         // Options.Rejoin selects the data of the other members instead of this data
+	Differs                         // its data differs from the data of the other members, and Options.Rejoin is set
 	Mixed                           // see MixedFiles
 
 	// In the following states, the member may have lost a vote or an acknowledged entry. With its old ID, it could vote
@@ -112,28 +121,32 @@ const (
 type Decision struct {
 	Action Action
 	State  State
-	// Automatic is true for a Discard that no operator has requested, of data that the cluster also has. The member deletes
-	// such a copy after the next automatic Discard.
+	// Automatic is true for a Discard that no operator has requested, if the cluster has all the discarded data. The member
+	// may delete such a copy after the next automatic Discard. All other copies stay until an operator deletes them.
 	Automatic bool
 }
 
 // Decide returns what a member does with its directory.
 func Decide(f Facts, o Options) Decision {
-	d := Decision{State: stateOf(f, o)}
-	d.Action = actionFor(d.State, f, o)
-	d.Automatic = d.Action == Discard && !o.Rejoin && !f.mayBeUnique()
-	return d
+	state := stateOf(f, o)
+	action := actionFor(state, f, o)
+	discardsWithoutRequest := action == Discard && !o.Rejoin
+	return Decision{Action: action, State: state, Automatic: discardsWithoutRequest && !f.mayBeUnique()}
 }
 
 // mayBeUnique reports whether the directory may contain writes that the other members lack.
 func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 
+// stateOf returns the first state that applies. The cases for a loss precede Intact and New, because a member runs with
+// its stored ID in these two states.
 func stateOf(f Facts, o Options) State {
 	file := f.File
+	knownToDiffer := file.DataMismatch || f.Discardable
 	switch {
 	case f.Identity == Missing && !f.Used:
 		return New
 	case f.Identity != Valid:
+		// The directory has belonged to a cluster, or may have. As a new member, it could form a second cluster.
 		return LostIdentity
 	case file.Left && len(file.RejoinAt) > 0:
 		return RemovedWhileAbsent
@@ -141,11 +154,15 @@ func stateOf(f Facts, o Options) State {
 		return Removed
 	case f.OtherOwner:
 		return OtherOwner
-	case o.Rejoin && (file.DataMismatch || f.Discardable):
+	case o.Rejoin && knownToDiffer:
 		return Differs
 	case file.LogLost:
+		// The log itself looks intact, and the leader that has shown the loss may be gone. Only this flag keeps the member
+		// from voting again.
 		return LostEntries
-	case file.ClusterID != 0 && !f.HasLog: // a member creates its log before it saves the cluster ID
+	case file.ClusterID != 0 && !f.HasLog:
+		// A member creates its log before it saves the cluster ID, so no crash leaves this state. An empty log in its place
+		// would lack the votes and the acknowledged entries of the member.
 		return LostLog
 	case f.Damage == MixedFiles:
 		return Mixed
@@ -154,37 +171,58 @@ func stateOf(f Facts, o Options) State {
 	case file.ClusterID != 0:
 		return Intact
 	case hasDiscarded(file):
+		// The cluster of this member still exists. As a new member, it could form a second cluster.
 		return Joining
 	}
 	return New
 }
 
+// hasDiscarded reports whether file was written by a member that has discarded its data, or is about to, in order to join again.
 func hasDiscarded(file memberfile.File) bool { return file.JoinOnly || len(file.RejoinAt) > 0 }
 
+// actionFor returns the action for a directory in the state s.
 func actionFor(s State, f Facts, o Options) Action {
-	switch {
-	case s == New, s == Intact:
+	switch s {
+	case New, Intact:
 		return Run
-	case s == OtherOwner:
+	case OtherOwner:
+		return Refuse // also with Rejoin, which would discard the intact data of another member
+	}
+	// In all remaining states, the data must come from another member.
+	if !o.HasPeers {
 		return Refuse
-	case !o.HasPeers: // all other states need another member
-		return Refuse
-	case s == Joining:
+	}
+	if s == Joining {
 		return Wait
-	case o.Rejoin, s == RemovedWhileAbsent, s == Removed && o.Discovers:
+	}
+	if o.Rejoin { // this includes the state Differs
 		return Discard
-	case s == Removed, s == Mixed:
+	}
+	switch s {
+	case RemovedWhileAbsent:
+		return Discard
+	case Removed:
+		if o.Discovers {
+			return Discard
+		}
+		return Refuse
+	case Mixed:
 		return Refuse
 	}
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss never returns Run.
+// actionAfterLoss decides whether a member heals in the states LostIdentity, LostLog, LostEntries and Damaged. It never
+// returns Run, because the member may have lost a vote or an acknowledged entry.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged
 	knowsCluster := f.File.ClusterID != 0
 	switch {
-	case !mayHeal, !knowsCluster, f.mayBeUnique():
+	case !mayHeal:
+		return Refuse
+	case !knowsCluster: // the request to the other members must name the cluster
+		return Refuse
+	case f.mayBeUnique(): // only an operator may give up writes that exist nowhere else
 		return Refuse
 	case f.Answer == NotAsked: // also after a recent healing, so that the status of the cluster shows the damage
 		return Wait
