@@ -27,31 +27,39 @@ func NewReader(f vfs.File, name string) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot %s: %w", name, err)
 	}
-	l, _, err := readHeader(io.NewSectionReader(f, 0, size), name)
+	header, _, err := readHeader(io.NewSectionReader(f, 0, size), name)
 	if err != nil {
 		return nil, err
 	}
 	at := size - endSize
-	if at < l.length {
+	if at < header.length {
 		return nil, &CorruptError{File: name, Offset: size, Reason: "the file is truncated"}
 	}
 	var b [endSize]byte
 	if err := readFull(io.NewSectionReader(f, at, endSize), b[:], name, at); err != nil {
 		return nil, err
 	}
-	t, ok := parseEnd(l.crc, b[:])
+	t, ok := parseEnd(header.crc, b[:])
 	if !ok {
 		const reason = "the end record does not match its checksum: the file is truncated, extended or damaged"
 		return nil, &CorruptError{File: name, Offset: at, Reason: reason}
 	}
-	// Check t.bytes and t.chunks first, so that the sum in the last condition cannot overflow.
-	chunk := uint64(l.chunkSize)
-	if t.bytes > uint64(at) || t.chunks != (t.bytes+chunk-1)/chunk || l.length+int64(t.chunks*chunkHeaderSize+t.bytes) != at {
+	if !t.endsAt(at, header) {
 		reason := fmt.Sprintf("the end record states %d chunks and %d bytes, which does not match the file size", t.chunks, t.bytes)
 		return nil, &CorruptError{File: name, Offset: at, Reason: reason}
 	}
-	l.meta.Size = int64(t.bytes)
-	return &Reader{name: name, header: l, totals: t, file: f}, nil
+	header.meta.Size = int64(t.bytes)
+	return &Reader{name: name, header: header, totals: t, file: f}, nil
+}
+
+// endsAt reports whether the chunks that t describes end at this offset of a file with the given header.
+func (t totals) endsAt(offset int64, header fileHeader) bool {
+	// Check t.bytes and t.chunks first, so that the sum below cannot overflow.
+	chunkSize := uint64(header.chunkSize)
+	if t.bytes > uint64(offset) || t.chunks != (t.bytes+chunkSize-1)/chunkSize {
+		return false
+	}
+	return header.length+int64(t.chunks*chunkHeaderSize+t.bytes) == offset
 }
 
 func openReader(fs vfs.FS, path string) (*Reader, error) {
@@ -97,3 +105,13 @@ func (r *Reader) Read(p []byte) (int, error) {
 
 // Close closes the file.
 func (r *Reader) Close() error { return r.file.Close() }
+
+// verify checks all checksums of the snapshot file. If the writer raw is not nil, verify also
+// copies the file to it.
+func (r *Reader) verify(raw io.Writer) (Meta, error) {
+	d, err := r.newDecoder(raw)
+	if err != nil {
+		return Meta{}, err
+	}
+	return d.readAll()
+}

@@ -38,8 +38,8 @@ type Store struct {
 type file struct {
 	meta     Meta
 	path     string
-	verified bool // completely read or written by this process
-	damage   *CorruptError
+	verified bool          // completely read or written by this process
+	damage   *CorruptError // nil unless the file is known to be damaged
 }
 
 // Open opens the store in dir and creates the directory if it is missing. It removes the temporary
@@ -101,9 +101,11 @@ func (s *Store) inspect(path string, index uint64) error {
 			f.meta.Index = index
 		}
 	}
-	if err != nil && !errors.As(err, &f.damage) {
+	damage, damaged := errors.AsType[*CorruptError](err)
+	if err != nil && !damaged {
 		return fmt.Errorf("open snapshot: %w", err)
 	}
+	f.damage = damage
 	s.insert(f)
 	return nil
 }
@@ -127,8 +129,8 @@ func (s *Store) List() []Meta {
 	return metas
 }
 
-// Incomplete returns the indexes of the listed snapshots whose file, header or end is missing in dir, which is a path of the
-// store's directory. It is much faster than Check.
+// Incomplete returns the indexes of the listed snapshots whose file is missing, or has an invalid header or end record. It
+// reads no chunks, so it is much faster than Check. dir is a path of the store's directory.
 func (s *Store) Incomplete(dir string) (indexes []uint64) {
 	for _, m := range s.List() {
 		r, err := openReader(s.fs, filepath.Join(dir, filepath.Base(s.path(m.Index))))
@@ -136,7 +138,10 @@ func (s *Store) Incomplete(dir string) (indexes []uint64) {
 			err = r.Close()
 		}
 		_, damaged := errors.AsType[*CorruptError](err)
-		if _, removed := s.find(m.Index); removed == nil && (damaged || errors.Is(err, os.ErrNotExist)) {
+		incomplete := damaged || errors.Is(err, os.ErrNotExist)
+		_, findErr := s.find(m.Index)
+		stillListed := findErr == nil // Retain can have removed the file meanwhile
+		if incomplete && stillListed {
 			indexes = append(indexes, m.Index)
 		}
 	}
@@ -178,6 +183,9 @@ func (s *Store) Receive(r io.Reader) (Meta, error) {
 	})
 }
 
+// save stores the snapshot file that fill writes. The file gets its final name only after it was synced and verified, so a
+// crash never leaves an incomplete file with such a name. The directory is synced before the store lists the snapshot,
+// because the caller then removes log entries and older snapshots.
 func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	s.mu.Lock()
 	s.tempCount++
@@ -194,8 +202,9 @@ func (s *Store) save(fill func(io.Writer) (Meta, error)) (Meta, error) {
 	if err == nil {
 		err = s.readBack(f, temp, m)
 	}
-	if e := f.Close(); err == nil {
-		err = e
+	closeErr := f.Close()
+	if err == nil {
+		err = closeErr
 	}
 	if err != nil {
 		return Meta{}, fmt.Errorf("write snapshot: %w", errors.Join(err, s.fs.Remove(temp)))
@@ -225,7 +234,7 @@ func (s *Store) MoveTo(to *Store, index uint64) error {
 	if errors.Is(err, syscall.EXDEV) {
 		err = s.copyTo(to, index)
 	}
-	if err == nil {
+	if err == nil { // the new name must be durable before the original is removed
 		err = s.fs.SyncDir(to.dir)
 	}
 	if err != nil {
@@ -254,20 +263,14 @@ func (s *Store) readBack(f vfs.File, name string, want Meta) error {
 		return err
 	}
 	got, err := r.verify(nil)
-	if err == nil && (got.Index != want.Index || got.Term != want.Term || got.Size != want.Size) {
-		err = &CorruptError{File: name, Reason: "the file on disk contains a different snapshot than the one written"}
-	}
-	return err
-}
-
-// verify checks all checksums of the snapshot file. If the writer raw is not nil, verify also
-// copies the file to it.
-func (r *Reader) verify(raw io.Writer) (Meta, error) {
-	d, err := r.newDecoder(raw)
 	if err != nil {
-		return Meta{}, err
+		return err
 	}
-	return d.readAll()
+	sameSnapshot := got.Index == want.Index && got.Term == want.Term && got.Size == want.Size
+	if !sameSnapshot {
+		return &CorruptError{File: name, Reason: "the file on disk contains a different snapshot than the one written"}
+	}
+	return nil
 }
 
 // fileWriter appends to a file and syncs it after every syncBytes bytes.
@@ -338,8 +341,9 @@ func isUnreadable(err error) bool {
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
 
-// Check is like Verify. dir is a path of the store's directory. Check copies the file to w unless that is nil; w can slow
-// it down or end it.
+// Check is like Verify, but reads the file in dir, which is a path of the store's directory. If w is not nil, Check copies
+// the file to w, and treats a missing or unreadable file as damage. The writer can limit the rate of the check, or end it
+// with an error.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
 	if err != nil {
@@ -348,7 +352,7 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	path := filepath.Join(dir, filepath.Base(known.path))
 	m, err = s.readFromDisk(path, w)
 	if _, damaged := errors.AsType[*CorruptError](err); damaged {
-		// Faulty memory can cause a checksum error. A repair would then replace an intact file with that memory.
+		// Faulty memory can cause a checksum error, so read again. A repair would replace an intact file with data from that memory.
 		m, err = s.readFromDisk(path, w)
 	}
 	if w != nil && isUnreadable(err) {
@@ -356,9 +360,17 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	damage, damaged := errors.AsType[*CorruptError](err)
 	for i := range s.files {
-		if f := &s.files[i]; f.meta.Index == index && !errors.As(err, &f.damage) {
-			f.verified = f.verified || err == nil
+		f := &s.files[i]
+		if f.meta.Index != index {
+			continue
+		}
+		if damaged {
+			f.damage = damage
+		}
+		if err == nil {
+			f.verified = true
 		}
 	}
 	return m, err
@@ -386,26 +398,28 @@ func (s *Store) Retain(n int) error {
 	if len(files) <= n {
 		return nil
 	}
-	good := 0
-	for i := 0; i < len(files); i++ {
-		f := files[i]
-		if good == n {
+	retained := 0
+	for _, f := range files {
+		if retained == n {
 			if err := s.Remove(f.meta.Index); err != nil {
 				return err
 			}
 			continue
 		}
-		if f.damage == nil && !f.verified {
-			var c *CorruptError
-			if _, err := s.Verify(f.meta.Index); errors.As(err, &c) {
+		// A damaged snapshot does not count. Otherwise, Retain could remove the only intact one.
+		if f.damage != nil {
+			continue
+		}
+		if !f.verified {
+			_, err := s.Verify(f.meta.Index)
+			if _, damaged := errors.AsType[*CorruptError](err); damaged {
 				continue
-			} else if err != nil {
+			}
+			if err != nil {
 				return fmt.Errorf("verify snapshot: %w", err)
 			}
 		}
-		if f.damage == nil {
-			good++
-		}
+		retained++
 	}
 	return nil
 }

@@ -28,10 +28,11 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 		return err
 	}
 	_, err = f.WriteAt(data, 0)
-	if err == nil {
+	if err == nil { // without this sync before the rename, a power failure could leave the name with incomplete content
 		err = f.Sync()
 	}
-	if lostName(fsys, temporary, f) { // the rename would publish the incomplete file of the other process
+	// Another process can have replaced the temporary file by its own. The rename would then publish that incomplete file.
+	if lostName(fsys, temporary, f) {
 		return errors.Join(fmt.Errorf("%s: another process writes the same file", name), f.Close())
 	}
 	err = errors.Join(err, f.Close())

@@ -118,16 +118,18 @@ func (m *Mem) OpenFile(name string, flag int) (File, error) {
 	defer m.mu.Unlock()
 	at := m.place(name)
 	n := at.entry().file
+	create := flag&os.O_CREATE != 0
+	exclusive := create && flag&os.O_EXCL != 0
 	switch {
 	case at.entry().dir != nil:
 		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
-	case at.dir == nil || n == nil && flag&os.O_CREATE == 0:
+	case at.dir == nil, n == nil && !create:
 		return nil, notExist("open", name)
-	case n != nil && flag&os.O_CREATE != 0 && flag&os.O_EXCL != 0:
+	case n != nil && exclusive:
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrExist}
 	case n == nil:
 		n = &inode{}
-		m.change(binding{at, entry{file: n}})
+		m.change(binding{at: at, to: entry{file: n}})
 	case flag&os.O_TRUNC != 0:
 		m.truncate(n, 0)
 	}
@@ -150,7 +152,7 @@ func (m *Mem) Lock(name string) (io.Closer, error) {
 	if m.dir(path.Dir(name)) == nil {
 		return nil, notExist("lock", name)
 	}
-	if life, held := m.locks[name]; held && life == m.generation {
+	if generation, held := m.locks[name]; held && generation == m.generation {
 		return nil, &LockedError{Name: name}
 	}
 	if m.locks == nil {
@@ -169,7 +171,7 @@ type memLock struct {
 func (l *memLock) Close() error {
 	l.fs.mu.Lock()
 	defer l.fs.mu.Unlock()
-	if life, held := l.fs.locks[l.name]; !held || life != l.generation {
+	if generation, held := l.fs.locks[l.name]; !held || generation != l.generation {
 		return fs.ErrClosed
 	}
 	delete(l.fs.locks, l.name)
@@ -191,7 +193,7 @@ func (m *Mem) Kill() {
 // decides what is lost.
 func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survivalRate(rng) }) }
 
-// LoseUnsynced is the [Mem.Crash] that no unsynced change survives.
+// LoseUnsynced is like [Mem.Crash], but loses every unsynced change.
 func (m *Mem) LoseUnsynced() { m.crash(rand.New(rand.NewPCG(0, 0)), func() float64 { return 0 }) }
 
 // crash calls nextRate for the survival rate of each directory and each file.
@@ -278,7 +280,7 @@ func (m *Mem) WriteFile(name string, data []byte) error {
 	n.write(data, 0)
 	n.durableSize = n.size
 	m.allocatedPages += n.allocated()
-	m.changeDurably(binding{at, entry{file: n}})
+	m.changeDurably(binding{at: at, to: entry{file: n}})
 	return nil
 }
 

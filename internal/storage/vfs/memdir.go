@@ -67,7 +67,7 @@ func (c nameChange) touches(d *memDir) bool {
 	return slices.ContainsFunc(c.bindings, func(b binding) bool { return b.at.dir == d })
 }
 
-// needs reports whether c can be durable only together with the earlier change. Otherwise a crash could leave a file
+// needs reports whether c can be durable only if the earlier change is durable too. Otherwise a crash could leave a file
 // with two names, or in a removed directory.
 func (c nameChange) needs(earlier nameChange) bool {
 	for _, b := range earlier.bindings {
@@ -79,6 +79,7 @@ func (c nameChange) needs(earlier nameChange) bool {
 	return false
 }
 
+// store makes the change durable.
 func (c nameChange) store() {
 	for _, b := range c.bindings {
 		b.apply(b.at.dir.durable)
@@ -171,7 +172,7 @@ func (m *Mem) crashNames(rng *rand.Rand, nextRate func() float64) {
 	}
 	dirs := m.allDirs()
 	for _, c := range m.unsynced {
-		if c.removed != nil { // it can return
+		if c.removed != nil { // the crash can undo the removal
 			dirs = append(dirs, c.removed)
 		}
 	}
@@ -216,7 +217,7 @@ func (m *Mem) mkdirAll(dir string) error {
 	if at.entry().exists() {
 		return &fs.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
 	}
-	m.changeDurably(binding{at, entry{dir: newMemDir()}})
+	m.changeDurably(binding{at: at, to: entry{dir: newMemDir()}})
 	return nil
 }
 
@@ -259,7 +260,7 @@ func (m *Mem) Rename(oldpath, newpath string) error {
 	case replaced.file != nil:
 		m.unlink(replaced.file)
 	}
-	m.change(binding{to, moved}, binding{at: from})
+	m.change(binding{at: to, to: moved}, binding{at: from})
 	return nil
 }
 
@@ -277,7 +278,7 @@ func (m *Mem) Exchange(a, b string) error {
 	if first.entry().file == nil || second.entry().file == nil {
 		return notExist("exchange", a)
 	}
-	m.change(binding{first, second.entry()}, binding{second, first.entry()})
+	m.change(binding{at: first, to: second.entry()}, binding{at: second, to: first.entry()})
 	return nil
 }
 

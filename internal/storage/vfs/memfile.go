@@ -30,13 +30,17 @@ type undo struct {
 	old    []byte
 }
 
+// isAllocated reports whether page i uses disk space.
+func (n *inode) isAllocated(i int) bool { return n.pages[i] != nil || n.zeroed[i] }
+
+// allocated returns the number of pages that count against the capacity.
 func (n *inode) allocated() int64 {
 	if n.unlinked {
 		return 0
 	}
 	var count int64
-	for i, p := range n.pages {
-		if p != nil || n.zeroed[i] {
+	for i := range n.pages {
+		if n.isAllocated(i) {
 			count++
 		}
 	}
@@ -60,7 +64,8 @@ func (n *inode) read(b []byte, off int64) {
 		} else {
 			clear(b[:k])
 		}
-		b, off = b[k:], off+k
+		b = b[k:]
+		off += k
 	}
 }
 
@@ -79,7 +84,8 @@ func (n *inode) write(b []byte, off int64) {
 			n.pages[i] = new([pageSize]byte)
 			copy(n.pages[i][at:], b[:k])
 		}
-		b, off = b[k:], off+k
+		b = b[k:]
+		off += k
 	}
 }
 
@@ -94,8 +100,11 @@ func (n *inode) saveUndo(off, k int64) {
 	}
 	if last := len(n.undo) - 1; last >= n.failedSync && u.old == nil {
 		// Merge adjacent ranges that contained only zeros.
-		if v := &n.undo[last]; v.old == nil && v.off+v.n == off && off%SectorSize == 0 && v.off%SectorSize == 0 {
-			v.n += k
+		previous := &n.undo[last]
+		adjacent := previous.off+previous.n == off
+		aligned := off%SectorSize == 0 && previous.off%SectorSize == 0
+		if previous.old == nil && adjacent && aligned {
+			previous.n += k
 			return
 		}
 	}
@@ -106,7 +115,8 @@ func (n *inode) saveUndoRange(off, k int64) {
 	for k > 0 {
 		part := min(k, pageSize-off%pageSize)
 		n.saveUndo(off, part)
-		off, k = off+part, k-part
+		off += part
+		k -= part
 	}
 }
 
@@ -114,7 +124,7 @@ func (n *inode) saveUndoRange(off, k int64) {
 func (n *inode) missingPages(off, k int64) int64 {
 	var count int64
 	for i := off / pageSize; i*pageSize < off+k; i++ {
-		if int(i) >= len(n.pages) || n.pages[i] == nil && !n.zeroed[i] {
+		if int(i) >= len(n.pages) || !n.isAllocated(int(i)) {
 			count++
 		}
 	}
@@ -131,7 +141,8 @@ func (n *inode) sync() {
 		for _, u := range n.undo[:n.failedSync] {
 			left = append(left, u.subtract(fresh)...)
 		}
-		n.undo, n.failedSync = left, len(left)
+		n.undo = left
+		n.failedSync = len(left)
 	}
 	n.durableSize = n.size
 }
@@ -188,7 +199,8 @@ func (n *inode) crash(rng *rand.Rand, keep float64) {
 		n.resize(n.durableSize)
 	}
 	n.durableSize = n.size
-	n.undo, n.failedSync = nil, 0
+	n.undo = nil
+	n.failedSync = 0
 }
 
 func (n *inode) revert(u undo, lo, hi int64) {
@@ -209,7 +221,8 @@ func (n *inode) resize(size int64) {
 	}
 	n.size = size
 	want := (size + pageSize - 1) / pageSize
-	n.pages, n.zeroed = n.pages[:want], n.zeroed[:want]
+	n.pages = n.pages[:want]
+	n.zeroed = n.zeroed[:want]
 	clear(n.pages[want:cap(n.pages)])
 	clear(n.zeroed[want:cap(n.zeroed)])
 	if at := size % pageSize; at > 0 && n.pages[want-1] != nil {
@@ -248,7 +261,8 @@ func (f *memFile) lock(op Op) error {
 	if f.closed || f.generation != f.fs.generation {
 		err = fs.ErrClosed
 	}
-	if f.readOnly && (op.Kind == OpWrite || op.Kind == OpTruncate || op.Kind == OpAllocate) {
+	changesFile := op.Kind == OpWrite || op.Kind == OpTruncate || op.Kind == OpAllocate
+	if f.readOnly && changesFile {
 		err = syscall.EBADF
 	}
 	if err != nil {
@@ -290,7 +304,7 @@ func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 		return 0, f.pathError("write", syscall.EINVAL)
 	}
 	n, k := f.node, int64(len(b))
-	if fresh := n.missingPages(off, k); !f.fs.allocate(n, fresh) {
+	if !f.fs.allocate(n, n.missingPages(off, k)) {
 		return 0, f.pathError("write", syscall.ENOSPC)
 	}
 	n.grow(off + k)

@@ -40,8 +40,8 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 	return osFile{f}, nil
 }
 
-// restrict sets the mode of a file that this process has opened for writing. Only the owner may do that, but write
-// permission suffices for a member, as after a change of its user ID.
+// restrict sets the mode of a file that this process has opened for writing. Only the owner of a file may set its mode. A
+// member needs only write permission, for example after a change of its user ID, so a denied permission is no error.
 func restrict(f *os.File) error {
 	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
 		return err

@@ -21,7 +21,9 @@ import (
 // IsNoSpace reports whether err means that the disk is full, that a quota is exceeded, or that no file
 // descriptor is free. A later attempt can succeed.
 func IsNoSpace(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	noDiskSpace := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	noDescriptor := errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	return noDiskSpace || noDescriptor
 }
 
 // SectorSize is the number of bytes that a disk writes atomically.

@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -13,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// The checks of an open log find its files by their names, as the next Open would. Their argument dir is the directory of
-// the log, as a path that does not depend on the working directory.
+// The functions in this file check the files of an open log. They open each file by its name, as the next Open would. Their
+// argument dir is the directory of the log, as a path that does not depend on the working directory.
 
 func (l *Log) inUse() []*segment {
 	l.mu.RLock()
@@ -50,13 +49,13 @@ func (l *Log) findCurrent(dir string) error {
 	seg := segments[len(segments)-1]
 	err := l.findFile(segmentPath(dir, seg.header.number), seg.file)
 	if !slices.Contains(l.inUse(), seg) {
-		return nil
+		return nil // the log itself has removed the segment meanwhile
 	}
 	return err
 }
 
-// AbandonDeleted reports whether the file to which the log writes has lost its name. The log then treats its segments as
-// damaged, like [Log.Check]. This includes the prepared ones, which the same command has probably deleted.
+// AbandonDeleted reports whether the current segment no longer exists under its name. In that case, the log treats all its
+// segments as damaged, as after [Log.Check]. This includes the prepared segments, which were probably deleted too.
 func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
@@ -68,20 +67,22 @@ func (l *Log) AbandonDeleted(dir string) bool {
 	return true
 }
 
+// markDamaged makes the log treat all segments up to this number as damaged.
 func (l *Log) markDamaged(number uint64) {
 	for old := l.lastDamaged.Load(); old < number; old = l.lastDamaged.Load() {
 		l.lastDamaged.CompareAndSwap(old, number)
 	}
 }
 
-// Check verifies the written sectors, and copies them to w, which can slow it down or end it. After a *CorruptError,
-// the log continues in an intact segment, and [Log.Damaged] is true until TruncateBefore has removed the damaged one.
+// Check verifies the written sectors, and copies them to w. The writer can limit the rate of the check, or end it with an
+// error. After a *CorruptError, the log continues in an intact segment, and [Log.Damaged] is true until TruncateBefore has
+// removed the damaged segment.
 func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// Faulty memory can cause a checksum error. A repair would then replace an intact file with that memory.
+			// Faulty memory can cause a checksum error, so read again. A repair would replace an intact file with data from that memory.
 			err = l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		}
 		if err == nil || !slices.Contains(l.inUse(), seg) {
@@ -98,8 +99,9 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
-// Overwritten reports whether the current file lacks a recent write, as it does after an older copy was written into it.
-// It reads the first writes since the previous call and the newest one, and then acts like [Log.Check].
+// Overwritten reports whether the current segment lacks a recent write, which happens if an older copy is written over the
+// file. It reads only samples: the first writes since the previous call, and the start of the newest write. After such
+// damage, the log continues as after [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {
@@ -107,9 +109,11 @@ func (l *Log) Overwritten(dir string) bool {
 	}
 	seg := segments[len(segments)-1]
 	const sampleSectors = 128
-	newest := seg.newest.Load()
-	for _, first := range slices.Compact([]int64{seg.sampled.Swap(newest), newest}) {
-		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), min(first+sampleSectors, newest)+1, io.Discard)
+	newest := seg.newestWrite.Load()
+	previous := seg.sampledWrite.Swap(newest)
+	for _, first := range slices.Compact([]int64{previous, newest}) {
+		end := min(first+sampleSectors, newest) + 1
+		err := l.checkSectors(seg, segmentPath(dir, seg.header.number), max(first, 1), end, io.Discard)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged && slices.Contains(l.inUse(), seg) {
 			l.markDamaged(seg.header.number)
 			return true
@@ -126,7 +130,7 @@ func (l *Log) Damaged() bool {
 
 func (l *Log) isDamaged(seg *segment) bool { return seg.header.number <= l.lastDamaged.Load() }
 
-// checkSectors verifies the sectors before end. A write must begin at first.
+// checkSectors verifies the sectors from first to end-1. A write must begin at first.
 func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Writer) (err error) {
 	named, err := openSegment(l.fs, path, os.O_RDONLY)
 	if err != nil {
@@ -136,7 +140,7 @@ func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Wri
 	if named.size < seg.size { // the next Open would reject the file, even if it has lost only unwritten sectors
 		return named.shortened(fmt.Sprintf("it had %d bytes", seg.size))
 	}
-	if w != io.Discard { // a sample looks for other programs, not for a failing disk
+	if w != io.Discard { // Overwritten looks for changes by other programs, which the page cache also shows
 		vfs.DropCache(named.file)
 	}
 	sectors := sectorReader{file: named.file, path: path, buf: make([]byte, min(readBufferSize, (end-first)*sectorSize))}
@@ -146,9 +150,9 @@ func (l *Log) checkSectors(seg *segment, path string, first, end int64, w io.Wri
 			return err
 		}
 		if typ := sector[sectorSize-1]; typ == sectorFirst || typ == sectorOnly {
-			seq = binary.LittleEndian.Uint64(sector[recordHeaderSize:])
+			seq = writeNumberIn(sector)
 		}
-		if !sectorValid(sector, sectorPlace{writeKey(seg.header.key, seq), seq, number}) {
+		if !sectorValid(sector, sectorPlace{key: writeKey(seg.header.key, seq), seq: seq, number: number}) {
 			return &CorruptError{File: path, Offset: number * sectorSize, Reason: "the sector does not match its checksum"}
 		}
 		if _, err := w.Write(sector); err != nil {

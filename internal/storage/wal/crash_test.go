@@ -313,7 +313,7 @@ func TestPrepareAfterFullDisk(t *testing.T) {
 // Prepare tries to create the next segment and the reserve file immediately. It returns
 // ErrNoSpace while the disk is full.
 func (l *Log) Prepare() error {
-	if err := l.recover(); err != nil {
+	if err := l.ensureWritable(); err != nil {
 		return err
 	}
 	p := l.preparer.Load()

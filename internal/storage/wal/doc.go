@@ -2,6 +2,21 @@
 // entries, the hard state and the position of the last snapshot in segment files.
 // One Append writes any number of batches with one pwrite and one fdatasync.
 //
+// # What Open does
+//
+// Open first reads all files without changing them (recover.go), and then repairs what a
+// crash has left (open.go). The sections below give the exact rules and their reasons.
+//
+//	the directory has                           Open
+//	no segment and no end record                creates an empty log
+//	only complete writes                        continues after the last write
+//	an incomplete last write                    ignores it, and continues in a new segment
+//	temporary files or obsolete segments        removes them
+//	an invalid sector, or a gap before a write  returns a *CorruptError
+//	a missing or shortened segment              returns a *CorruptError
+//	fewer writes than its end record states     returns a *CorruptError
+//	a segment of another format version         returns ErrFormat
+//
 // # Byte format, version 1
 //
 // All numbers are little-endian. A segment is the file DIR/N.wal. N is the segment

@@ -36,10 +36,16 @@ func (e *encoder) begin(seg *segment, sector int64, size int64) {
 	if len(e.buf) < want {
 		e.buf = make([]byte, (want+minBufferSize-1)/minBufferSize*minBufferSize)
 	}
-	e.segment, e.key = seg, writeKey(seg.header.key, e.seq)
-	e.firstSector, e.sector = sector, sector
-	e.filled, e.bufOffset, e.err = 0, 0, nil
-	e.ops, e.nextIndex, e.lastLocation = e.ops[:0], 0, seg.lastLocation
+	e.segment = seg
+	e.key = writeKey(seg.header.key, e.seq)
+	e.firstSector = sector
+	e.sector = sector
+	e.filled = 0
+	e.bufOffset = 0
+	e.err = nil
+	e.ops = e.ops[:0]
+	e.nextIndex = 0
+	e.lastLocation = seg.lastLocation
 	e.record(kindBegin, e.seq, e.chain)
 }
 
@@ -61,13 +67,20 @@ func (e *encoder) nextSector() {
 	if e.sector == e.firstSector {
 		typ = sectorFirst
 	}
-	e.chain = extendChain(e.chain, sealSector(e.buf[e.bufOffset:e.bufOffset+sectorSize], sectorPlace{e.key, e.seq, e.sector}, typ))
+	e.seal(typ)
 	e.sector++
 	e.filled = 0
 	e.bufOffset += sectorSize
 	if e.bufOffset == len(e.buf) {
 		e.flush()
 	}
+}
+
+// seal writes the trailer of the current sector, and adds its checksum to the chain.
+func (e *encoder) seal(typ byte) {
+	sector := e.buf[e.bufOffset : e.bufOffset+sectorSize]
+	crc := sealSector(sector, sectorPlace{key: e.key, seq: e.seq, number: e.sector}, typ)
+	e.chain = extendChain(e.chain, crc)
 }
 
 // flush writes the completed sectors to the file.
@@ -80,7 +93,7 @@ func (e *encoder) flush() {
 
 // record encodes a log record whose body consists only of 64-bit integers.
 func (e *encoder) record(kind byte, body ...uint64) {
-	var b [recordHeaderSize + maxBodySize]byte
+	var b [maxRecordSize]byte
 	b[0] = kind
 	binary.LittleEndian.PutUint32(b[1:], uint32(8*len(body)))
 	for i, v := range body {
@@ -91,38 +104,42 @@ func (e *encoder) record(kind byte, body ...uint64) {
 
 func (e *encoder) base(base Position, oldest, last uint64) {
 	e.record(kindBase, base.Index, base.Term, oldest, last)
-	e.ops = append(e.ops, op{kind: kindBase, a: base.Index, b: base.Term, c: oldest})
+	e.ops = append(e.ops, op{kind: kindBase, position: base, oldestSegment: oldest})
 }
 
 func (e *encoder) snapshot(kind byte, p Position) {
 	e.record(kind, p.Index, p.Term)
-	e.ops = append(e.ops, op{kind: kind, a: p.Index, b: p.Term})
+	e.ops = append(e.ops, op{kind: kind, position: p})
 	if kind == kindReset {
-		e.nextIndex, e.lastLocation = 0, -1
+		e.nextIndex = 0
+		e.lastLocation = -1
 	}
 }
 
 func (e *encoder) state(s State) {
 	e.record(kindState, s.Term, s.Vote, s.Commit)
-	e.ops = append(e.ops, op{kind: kindState, a: s.Term, b: s.Vote, c: s.Commit})
+	e.ops = append(e.ops, op{kind: kindState, state: s})
 }
 
 // entries encodes a record for each entry. last is the log's last index before these entries.
 func (e *encoder) entries(entries []Entry, last uint64) {
 	for i := range entries {
 		ent := &entries[i]
-		position := ent.Index != e.nextIndex || ent.Term != e.nextTerm
-		if position {
+		needsPosition := ent.Index != e.nextIndex || ent.Term != e.nextTerm
+		if needsPosition {
 			e.record(kindPosition, ent.Index, ent.Term)
-			e.ops = append(e.ops, op{kind: kindPosition, a: ent.Index, b: ent.Term})
+			e.ops = append(e.ops, op{kind: kindPosition, position: Position{Index: ent.Index, Term: ent.Term}})
 		}
-		jump := i == 0 && ent.Index != last+1 || e.lastLocation < 0
-		if at := e.payloadOffset(); jump || at-e.lastLocation >= locationSpacing {
+		replacesEntries := i == 0 && ent.Index != last+1
+		discontinuous := replacesEntries || e.lastLocation < 0
+		at := e.payloadOffset()
+		if discontinuous || at-e.lastLocation >= locationSpacing {
 			e.ops = append(e.ops, op{kind: kindEntry, location: entryLocation{
-				index: ent.Index, term: ent.Term, segment: e.segment, offset: at, seq: e.seq, discontinuous: jump}})
+				index: ent.Index, term: ent.Term, segment: e.segment, offset: at, seq: e.seq, discontinuous: discontinuous}})
 			e.lastLocation = at
 		}
-		e.nextIndex, e.nextTerm = ent.Index+1, ent.Term
+		e.nextIndex = ent.Index + 1
+		e.nextTerm = ent.Term
 		var h [recordHeaderSize + 1]byte
 		h[0] = kindEntry
 		binary.LittleEndian.PutUint32(h[1:], uint32(len(ent.Data)+1))
@@ -131,7 +148,7 @@ func (e *encoder) entries(entries []Entry, last uint64) {
 		e.write(ent.Data)
 	}
 	if n := len(entries); n > 0 {
-		e.ops = append(e.ops, op{kind: kindCommit, a: entries[n-1].Index})
+		e.ops = append(e.ops, op{kind: kindCommit, position: Position{Index: entries[n-1].Index}})
 	}
 }
 
@@ -142,8 +159,8 @@ func (e *encoder) finish() (int64, error) {
 		e.nextSector()
 	}
 	sectors := e.sector - e.firstSector + 1
-	if e.filled+recordHeaderSize+16 > payloadSize {
-		sectors++
+	if e.filled+recordHeaderSize+int(bodySize[kindCommit]) > payloadSize {
+		sectors++ // the commit record extends into another sector
 	}
 	e.record(kindCommit, uint64(sectors), e.chain)
 	typ := sectorLast
@@ -151,7 +168,7 @@ func (e *encoder) finish() (int64, error) {
 		typ = sectorOnly
 	}
 	clear(e.buf[e.bufOffset+e.filled : e.bufOffset+payloadSize])
-	e.chain = extendChain(e.chain, sealSector(e.buf[e.bufOffset:e.bufOffset+sectorSize], sectorPlace{e.key, e.seq, e.sector}, typ))
+	e.seal(typ)
 	e.bufOffset += sectorSize
 	e.sector++
 	e.flush()

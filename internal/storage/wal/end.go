@@ -104,8 +104,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if no allocation gives a segment this length. It needs no end record, so it also
-// protects the writes of releases that keep none.
+// checkLength returns an error if the log could not have created a segment with this length. The check needs no end record,
+// so it also protects logs of releases that write no such record.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -116,8 +116,9 @@ func (f *recovery) checkLength(seg *segment) error {
 	}
 	// The file grows for a large first write. After a crash, it can have its old length and end inside or with that write.
 	used := seg.used.Load()
-	endsInFirstWrite := used == 1 || used == seg.sectors() && f.lastWriteStart == 1
-	if endsInFirstWrite {
+	hasNoCompleteWrite := used == 1
+	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
+	if hasNoCompleteWrite || filledByFirstWrite {
 		return nil
 	}
 	reader := sectorReader{file: seg.file, path: seg.path, buf: make([]byte, sectorSize)}
@@ -179,7 +180,8 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// If the segment has lost its name too, the directory can now belong to another log, which the record would damage.
+	// If the current segment was also deleted or replaced, the directory may now contain another log. A record of this log
+	// would make that log look damaged, so none is written.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

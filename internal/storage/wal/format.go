@@ -61,6 +61,8 @@ var bodySize = [kindEnd]uint32{
 const (
 	recordHeaderSize = 5 // kind and body length
 	maxBodySize      = 32
+	// maxRecordSize is the size of the largest record that is not an entry.
+	maxRecordSize = recordHeaderSize + maxBodySize
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -101,6 +103,12 @@ func sealSector(sector []byte, at sectorPlace, typ byte) uint32 {
 	binary.LittleEndian.PutUint32(sector[payloadSize:], crc)
 	binary.LittleEndian.PutUint32(sector[payloadSize+4:], uint32(at.seq)&0xffffff|uint32(typ)<<24)
 	return crc
+}
+
+// writeNumberIn returns the write number from the first sector of a write, which starts with the begin record. The caller
+// must still verify the sector.
+func writeNumberIn(firstSector []byte) uint64 {
+	return binary.LittleEndian.Uint64(firstSector[recordHeaderSize:])
 }
 
 // sectorValid reports whether the sector is intact and belongs to the given write and position.

@@ -40,11 +40,14 @@ type entryIndex struct {
 // op describes how one log record changes an entryIndex. Both Append and recovery use it. The
 // change is applied only when the record is durable.
 type op struct {
-	// kind is the kind of the log record. An op with kindEntry adds the field location to the
-	// entryIndex. An op with kindCommit sets the index of the last entry.
-	kind     byte
-	a, b, c  uint64 // the numbers of the record
-	location entryLocation
+	// kind is the kind of the log record. It selects the fields that are used.
+	kind byte
+	// position is the position in a base, reset, position or snapshot record. An op with kindCommit sets the index of the
+	// last entry to position.Index.
+	position      Position
+	oldestSegment uint64        // for kindBase
+	state         State         // for kindState
+	location      entryLocation // for kindEntry
 }
 
 func (x *entryIndex) first() uint64 { return x.base.Index + 1 }
@@ -54,23 +57,26 @@ func (x *entryIndex) apply(ops []op) {
 		o := &ops[i]
 		switch o.kind {
 		case kindBase:
-			x.dropThrough(Position{o.a, o.b})
-			x.oldestSegment = o.c
+			x.dropThrough(o.position)
+			x.oldestSegment = o.oldestSegment
 		case kindReset:
-			x.snapshot, x.base = Position{o.a, o.b}, Position{o.a, o.b}
-			x.last, x.lowestFound = o.a, o.a+1
-			x.termRuns, x.locations = nil, nil
+			x.snapshot = o.position
+			x.base = o.position
+			x.last = o.position.Index
+			x.lowestFound = o.position.Index + 1
+			x.termRuns = nil
+			x.locations = nil
 			x.truncations++
 		case kindPosition:
-			x.startEntries(o.a, o.b)
+			x.startEntries(o.position.Index, o.position.Term)
 		case kindEntry:
 			x.locations = append(x.locations, o.location)
 		case kindCommit:
-			x.last = o.a
+			x.last = o.position.Index
 		case kindSnapshot:
-			x.snapshot = Position{o.a, o.b}
+			x.snapshot = o.position
 		case kindState:
-			x.state = State{o.a, o.b, o.c}
+			x.state = o.state
 		}
 	}
 }
@@ -86,10 +92,11 @@ func (x *entryIndex) startEntries(i, term uint64) {
 	}
 	x.lowestFound = min(x.lowestFound, i)
 	if n := len(x.termRuns); n == 0 || x.termRuns[n-1].term != term {
-		x.termRuns = append(x.termRuns, termRun{i, term})
+		x.termRuns = append(x.termRuns, termRun{index: i, term: term})
 	}
 }
 
+// dropThrough removes the entries up to and including base.
 func (x *entryIndex) dropThrough(base Position) {
 	if base.Index <= x.base.Index {
 		return

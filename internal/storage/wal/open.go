@@ -39,7 +39,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		l.end = endAt(f.segments[f.lastUsed], f.seq) // before repair, which can reduce the usable size
+		// The end record needs the size of the file. It is computed before repair, which can reduce segment.size.
+		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {
 		return nil, errors.Join(err, f.close())
@@ -56,7 +57,10 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 		l.end = endAt(seg, 0)
 	}
 	l.current = l.segments[len(l.segments)-1]
-	l.encoder.seq, l.encoder.chain = f.seq, f.chain
+	l.encoder.seq = f.seq
+	l.encoder.chain = f.chain
+	// The record is written after repair has made the last write durable. If it named a write that a power failure then
+	// lost, the next Open would report damage.
 	if err := l.recordEnd(); err != nil {
 		return nil, errors.Join(err, l.closeFiles(l.segments))
 	}
@@ -74,14 +78,7 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 // after a power failure and look like damage.
 func (f *recovery) repair() error {
 	if f.seq > 0 {
-		err := f.rewriteLastWrite(f.newBuffer())
-		if vfs.IsNoSpace(err) && f.hasReserve { // on a copy-on-write file system
-			f.hasReserve = false
-			if err = f.fs.Remove(filepath.Join(f.dir, reserveName)); err == nil {
-				err = f.rewriteLastWrite(f.newBuffer())
-			}
-		}
-		if err != nil {
+		if err := f.persistLastWrite(); err != nil {
 			return fmt.Errorf("sync the last write of the log to disk: %w", err)
 		}
 	}
@@ -90,15 +87,30 @@ func (f *recovery) repair() error {
 			return fmt.Errorf("cannot remove a leftover log file: %w", err)
 		}
 	}
+	// This sync is also needed without leftovers: an earlier process may have ended before it synced the name of a new segment.
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}
 	if f.torn {
 		for _, seg := range f.segments[f.lastUsed : f.lastTouched+1] {
-			seg.size = seg.used.Load() * sectorSize // no free sectors
+			seg.size = seg.used.Load() * sectorSize // no free sectors, so the next write takes a new segment
 		}
 	}
 	return nil
+}
+
+// persistLastWrite makes the last complete write durable. On a full copy-on-write file system, even overwriting needs
+// space, which it gets by removing the reserve file.
+func (f *recovery) persistLastWrite() error {
+	err := f.rewriteLastWrite(f.newBuffer())
+	if !vfs.IsNoSpace(err) || !f.hasReserve {
+		return err
+	}
+	f.hasReserve = false
+	if err := f.fs.Remove(filepath.Join(f.dir, reserveName)); err != nil {
+		return err
+	}
+	return f.rewriteLastWrite(f.newBuffer())
 }
 
 // rewriteLastWrite writes the sectors of the last complete write again and syncs them. A sync alone

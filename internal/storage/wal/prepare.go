@@ -67,8 +67,10 @@ type preparer struct {
 }
 
 func newPreparer(fs vfs.FS, dir string, o Options, f *recovery) *preparer {
-	p := &preparer{fs: fs, dir: dir, options: o}
-	p.nextNumber, p.nextSize, p.hasReserve = 1, min(firstSegmentSize, o.SegmentSize), f.hasReserve
+	p := &preparer{
+		fs: fs, dir: dir, options: o,
+		nextNumber: 1, nextSize: min(firstSegmentSize, o.SegmentSize), hasReserve: f.hasReserve,
+	}
 	p.cond.L = &p.mu
 	if len(f.segments) > 0 {
 		p.logID = f.segments[0].header.log
@@ -136,8 +138,12 @@ func (p *preparer) run() {
 	}
 }
 
+// hasWork reports whether prepare has files to remove or to create. The caller holds mu.
 func (p *preparer) hasWork() bool {
-	return len(p.obsolete) > 0 || p.err == nil && !p.blocked && (len(p.ready) == 0 || p.needsReserve())
+	mayCreate := p.err == nil && !p.blocked
+	lacksFile := len(p.ready) == 0 || p.needsReserve()
+	hasFileToCreate := mayCreate && lacksFile
+	return len(p.obsolete) > 0 || hasFileToCreate
 }
 
 func (p *preparer) needsReserve() bool { return !p.hasReserve && p.options.Reserve > 0 }
@@ -150,15 +156,16 @@ func (p *preparer) prepare() {
 		p.mu.Unlock()
 		return
 	}
-	trash := p.obsolete
+	obsolete := p.obsolete
 	p.obsolete = nil
-	next, reserve := len(p.ready) == 0 && p.err == nil, p.needsReserve() && p.err == nil
+	createSegment := p.err == nil && len(p.ready) == 0
+	createReserve := p.err == nil && p.needsReserve()
 	p.mu.Unlock()
-	err := p.removeFiles(trash)
-	if err == nil && next {
+	err := p.removeFiles(obsolete)
+	if err == nil && createSegment {
 		err = p.makeNext()
 	}
-	if err == nil && reserve {
+	if err == nil && createReserve {
 		err = p.makeReserve()
 	}
 	p.mu.Lock()
@@ -183,8 +190,11 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
-	if first, _ := errors.AsType[syscall.Errno](err); first.Is(os.ErrNotExist) && !errors.Is(err, errStopped) {
-		seg, err = p.makeSegment("", size) // someone has deleted the temporary file
+	// Only the first system error counts. err can also contain the errors of the cleanup.
+	cause, _ := errors.AsType[syscall.Errno](err)
+	fileWasDeleted := cause.Is(os.ErrNotExist) && !errors.Is(err, errStopped)
+	if fileWasDeleted { // another program has deleted the temporary file
+		seg, err = p.makeSegment("", size)
 	}
 	if err != nil {
 		return err
@@ -200,7 +210,8 @@ func (p *preparer) makeNext() error {
 func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err error) {
 	path, flag := recycled, os.O_RDWR
 	if recycled == "" {
-		path, flag = filepath.Join(p.dir, "next"+tempSuffix), os.O_RDWR|os.O_CREATE|os.O_TRUNC
+		path = filepath.Join(p.dir, "next"+tempSuffix)
+		flag = os.O_RDWR | os.O_CREATE | os.O_TRUNC
 	}
 	f, err := p.fs.OpenFile(path, flag)
 	if err != nil {
@@ -231,6 +242,7 @@ func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
 
+// allocate gives f the size in bytes. It fails unless smallSize bytes remain free on the disk.
 func (p *preparer) allocate(f vfs.File, size int64) error {
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
@@ -238,7 +250,13 @@ func (p *preparer) allocate(f vfs.File, size int64) error {
 	return f.Truncate(size)
 }
 
-// publish turns a prepared file into a segment: it durably writes the header and renames the file.
+// publish turns a prepared file into a segment. The order of its steps matters:
+//
+//  1. It writes the header and syncs the file. After a crash, Open would report a segment without its header, its length
+//     or its zeros as damaged.
+//  2. It renames the file. Until then, Open removes the file or ignores it.
+//  3. It syncs the directory before the log uses the segment. Otherwise, a power failure could lose the name, and with it
+//     acknowledged writes.
 func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error) {
 	p.mu.Lock()
 	number := p.nextNumber
@@ -260,22 +278,23 @@ func (p *preparer) publish(f vfs.File, path string, size int64) (*segment, error
 		return nil, err
 	}
 	p.mu.Lock()
-	p.nextNumber, p.nextSize = number+1, p.sizeAfter(size)
+	p.nextNumber = number + 1
+	p.nextSize = p.sizeAfter(size)
 	p.mu.Unlock()
 	return newSegment(head, name, f, size), nil
 }
 
 // writeZeros fills a new segment file with zeros, because writes to initialized blocks are faster
-// than writes to blocks that are only allocated. The argument used is true if the file contains old
-// data.
-func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
+// than writes to blocks that are only allocated. If hasOldData is false, it may skip
+// the zeros to save time.
+func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	zeros := make([]byte, min(zeroStep, size))
 	for off := int64(0); off < size; off += int64(len(zeros)) {
 		hurry, err := p.throttle(off, size)
 		if err != nil {
 			return err
 		}
-		if hurry && !used {
+		if hurry && !hasOldData {
 			return nil // allocated blocks also read as zeros
 		}
 		if _, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off); err != nil {
@@ -294,6 +313,7 @@ func (p *preparer) writeZeros(f vfs.File, size int64, used bool) error {
 // throttle limits the rate at which the next segment is filled with zeros. Before the zeros at
 // offset off are written, it waits until the current segment is full enough. If the log is idle,
 // this wait never ends, so throttle also removes obsolete segments while it waits.
+// The result hurry is true if the remaining zeros are not worth their time: a caller waits, or the writes are large.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -303,10 +323,10 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 			p.cond.Wait()
 			continue
 		}
-		trash := p.obsolete
+		obsolete := p.obsolete
 		p.obsolete = nil
 		p.mu.Unlock()
-		err = p.removeFiles(trash)
+		err = p.removeFiles(obsolete)
 		p.mu.Lock()
 		if err != nil {
 			return false, err
@@ -328,9 +348,11 @@ func (p *preparer) canWait() bool {
 // The argument written is the size of the last write in bytes.
 func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
-	p.currentUsed, p.currentSize = seg.used.Load()*sectorSize, seg.size
+	p.currentUsed = seg.used.Load() * sectorSize
+	p.currentSize = seg.size
 	p.averageWrite += (written - p.averageWrite) / 16
-	hasWork, needsZeros := p.hasWork(), len(p.ready) == 0 && !p.canWait()
+	hasWork := p.hasWork()
+	needsZeros := len(p.ready) == 0 && !p.canWait()
 	p.mu.Unlock()
 	if p.options.Synchronous && hasWork {
 		p.prepare()
@@ -340,73 +362,14 @@ func (p *preparer) setCurrent(seg *segment, written int64) {
 	}
 }
 
-func (p *preparer) makeReserve() error {
-	path := filepath.Join(p.dir, reserveName)
-	f, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
-	if err == nil {
-		err = p.allocate(f, p.options.Reserve)
-		if err == nil {
-			err = f.Sync()
-		}
-		err = errors.Join(err, f.Close())
-		if err == nil {
-			err = p.fs.SyncDir(p.dir)
-		}
-		if err != nil {
-			err = errors.Join(err, p.fs.Remove(path))
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("cannot allocate the file that reserves disk space for the log: %w", err)
-	}
-	p.mu.Lock()
-	p.hasReserve = true
-	p.mu.Unlock()
-	return nil
-}
-
-// useReserve turns the reserve file into the next segment. This can fail for lack of space on a
-// copy-on-write file system or with a quota. useReserve then removes the file to free its space.
-func (p *preparer) useReserve() (*segment, error) {
-	path := filepath.Join(p.dir, reserveName)
-	f, err := p.fs.OpenFile(path, os.O_RDWR)
-	if err != nil {
-		return nil, err
-	}
-	seg, err := p.publishReserve(f, path)
-	if vfs.IsNoSpace(err) {
-		err = errors.Join(err, f.Close(), p.fs.Remove(path))
-	} else if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	p.mu.Lock()
-	p.hasReserve = false
-	p.mu.Unlock()
-	return seg, err
-}
-
-// publishReserve first completes a reserve file whose allocation a crash has interrupted. As a segment, it would look shortened.
-func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
-	size := max(p.options.Reserve, minSegmentSize)
-	allocated, err := f.Size()
-	if err != nil {
-		return nil, err
-	}
-	if allocated < size {
-		if err := f.Allocate(0, size); err != nil {
-			return nil, err
-		}
-	}
-	return p.publish(f, path, size)
-}
-
 // take returns a segment with space for the given number of sectors. After an error
 // that matches ENOSPC, nothing has changed.
 func (p *preparer) take(sectors int64) (*segment, error) {
 	seg := p.popReady()
 	if seg == nil {
 		var err error
-		if seg, err = p.prepareNow(); err != nil {
+		seg, err = p.prepareNow()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -448,13 +411,15 @@ func (p *preparer) prepareNow() (*segment, error) {
 		return seg, nil
 	}
 	p.mu.Lock()
-	err, reserve := p.err, p.hasReserve
+	err := p.err
+	hasReserve := p.hasReserve
 	p.mu.Unlock()
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case reserve:
-		if seg, err := p.useReserve(); !vfs.IsNoSpace(err) {
+	}
+	if hasReserve {
+		seg, err := p.useReserve()
+		if !vfs.IsNoSpace(err) {
 			return seg, err
 		}
 	}
@@ -498,16 +463,16 @@ func (p *preparer) discard(segs []*segment) error {
 	return p.failure()
 }
 
-// removeFiles removes the files of the given segments. It may keep one that no reader uses for a later
-// segment, under a name that Open does not read.
+// removeFiles removes the files of the given segments. It may keep one file for reuse as a later segment. That file gets
+// a name that Open does not read.
 func (p *preparer) removeFiles(segs []*segment) error {
 	for _, seg := range segs {
-		last, err := seg.release()
+		closed, err := seg.release() // a file that a reader still uses must not be overwritten
 		if err != nil {
 			return err
 		}
 		p.mu.Lock()
-		keep := last && p.recycled == "" && !p.options.Synchronous && seg.size == p.nextSize && p.averageWrite < largeWrite
+		keep := closed && p.wantsToRecycle(seg)
 		p.mu.Unlock()
 		if !keep || seg.suspect {
 			if err := p.fs.Remove(seg.path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -533,6 +498,13 @@ func (p *preparer) removeFiles(segs []*segment) error {
 	return nil
 }
 
+// wantsToRecycle reports whether the file of an obsolete segment is useful as the next segment. Reusing a file requires
+// filling it with zeros, which the log omits in synchronous mode and during large writes. The caller holds mu.
+func (p *preparer) wantsToRecycle(seg *segment) bool {
+	writesZeros := !p.options.Synchronous && p.averageWrite < largeWrite
+	return writesZeros && p.recycled == "" && seg.size == p.nextSize
+}
+
 func (p *preparer) failure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -550,13 +522,13 @@ func (p *preparer) close() error {
 	p.fileMu.Lock()
 	defer p.fileMu.Unlock()
 	var err error
-	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) { // Open would reject a damaged one
-		err, p.obsolete = p.removeFiles(p.obsolete), nil
+	// Intact obsolete segments can stay for the next Open to remove. A damaged one would make that Open fail.
+	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) {
+		err = p.removeFiles(p.obsolete)
+		p.obsolete = nil
 	}
-	for _, seg := range append(p.ready, p.obsolete...) {
-		_, e := seg.release()
-		err = errors.Join(err, e)
-	}
-	p.ready, p.obsolete = nil, nil
+	err = releaseAll(err, append(p.ready, p.obsolete...))
+	p.ready = nil
+	p.obsolete = nil
 	return err
 }

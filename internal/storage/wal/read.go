@@ -10,7 +10,7 @@ const (
 type segmentRange struct {
 	from        entryLocation
 	end         uint64 // index of the first entry after the range
-	truncations uint64
+	truncations uint64 // entryIndex.truncations when the range was found
 	segment     *segment
 }
 
@@ -37,26 +37,28 @@ func (l *Log) Entries(lo, hi uint64, maxBytes int64) ([]Entry, error) {
 		}
 	}()
 	c := collector{bytesLeft: maxBytes}
-	for cuts := uint64(0); lo < hi && !c.full; {
-		st, err := l.locate(lo, hi)
+	for truncations := uint64(0); lo < hi && !c.full; {
+		part, err := l.locate(lo, hi)
 		if err != nil {
 			return nil, err
 		}
-		if len(c.entries) > 0 && st.truncations != cuts {
+		if len(c.entries) > 0 && part.truncations != truncations {
 			// The entries read so far may have been replaced.
-			_, _ = st.segment.release()
-			lo, c = c.entries[0].Index, collector{bytesLeft: maxBytes}
+			_, _ = part.segment.release()
+			lo = c.entries[0].Index
+			c = collector{bytesLeft: maxBytes}
 			continue
 		}
-		cuts = st.truncations
-		err = c.read(st, lo, buf)
-		if _, e := st.segment.release(); err == nil {
-			err = e
+		truncations = part.truncations
+		err = c.read(part, lo, buf)
+		_, closeErr := part.segment.release()
+		if err == nil {
+			err = closeErr
 		}
 		if err != nil {
 			return nil, err
 		}
-		lo = st.end
+		lo = part.end
 	}
 	return c.entries, nil
 }
@@ -76,47 +78,49 @@ func (l *Log) locate(lo, hi uint64) (segmentRange, error) {
 		return segmentRange{}, ErrUnavailable
 	}
 	k := x.locationBefore(lo)
-	st := segmentRange{from: x.locations[k], end: hi, truncations: x.truncations, segment: x.locations[k].segment}
+	part := segmentRange{from: x.locations[k], end: hi, truncations: x.truncations, segment: x.locations[k].segment}
 	for _, p := range x.locations[k+1:] {
 		if p.index >= hi {
 			break
 		}
 		if p.discontinuous {
-			st.end = p.index
+			part.end = p.index
 			break
 		}
 	}
-	st.segment.refs.Add(1)
-	return st, nil
+	part.segment.refs.Add(1)
+	return part, nil
 }
 
+// collector collects the result of Log.Entries.
 type collector struct {
 	entries   []Entry
 	bytesLeft int64
-	full      bool
-	arena     []byte
+	full      bool   // the next entry would exceed bytesLeft
+	arena     []byte // unused rest of the buffer for the data of small entries
 }
 
-// read reads the entries of st and collects those with an index >= lo.
-func (c *collector) read(st segmentRange, lo uint64, buf []byte) error {
-	s := newScanner(st.segment, buf)
+// read reads the entries of part and collects those with an index >= lo.
+func (c *collector) read(part segmentRange, lo uint64, buf []byte) error {
+	s := newScanner(part.segment, buf)
 	s.chainUnknown = true
-	s.seq, s.key = st.from.seq, writeKey(st.segment.header.key, st.from.seq)
-	if err := s.asCorrupt(s.loadSector(st.from.offset/payloadSize + 1)); err != nil {
+	s.expectWrite(part.from.seq)
+	if err := s.asCorrupt(s.loadSector(part.from.offset/payloadSize + 1)); err != nil {
 		return err
 	}
-	s.payload = s.payload[st.from.offset%payloadSize:]
-	for next, term := st.from.index, st.from.term; next < st.end; {
+	s.payload = s.payload[part.from.offset%payloadSize:]
+	for next, term := part.from.index, part.from.term; next < part.end; {
 		r, err := s.nextRecord()
 		if err != nil {
 			return s.asCorrupt(err)
 		}
 		switch r.kind {
 		case kindPosition:
-			if r.numbers[0] != next {
-				return s.corrupt("found entry %d instead of entry %d", r.numbers[0], next)
+			at := r.position()
+			if at.Index != next {
+				return s.corrupt("found entry %d instead of entry %d", at.Index, next)
 			}
-			term = r.numbers[1]
+			term = at.Term
 		case kindEntry:
 			if err := c.readEntry(s, Entry{Index: next, Term: term, Type: r.entryType}, lo); err != nil || c.full {
 				return err
@@ -131,26 +135,27 @@ func (c *collector) read(st segmentRange, lo uint64, buf []byte) error {
 	return nil
 }
 
+// readEntry reads the data of e and collects e. It skips the data if e precedes the index lo.
 func (c *collector) readEntry(s *scanner, e Entry, lo uint64) error {
+	if e.Index < lo {
+		return s.asCorrupt(s.skip())
+	}
 	n := int64(s.dataLeft)
-	if e.Index >= lo {
-		if len(c.entries) > 0 && n > c.bytesLeft {
-			c.full = true
-			return nil
-		}
-		if n > s.segment.size {
-			return s.corrupt("entry %d has %d bytes, more than its segment", e.Index, n)
-		}
-		c.bytesLeft -= n
-		e.Data = c.alloc(int(n))
-		s.dataLeft = 0
-		if err := s.read(e.Data); err != nil {
-			return s.asCorrupt(err)
-		}
-		c.entries = append(c.entries, e)
+	if len(c.entries) > 0 && n > c.bytesLeft {
+		c.full = true
 		return nil
 	}
-	return s.asCorrupt(s.skip())
+	if n > s.segment.size {
+		return s.corrupt("entry %d has %d bytes, more than its segment", e.Index, n)
+	}
+	c.bytesLeft -= n
+	e.Data = c.alloc(int(n))
+	s.dataLeft = 0
+	if err := s.read(e.Data); err != nil {
+		return s.asCorrupt(err)
+	}
+	c.entries = append(c.entries, e)
+	return nil
 }
 
 // asCorrupt converts errUnwritten to a CorruptError. Use it for sectors that the entryIndex refers

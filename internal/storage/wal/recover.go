@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -35,12 +34,12 @@ type recovery struct {
 	chainKnown bool
 	// lastWriteStart is the first sector of the last complete write, in segments[lastUsed].
 	lastWriteStart int64
-	// The field torn is true if an incomplete write left sectors on disk. lastTouched is the index
-	// of the last segment with such sectors. If there are none, lastTouched equals lastUsed.
-	torn        bool
+	// torn is true if an incomplete write has left sectors on disk.
+	torn bool
+	// lastTouched is the index of the last segment with such sectors. If there are none, it equals lastUsed.
 	lastTouched int
-	hasReserve  bool
-	hasEndFile  bool
+	hasReserve  bool   // the reserve file exists
+	hasEndFile  bool   // the file of the end record exists; its content can be invalid
 	gap         string // position of the first unwritten sector, for error messages
 }
 
@@ -50,7 +49,9 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	f := &recovery{fs: fsys, dir: dir, lastUsed: -1, lastTouched: -1}
 	f.index.oldestSegment = 1
 	f.index.lowestFound = 1
-	record, err := readEndRecord(fsys, dir) // first, so that it is also a lower bound while a member writes
+	// The end record is read before the segments. If a running member appends meanwhile, a record that is read later could
+	// name a write that the scan has missed.
+	record, err := readEndRecord(fsys, dir)
 	if err != nil {
 		return f, err
 	}
@@ -58,25 +59,15 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	if err != nil {
 		return f, err
 	}
+	// Open creates the first segment before the end record, so no crash leaves only the record.
 	if len(numbers) == 0 && f.hasEndFile {
 		return f, &CorruptError{File: filepath.Join(dir, endName), Reason: "all segments of the log are lost"}
 	}
-	for _, n := range numbers {
-		seg, err := openSegment(fsys, segmentPath(dir, n), flag)
-		if err != nil {
-			return f, err
-		}
-		f.segments = append(f.segments, seg)
-		if seg.header.number != n {
-			reason := fmt.Sprintf("the file contains segment %d, but its name is that of segment %d", seg.header.number, n)
-			return f, &CorruptError{File: seg.path, Reason: reason}
-		}
-		if seg.header.log != f.segments[0].header.log {
-			return f, &CorruptError{File: seg.path, Reason: "the segment belongs to a different log than the previous segment"}
-		}
+	if err := f.openSegments(numbers, flag); err != nil {
+		return f, err
 	}
 	if len(f.segments) == 0 {
-		return f, nil
+		return f, nil // a new log
 	}
 	if err := f.readWrites(f.newBuffer()); err != nil {
 		return f, err
@@ -85,6 +76,25 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 		return f, err
 	}
 	return f, f.checkEnd(record)
+}
+
+// openSegments opens the segments with these numbers, and checks that their headers belong to these names and to one log.
+func (f *recovery) openSegments(numbers []uint64, flag int) error {
+	for _, n := range numbers {
+		seg, err := openSegment(f.fs, segmentPath(f.dir, n), flag)
+		if err != nil {
+			return err
+		}
+		f.segments = append(f.segments, seg)
+		if seg.header.number != n {
+			reason := fmt.Sprintf("the file contains segment %d, but its name is that of segment %d", seg.header.number, n)
+			return &CorruptError{File: seg.path, Reason: reason}
+		}
+		if seg.header.log != f.segments[0].header.log {
+			return &CorruptError{File: seg.path, Reason: "the segment belongs to a different log than the previous segment"}
+		}
+	}
+	return nil
 }
 
 // listSegments returns the numbers of the segments in ascending order. If there is a gap in the
@@ -114,14 +124,15 @@ func (f *recovery) listSegments() ([]uint64, error) {
 		}
 	}
 	slices.Sort(numbers)
-	k := len(numbers) - 1
-	for k > 0 && numbers[k-1]+1 == numbers[k] {
-		k--
+	// A gap is no damage by itself: a power failure can undo the removal of only some obsolete segments.
+	afterGap := max(len(numbers)-1, 0)
+	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
+		afterGap--
 	}
-	for _, n := range numbers[:max(k, 0)] {
+	for _, n := range numbers[:afterGap] {
 		f.leftovers = append(f.leftovers, segmentPath(f.dir, n))
 	}
-	return numbers[max(k, 0):], nil
+	return numbers[afterGap:], nil
 }
 
 // readWrites reads all complete writes of the log. At most one incomplete write may follow them;
@@ -135,7 +146,7 @@ func (f *recovery) readWrites(buf []byte) error {
 		if err := f.readSegment(seg, buf); err != nil {
 			return f.addGap(err)
 		}
-		if seg.used.Load() > 1 {
+		if seg.hasWrites() {
 			f.lastUsed = i
 		}
 	}
@@ -148,24 +159,28 @@ func (f *recovery) readWrites(buf []byte) error {
 // checkComplete later verifies that the log does not need these segments.
 func (f *recovery) readFirstWrite(buf []byte) error {
 	if f.segments[0].header.number == 1 {
-		f.chainKnown = true
+		f.chainKnown = true // the log starts with write 1 and the chain 0
 		return nil
 	}
-	s := newScanner(f.segments[0], buf)
-	sector, err := s.sectors.sector(1)
-	for ; err == nil && sector[sectorSize-1] == sectorUnwritten; sector, err = s.sectors.sector(1) {
+	var s *scanner
+	var seq uint64
+	for {
+		s = newScanner(f.segments[0], buf)
+		sector, err := s.sectors.sector(1)
+		if err != nil {
+			return err
+		}
+		if sector[sectorSize-1] != sectorUnwritten {
+			seq = writeNumberIn(sector)
+			break
+		}
 		if len(f.segments) == 1 {
 			return f.missingSegment("the next segment does not start with a complete sector")
 		}
 		if err := f.dropFirstSegment(); err != nil {
 			return err
 		}
-		s = newScanner(f.segments[0], buf)
 	}
-	if err != nil {
-		return err
-	}
-	seq := binary.LittleEndian.Uint64(sector[recordHeaderSize:])
 	if err := s.startWrite(seq, 1); err != nil {
 		return err
 	}
@@ -180,12 +195,13 @@ func (f *recovery) readFirstWrite(buf []byte) error {
 		return f.missingSegment("the next segment does not start with a base record")
 	}
 	f.seq = seq - 1
-	f.index.base = Position{r.numbers[0], r.numbers[1]}
-	f.index.last, f.index.lowestFound = r.numbers[3], r.numbers[3]+1
+	f.index.base = r.position()
+	f.index.last = r.lastIndex()
+	f.index.lowestFound = r.lastIndex() + 1 // the entries up to lastIndex are in older segments, which were not read
 	return nil
 }
 
-// readSegment reads the writes of one segment.
+// readSegment reads the writes of one segment, up to the first write that is missing or incomplete.
 func (f *recovery) readSegment(seg *segment, buf []byte) error {
 	s := newScanner(seg, buf)
 	s.chain = f.chain
@@ -207,28 +223,32 @@ func (f *recovery) readSegment(seg *segment, buf []byte) error {
 		}
 		f.index.apply(ops)
 		f.chainKnown = true
-		f.seq, f.chain = f.seq+1, s.chain
+		f.seq++
+		f.chain = s.chain
 		f.lastWriteStart = number
 		seg.used.Store(s.sector + 1)
 	}
 }
 
-// checkTail returns an error if a sector after the last complete write contains data,
-// unless the data belongs to a write that a crash interrupted. doc.go gives the reasons.
+// checkTail returns an error if a sector after the last complete write contains data, unless that sector belongs to the
+// next write, which a crash has interrupted. A sector of any later write proves that the next write was once complete and
+// acknowledged. Without this check, the loss of its sectors would silently shorten the log.
 func (f *recovery) checkTail(buf []byte) error {
 	for i := f.lastUsed; i < len(f.segments); i++ {
 		seg := f.segments[i]
 		s := newScanner(seg, buf)
-		s.seq = f.seq + 1
-		s.key = writeKey(seg.header.key, s.seq)
+		s.expectWrite(f.seq + 1)
 		for n := seg.used.Load(); n < seg.sectors(); n++ {
-			if zero, err := s.sectors.countZeros(n); err != nil {
+			zeroSectors, err := s.sectors.countZeros(n)
+			if err != nil {
 				return err
-			} else if zero > 0 {
-				n += zero - 1
+			}
+			if zeroSectors > 0 {
+				n += zeroSectors - 1
 				continue
 			}
-			f.torn, f.lastTouched = true, i
+			f.torn = true
+			f.lastTouched = i
 			if err := s.loadSector(n); err != nil && err != errUnwritten {
 				return f.addGap(err)
 			}
@@ -251,7 +271,9 @@ func (f *recovery) addGap(err error) error {
 // obsolete segments from f.segments to f.leftovers.
 func (f *recovery) checkComplete() error {
 	x := &f.index
-	if f.segments[0].header.number > x.oldestSegment || x.first() < x.lowestFound {
+	lacksSegments := f.segments[0].header.number > x.oldestSegment
+	lacksEntries := x.first() < x.lowestFound
+	if lacksSegments || lacksEntries {
 		return f.missingSegment(fmt.Sprintf("the log needs segments from %d on and entries from %d on", x.oldestSegment, x.first()))
 	}
 	for f.segments[0].header.number < x.oldestSegment && f.lastUsed > 0 {
@@ -277,40 +299,5 @@ func (f *recovery) dropFirstSegment() error {
 }
 
 func (f *recovery) close() error {
-	var err error
-	for _, s := range f.segments {
-		_, e := s.release()
-		err = errors.Join(err, e)
-	}
-	return err
-}
-
-// countZeros returns the number of consecutive zero sectors in the buffer, starting at
-// the sector with the given number.
-func (w *sectorReader) countZeros(number int64) (int64, error) {
-	if _, err := w.sector(number); err != nil {
-		return 0, err
-	}
-	rest := w.buf[number*sectorSize-w.off : w.n]
-	n := int64(0)
-	for len(rest) > 0 && allZero(rest[:sectorSize]) {
-		rest = rest[sectorSize:]
-		n++
-	}
-	return n, nil
-}
-
-func allZero(b []byte) bool {
-	for ; len(b) >= 32; b = b[32:] {
-		le := binary.LittleEndian
-		if le.Uint64(b)|le.Uint64(b[8:])|le.Uint64(b[16:])|le.Uint64(b[24:]) != 0 {
-			return false
-		}
-	}
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
+	return releaseAll(nil, f.segments)
 }

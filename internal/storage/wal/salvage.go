@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"encoding/binary"
 	"errors"
 	"os"
 
@@ -35,10 +34,13 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// current is true if the log is known to have ended with start and entries after the last intact write.
-	current bool
-	// logCommit is the highest commit index in an intact write. The first committed elements of entries are known to be committed.
-	logCommit, committed uint64
+	// inSync is true if start and entries are known to be the end of the log after the last intact write. The next entry
+	// in the log then follows them.
+	inSync bool
+	// logCommit is the highest commit index in an intact write.
+	logCommit uint64
+	// committed is the number of elements at the start of entries that are known to be committed.
+	committed uint64
 	// replacedStart is true while the log is known to have another entry at the index of start.
 	replacedStart bool
 }
@@ -47,7 +49,7 @@ type salvage struct {
 type intactWrite struct {
 	chainBefore uint64
 	records     []intactRecord
-	commit      uint64 // the highest commit index, which follows the entries that it can prove
+	commit      uint64 // the highest commit index in the write; its record comes after the entries
 }
 
 // intactRecord is an entry, the position in a record of a reset or a snapshot, or the commit index in a state record.
@@ -104,14 +106,14 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	if err != nil {
 		return w, err
 	}
-	if err := s.startWrite(binary.LittleEndian.Uint64(sector[recordHeaderSize:]), number); err != nil {
+	if err := s.startWrite(writeNumberIn(sector), number); err != nil {
 		return w, err
 	}
 	begin, err := s.nextRecord()
 	if err != nil {
 		return w, err
 	}
-	w.chainBefore = begin.numbers[1]
+	w.chainBefore = begin.chain()
 	s.chain = w.chainBefore
 	var next Position
 	for {
@@ -123,12 +125,14 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 		case kindCommit:
 			return w, nil
 		case kindPosition:
-			next = Position{Index: r.numbers[0], Term: r.numbers[1]}
+			next = r.position()
 		case kindReset, kindSnapshot:
-			w.records = append(w.records, intactRecord{kind: r.kind, Entry: Entry{Index: r.numbers[0], Term: r.numbers[1]}})
+			at := r.position()
+			w.records = append(w.records, intactRecord{kind: r.kind, Entry: Entry{Index: at.Index, Term: at.Term}})
 		case kindState:
-			w.records = append(w.records, intactRecord{kind: kindState, Entry: Entry{Index: r.numbers[2]}})
-			w.commit = max(w.commit, r.numbers[2])
+			commit := r.state().Commit
+			w.records = append(w.records, intactRecord{kind: kindState, Entry: Entry{Index: commit}})
+			w.commit = max(w.commit, commit)
 		case kindEntry:
 			e := Entry{Index: next.Index, Term: next.Term, Type: r.entryType, Data: make([]byte, s.dataLeft)}
 			if err := s.read(e.Data); err != nil {
@@ -140,9 +144,10 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	}
 }
 
-// skipMissingWrites forgets what a missing write can have changed: it can replace each entry that is not committed.
+// skipMissingWrites is called at a gap in the log. A missing write can have replaced every entry that was not committed,
+// so the knowledge about these entries is no longer valid.
 func (s *salvage) skipMissingWrites() {
-	s.current = false
+	s.inSync = false
 	if s.logCommit < s.start.Index {
 		s.replacedStart = false
 	}
@@ -155,18 +160,20 @@ func (s *salvage) add(r intactRecord) {
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
 		// The log contained start. Its next entry follows start, whichever term it has.
-		s.current = s.current || isStart && len(s.entries) == 0
+		if isStart && len(s.entries) == 0 {
+			s.inSync = true
+		}
 	case isStart:
 		s.keep(0)
-		s.current = true
+		s.inSync = true
 		s.replacedStart = false
-	case r.Index <= s.start.Index:
+	case r.Index <= s.start.Index: // the record replaces start and all later entries
 		s.keep(0)
-		s.current = false
+		s.inSync = false
 		s.replacedStart = r.Index == s.start.Index
 	case r.kind == kindEntry:
 		s.addEntry(r.Entry)
-	default:
+	default: // a reset after start
 		s.addReset(r.Entry)
 	}
 }
@@ -174,25 +181,25 @@ func (s *salvage) add(r intactRecord) {
 // addReset keeps the entries that do not contradict the snapshot at a position after start.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
-	s.current = false
+	s.inSync = false
 	switch {
-	case count > uint64(len(s.entries)):
+	case count > uint64(len(s.entries)): // the snapshot is after all collected entries
 	case s.entries[count-1].Term == at.Term:
 		s.keep(count)
-		s.current = true
+		s.inSync = true
 	default:
 		s.keep(count - 1)
 	}
 }
 
-// keep removes the entries that a later write has replaced.
+// keep retains the first count entries. A later write has replaced the others.
 func (s *salvage) keep(count uint64) {
 	s.entries = s.entries[:count]
 	s.committed = min(s.committed, count)
 }
 
 func (s *salvage) addCommit(index uint64) {
-	if s.current && index > s.start.Index {
+	if s.inSync && index > s.start.Index {
 		s.committed = max(s.committed, min(index-s.start.Index, uint64(len(s.entries))))
 	}
 }
@@ -200,7 +207,7 @@ func (s *salvage) addCommit(index uint64) {
 func (s *salvage) addEntry(e Entry) {
 	before := e.Index - s.start.Index - 1 // number of entries between start and e
 	if s.replacedStart || before > uint64(len(s.entries)) {
-		s.current = false
+		s.inSync = false
 		return
 	}
 	s.keep(before)
@@ -208,11 +215,12 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// No missing write can have replaced the previous entry if it is from the log of the same leader, or if it was committed.
+	// After a gap, e may follow an entry that a missing write has put in place of the collected one. That is impossible if
+	// both entries come from the same leader, or if the collected entry was committed.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
-	if s.current || sameLeader || followsCommitted {
+	if s.inSync || sameLeader || followsCommitted {
 		s.entries = append(s.entries, e)
-		s.current = true
+		s.inSync = true
 	}
 }

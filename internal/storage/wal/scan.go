@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
+// sectorReader reads the sectors of a file through a buffer.
 type sectorReader struct {
 	file vfs.File
 	path string
@@ -21,7 +22,8 @@ type sectorReader struct {
 func (w *sectorReader) sector(number int64) ([]byte, error) {
 	at := number*sectorSize - w.off
 	if at < 0 || at+sectorSize > int64(w.n) {
-		w.off, at = number*sectorSize, 0
+		w.off = number * sectorSize
+		at = 0
 		n, err := w.file.ReadAt(w.buf, w.off)
 		if err != nil && err != io.EOF {
 			w.n = 0
@@ -70,7 +72,7 @@ func (s *scanner) loadSector(number int64) error {
 	if s.sectorType == sectorUnwritten {
 		return errUnwritten
 	}
-	if !sectorValid(sector, sectorPlace{s.key, s.seq, number}) {
+	if !sectorValid(sector, sectorPlace{key: s.key, seq: s.seq, number: number}) {
 		return s.corrupt("the sector does not match its checksum as part of write %d", s.seq)
 	}
 	s.crc = binary.LittleEndian.Uint32(sector[payloadSize:])
@@ -78,9 +80,15 @@ func (s *scanner) loadSector(number int64) error {
 	return nil
 }
 
+// expectWrite makes the scanner accept only sectors of write seq.
+func (s *scanner) expectWrite(seq uint64) {
+	s.seq = seq
+	s.key = writeKey(s.segment.header.key, seq)
+}
+
 // startWrite reads the first sector of write seq.
 func (s *scanner) startWrite(seq uint64, number int64) error {
-	s.seq, s.key = seq, writeKey(s.segment.header.key, seq)
+	s.expectWrite(seq)
 	s.firstSector = number
 	if err := s.loadSector(number); err != nil {
 		return err
@@ -113,7 +121,8 @@ func (s *scanner) read(dst []byte) error {
 			}
 		}
 		n := copy(dst, s.payload)
-		s.payload, dst = s.payload[n:], dst[n:]
+		s.payload = s.payload[n:]
+		dst = dst[n:]
 	}
 	return nil
 }
@@ -138,8 +147,31 @@ type record struct {
 	kind      byte
 	offset    int64 // in the payload of the segment
 	entryType uint8
-	numbers   [4]uint64
+	numbers   [4]uint64 // the body of the record; the methods below name its parts
 }
+
+// position returns the index and the term in a base, reset, position or snapshot record.
+func (r *record) position() Position { return Position{Index: r.numbers[0], Term: r.numbers[1]} }
+
+// oldestSegment returns the number of the first needed segment in a base record.
+func (r *record) oldestSegment() uint64 { return r.numbers[2] }
+
+// lastIndex returns the index of the last entry in a base record.
+func (r *record) lastIndex() uint64 { return r.numbers[3] }
+
+// state returns the content of a state record.
+func (r *record) state() State {
+	return State{Term: r.numbers[0], Vote: r.numbers[1], Commit: r.numbers[2]}
+}
+
+// writeNumber returns the number of the write in a begin record.
+func (r *record) writeNumber() uint64 { return r.numbers[0] }
+
+// sectorCount returns the number of sectors of the write in a commit record.
+func (r *record) sectorCount() uint64 { return r.numbers[0] }
+
+// chain returns the chain in a begin or a commit record.
+func (r *record) chain() uint64 { return r.numbers[1] }
 
 // nextRecord reads the next record. For an entry, it does not read the data.
 func (s *scanner) nextRecord() (record, error) {
@@ -149,7 +181,7 @@ func (s *scanner) nextRecord() (record, error) {
 		}
 	}
 	r := record{offset: s.sector*payloadSize - int64(len(s.payload))}
-	before := s.chain // over the sectors before the one in which the record starts
+	chainBefore := s.chain // over the sectors before the one in which the record starts
 	if err := s.read(s.buf[:recordHeaderSize]); err != nil {
 		return r, err
 	}
@@ -177,21 +209,22 @@ func (s *scanner) nextRecord() (record, error) {
 		r.numbers[i] = binary.LittleEndian.Uint64(s.buf[8*i:])
 	}
 	if r.kind == kindCommit {
-		return r, s.checkCommit(r, before)
+		return r, s.checkCommit(r, chainBefore)
 	}
 	return r, nil
 }
 
 // checkCommit checks the last record of a write.
-func (s *scanner) checkCommit(r record, before uint64) error {
+func (s *scanner) checkCommit(r record, chainBefore uint64) error {
+	sectors := s.sector - s.firstSector + 1
 	switch {
 	case s.sectorType != sectorLast && s.sectorType != sectorOnly:
 		return s.corrupt("write %d ends before its last sector", s.seq)
 	case s.chainUnknown:
 		return nil
-	case r.numbers[0] != uint64(s.sector-s.firstSector+1):
-		return s.corrupt("write %d has %d sectors, but its commit record states %d", s.seq, s.sector-s.firstSector+1, r.numbers[0])
-	case r.numbers[1] != before:
+	case r.sectorCount() != uint64(sectors):
+		return s.corrupt("write %d has %d sectors, but its commit record states %d", s.seq, sectors, r.sectorCount())
+	case r.chain() != chainBefore:
 		return s.corrupt("write %d does not match the chained checksum of its sectors", s.seq)
 	}
 	s.chain = extendChain(s.chain, s.crc)
@@ -201,21 +234,21 @@ func (s *scanner) checkCommit(r record, before uint64) error {
 // readWrite reads the records of the next write in the segment. It appends to ops the changes that
 // these records cause in the index x. It returns errUnwritten if the write is missing or
 // incomplete.
-func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error) {
+func (s *scanner) readWrite(x *entryIndex, ops []op, chainKnown bool) ([]op, error) {
 	r, err := s.nextRecord()
 	if err != nil {
 		return ops, err
 	}
-	if r.kind != kindBegin || r.numbers[0] != s.seq {
+	if r.kind != kindBegin || r.writeNumber() != s.seq {
 		return ops, s.corrupt("write %d does not start with its number", s.seq)
 	}
-	if chained && r.numbers[1] != s.chain {
+	if chainKnown && r.chain() != s.chain {
 		return ops, s.corrupt("write %d does not follow the previous write", s.seq)
 	}
-	if !chained {
+	if !chainKnown {
 		// The hash of all earlier sectors (s.chain) is not known yet. Take it from the first record
 		// of this write.
-		s.chain = r.numbers[1]
+		s.chain = r.chain()
 	}
 	w := writeChecker{scanner: s, base: x.base.Index, last: x.last, lastLocation: s.segment.lastLocation}
 	for {
@@ -226,7 +259,8 @@ func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error)
 		if r.kind == kindCommit {
 			break
 		}
-		if ops, err = w.add(r, ops); err != nil {
+		ops, err = w.add(r, ops)
+		if err != nil {
 			return ops, err
 		}
 	}
@@ -238,65 +272,32 @@ func (s *scanner) readWrite(x *entryIndex, ops []op, chained bool) ([]op, error)
 	return ops, nil
 }
 
-// writeChecker checks that the indexes of the entries in one write are consecutive.
-type writeChecker struct {
-	scanner             *scanner
-	base, last          uint64
-	nextIndex, nextTerm uint64 // as in encoder
-	lastPending         bool   // last has changed, and no op contains it yet
-	lastLocation        int64
-	discontinuous       bool
-	lowest, highest     uint64 // lowest and highest index in this write
+// countZeros returns the number of consecutive zero sectors in the buffer, starting at
+// the sector with the given number.
+func (w *sectorReader) countZeros(number int64) (int64, error) {
+	if _, err := w.sector(number); err != nil {
+		return 0, err
+	}
+	rest := w.buf[number*sectorSize-w.off : w.n]
+	n := int64(0)
+	for len(rest) > 0 && allZero(rest[:sectorSize]) {
+		rest = rest[sectorSize:]
+		n++
+	}
+	return n, nil
 }
 
-func (w *writeChecker) endEntries(ops []op) []op {
-	if w.lastPending {
-		ops = append(ops, op{kind: kindCommit, a: w.last})
-		w.lastPending = false
+func allZero(b []byte) bool {
+	for ; len(b) >= 32; b = b[32:] {
+		le := binary.LittleEndian
+		if le.Uint64(b)|le.Uint64(b[8:])|le.Uint64(b[16:])|le.Uint64(b[24:]) != 0 {
+			return false
+		}
 	}
-	return ops
-}
-
-func (w *writeChecker) add(r record, ops []op) ([]op, error) {
-	s := w.scanner
-	switch r.kind {
-	case kindEntry:
-		if w.nextIndex == 0 {
-			return ops, s.corrupt("an entry has no position record")
+	for _, c := range b {
+		if c != 0 {
+			return false
 		}
-		if w.discontinuous || w.lastLocation < 0 || r.offset-w.lastLocation >= locationSpacing {
-			ops = append(ops, op{kind: kindEntry, location: entryLocation{
-				index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq,
-				discontinuous: w.discontinuous || w.lastLocation < 0}})
-			w.lastLocation = r.offset
-		}
-		if w.highest == 0 || w.nextIndex < w.lowest {
-			w.lowest = w.nextIndex
-		}
-		w.highest = max(w.highest, w.nextIndex)
-		w.last, w.lastPending, w.discontinuous = w.nextIndex, true, false
-		w.nextIndex++
-		return ops, s.skip()
-	case kindPosition:
-		ops = w.endEntries(ops)
-		if r.numbers[0] <= w.base || r.numbers[0] > w.last+1 {
-			return ops, s.corrupt("entry %d does not follow entries %d to %d", r.numbers[0], w.base+1, w.last)
-		}
-		w.discontinuous = w.discontinuous || r.numbers[0] != w.last+1
-		w.nextIndex, w.nextTerm = r.numbers[0], r.numbers[1]
-		w.last = w.nextIndex - 1
-	case kindReset:
-		ops = w.endEntries(ops)
-		w.base, w.last, w.nextIndex, w.lastLocation = r.numbers[0], r.numbers[0], 0, -1
-	case kindBase:
-		ops = w.endEntries(ops)
-		if r.numbers[3] != w.last || r.numbers[0] < w.base || r.numbers[0] > w.last {
-			return ops, s.corrupt("the log should end at entry %d here, but it contains entries %d to %d", r.numbers[3], w.base+1, w.last)
-		}
-		w.base = r.numbers[0]
-	case kindSnapshot, kindState:
-	default:
-		return ops, s.corrupt("unexpected record of kind %d inside a write", r.kind)
 	}
-	return append(ops, op{kind: r.kind, a: r.numbers[0], b: r.numbers[1], c: r.numbers[2]}), nil
+	return true
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
+// segment is an open segment file.
 type segment struct {
 	header header
 	path   string
@@ -18,13 +19,15 @@ type segment struct {
 	lastLocation int64 // payload offset of the last entryLocation; -1 if there is none
 	// The lowest and the highest entry index in the file. Only recovery sets these fields.
 	lowest, highest uint64
-	// suspect is set before the removal of a file that may be damaged or missing.
+	// suspect is set before the removal of a file that may be damaged or missing. Such a file is never reused.
 	suspect bool
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64
-	// newest is the first sector of the last write since Open, or 0. sampled is its value at the last call of Overwritten.
-	newest, sampled atomic.Int64
+	// newestWrite is the first sector of the last write since Open, or 0.
+	newestWrite atomic.Int64
+	// sampledWrite is the value of newestWrite at the last call of Log.Overwritten.
+	sampledWrite atomic.Int64
 	// refs is the reference count of the file: one for the log and one for each active reader.
 	refs atomic.Int32
 }
@@ -37,6 +40,9 @@ func newSegment(head header, path string, file vfs.File, size int64) *segment {
 }
 
 func (s *segment) sectors() int64 { return s.size / sectorSize }
+
+// hasWrites reports whether the segment contains a complete write after its header.
+func (s *segment) hasWrites() bool { return s.used.Load() > 1 }
 
 func (s *segment) addEntries(low, high uint64) {
 	if s.lowest == 0 || low < s.lowest {
@@ -53,6 +59,16 @@ func (s *segment) release() (last bool, err error) {
 	return true, s.file.Close()
 }
 
+// releaseAll releases the segments. It returns err, joined with the errors of closing their files.
+func releaseAll(err error, segments []*segment) error {
+	for _, s := range segments {
+		_, closeErr := s.release()
+		err = errors.Join(err, closeErr)
+	}
+	return err
+}
+
+// openSegment opens a segment file and verifies its header.
 func openSegment(fs vfs.FS, path string, flag int) (_ *segment, err error) {
 	f, err := fs.OpenFile(path, flag)
 	if err != nil {
@@ -70,8 +86,8 @@ func openSegment(fs vfs.FS, path string, flag int) (_ *segment, err error) {
 	if size > maxSegmentSize {
 		return nil, &CorruptError{File: path, Reason: "the file is larger than the maximum segment size"}
 	}
-	win := sectorReader{file: f, path: path, buf: make([]byte, sectorSize)}
-	sector, err := win.sector(0)
+	reader := sectorReader{file: f, path: path, buf: make([]byte, sectorSize)}
+	sector, err := reader.sector(0)
 	if err != nil {
 		return nil, err
 	}

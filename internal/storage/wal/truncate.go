@@ -57,23 +57,19 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 		return err
 	}
 	keep := uint64(0) // last segment to retain
-	bad, _ := parseSegmentName(filepath.Base(damage.File))
+	damaged, _ := parseSegmentName(filepath.Base(damage.File))
+	writesWereRead := f.lastUsed >= 0
+	// If a segment before the oldest one is missing, the remaining writes have no beginning and cannot be retained.
+	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
-	case f.lastUsed >= 0 && bad >= f.segments[0].header.number && f.segments[f.lastUsed].used.Load() > 1:
+	case hasBeginning && f.segments[f.lastUsed].hasWrites():
 		seg := f.segments[f.lastUsed]
 		keep = seg.header.number
-		end := seg.used.Load() * sectorSize
-		if err := seg.file.Truncate(end); err != nil {
+		if err := seg.clearTail(); err != nil {
 			return err
 		}
-		if err := seg.file.Truncate(end + minSegmentSize); err != nil { // a segment ends with unwritten sectors
-			return err
-		}
-		if err := seg.file.Sync(); err != nil {
-			return err
-		}
-	case f.lastUsed < 0 && bad > numbers[0]:
-		keep = bad - 1 // the header of this segment is damaged, and the earlier segments were not read yet
+	case !writesWereRead && damaged > numbers[0]:
+		keep = damaged - 1 // the header of this segment is damaged, and the earlier segments were not read yet
 	}
 	for _, n := range numbers {
 		if n > keep {
@@ -83,4 +79,17 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 		}
 	}
 	return f.fs.SyncDir(f.dir)
+}
+
+// clearTail durably replaces everything after the last complete write by a few unwritten sectors. checkLength requires
+// that a segment ends with such a sector.
+func (s *segment) clearTail() error {
+	end := s.used.Load() * sectorSize
+	if err := s.file.Truncate(end); err != nil {
+		return err
+	}
+	if err := s.file.Truncate(end + minSegmentSize); err != nil {
+		return err
+	}
+	return s.file.Sync()
 }

@@ -1,0 +1,88 @@
+package wal
+
+// writeChecker checks that the records of one write fit the log, and converts them to ops.
+type writeChecker struct {
+	scanner *scanner
+	// The log contains the entries after base, up to last. Both include the records of this write that were already added.
+	base, last uint64
+	// nextIndex and nextTerm are the position of the next entry. nextIndex is 0 if a position record must come first.
+	nextIndex, nextTerm uint64
+	lastPending         bool   // last has changed, and no op contains it yet
+	lastLocation        int64  // as in segment
+	discontinuous       bool   // the next entry replaces existing entries
+	lowest, highest     uint64 // lowest and highest index in this write
+}
+
+// endEntries appends the op that sets the last index, if entries were added since the previous call.
+func (w *writeChecker) endEntries(ops []op) []op {
+	if w.lastPending {
+		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})
+		w.lastPending = false
+	}
+	return ops
+}
+
+// add checks the next record of the write, and appends its changes to ops.
+func (w *writeChecker) add(r record, ops []op) ([]op, error) {
+	s := w.scanner
+	at := r.position()
+	switch r.kind {
+	case kindEntry:
+		return w.addEntry(r, ops)
+	case kindPosition:
+		ops = w.endEntries(ops)
+		if at.Index <= w.base || at.Index > w.last+1 {
+			return ops, s.corrupt("entry %d does not follow entries %d to %d", at.Index, w.base+1, w.last)
+		}
+		if at.Index != w.last+1 {
+			w.discontinuous = true
+		}
+		w.nextIndex = at.Index
+		w.nextTerm = at.Term
+		w.last = at.Index - 1
+		return append(ops, op{kind: kindPosition, position: at}), nil
+	case kindReset:
+		ops = w.endEntries(ops)
+		w.base = at.Index
+		w.last = at.Index
+		w.nextIndex = 0
+		w.lastLocation = -1
+		return append(ops, op{kind: kindReset, position: at}), nil
+	case kindBase:
+		ops = w.endEntries(ops)
+		baseInLog := at.Index >= w.base && at.Index <= w.last
+		if r.lastIndex() != w.last || !baseInLog {
+			return ops, s.corrupt("the log should end at entry %d here, but it contains entries %d to %d", r.lastIndex(), w.base+1, w.last)
+		}
+		w.base = at.Index
+		return append(ops, op{kind: kindBase, position: at, oldestSegment: r.oldestSegment()}), nil
+	case kindSnapshot:
+		return append(ops, op{kind: kindSnapshot, position: at}), nil
+	case kindState:
+		return append(ops, op{kind: kindState, state: r.state()}), nil
+	}
+	return ops, s.corrupt("unexpected record of kind %d inside a write", r.kind)
+}
+
+// addEntry is add for an entry record. It skips the data of the entry.
+func (w *writeChecker) addEntry(r record, ops []op) ([]op, error) {
+	s := w.scanner
+	if w.nextIndex == 0 {
+		return ops, s.corrupt("an entry has no position record")
+	}
+	discontinuous := w.discontinuous || w.lastLocation < 0
+	if discontinuous || r.offset-w.lastLocation >= locationSpacing {
+		ops = append(ops, op{kind: kindEntry, location: entryLocation{
+			index: w.nextIndex, term: w.nextTerm, segment: s.segment, offset: r.offset, seq: s.seq, discontinuous: discontinuous}})
+		w.lastLocation = r.offset
+	}
+	if w.highest == 0 || w.nextIndex < w.lowest {
+		w.lowest = w.nextIndex
+	}
+	w.highest = max(w.highest, w.nextIndex)
+	w.last = w.nextIndex
+	w.lastPending = true
+	w.discontinuous = false
+	w.nextIndex++
+	return ops, s.skip()
+}

@@ -1,0 +1,78 @@
+package wal
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/concord-kv/concord/internal/storage/vfs"
+)
+
+// makeReserve creates the reserve file.
+func (p *preparer) makeReserve() error {
+	if err := p.allocateReserve(); err != nil {
+		return fmt.Errorf("cannot allocate the file that reserves disk space for the log: %w", err)
+	}
+	p.mu.Lock()
+	p.hasReserve = true
+	p.mu.Unlock()
+	return nil
+}
+
+// allocateReserve durably creates the reserve file. After an error, it removes the incomplete file.
+func (p *preparer) allocateReserve() error {
+	path := filepath.Join(p.dir, reserveName)
+	f, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return err
+	}
+	err = p.allocate(f, p.options.Reserve)
+	if err == nil {
+		err = f.Sync()
+	}
+	err = errors.Join(err, f.Close())
+	if err == nil {
+		err = p.fs.SyncDir(p.dir)
+	}
+	if err != nil {
+		return errors.Join(err, p.fs.Remove(path))
+	}
+	return nil
+}
+
+// useReserve turns the reserve file into the next segment. This can fail for lack of space on a
+// copy-on-write file system or with a quota. useReserve then removes the file to free its space.
+func (p *preparer) useReserve() (*segment, error) {
+	path := filepath.Join(p.dir, reserveName)
+	f, err := p.fs.OpenFile(path, os.O_RDWR)
+	if err != nil {
+		return nil, err
+	}
+	seg, err := p.publishReserve(f, path)
+	if vfs.IsNoSpace(err) {
+		err = errors.Join(err, f.Close(), p.fs.Remove(path))
+	} else if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	p.mu.Lock()
+	p.hasReserve = false
+	p.mu.Unlock()
+	return seg, err
+}
+
+// publishReserve turns the open reserve file into a segment. A crash can have interrupted the allocation of the file, so
+// publishReserve first extends it to its full size. Otherwise, Open would report the segment as shortened.
+func (p *preparer) publishReserve(f vfs.File, path string) (*segment, error) {
+	size := max(p.options.Reserve, minSegmentSize)
+	allocated, err := f.Size()
+	if err != nil {
+		return nil, err
+	}
+	if allocated < size {
+		if err := f.Allocate(0, size); err != nil {
+			return nil, err
+		}
+	}
+	return p.publish(f, path, size)
+}
