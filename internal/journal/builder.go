@@ -21,25 +21,28 @@ type builder struct {
 	file vfs.File
 	// written describes the blocks in the file. Its extent is not set.
 	written segment
-	// maxSize is the size above which a record fails. hurry disables compression.
+	// maxSize is the size of the file in bytes above which a record fails with errRecordTooLarge.
 	maxSize int64
-	hurry   bool
-	err     error
-	// firstTime is the cluster time of the first record. unsynced is true if the file has changed since the last sync.
+	// skipCompression is set while many records wait in the feed.
+	skipCompression bool
+	err             error
+	// firstTime is the cluster time of the first record.
 	firstTime kv.Time
-	unsynced  bool
+	// unsynced is true if the file has changed since the last sync.
+	unsynced bool
 
-	// The open block. author is that of its last record.
+	// The open block, which is not in the file yet.
 	header          header
 	records, values []byte
-	author          []byte
-	compressors     [2]compressor
-	out             []byte
+	author          []byte        // of the last record in the block
+	compressors     [2]compressor // indexed by recordsPart and valuesPart
+	out             []byte        // buffer for the encoded block
 
-	// The open record, and the number of its changes so far.
-	event          *machine.Event
-	total, changes int
-	headWritten    bool
+	// The open record.
+	event       *machine.Event
+	total       int  // number of its changes
+	changes     int  // number of the changes that were already added
+	headWritten bool // the open block contains the head of the record
 }
 
 // newBuilder creates a segment whose first record follows prev.
@@ -62,7 +65,10 @@ func (b *builder) startBlock(prev machine.Mark) {
 	for i := range b.header.low {
 		b.header.low[i] = 0xff
 	}
-	b.records, b.values, b.author, b.headWritten = b.records[:0], b.values[:0], b.author[:0], false
+	b.records = b.records[:0]
+	b.values = b.values[:0]
+	b.author = b.author[:0]
+	b.headWritten = false
 }
 
 // last returns the mark of the last complete record.
@@ -71,8 +77,15 @@ func (b *builder) last() machine.Mark { return b.header.last }
 // full reports whether the next record must start another segment.
 func (b *builder) full(size int64) bool {
 	w := &b.written
-	return w.size >= size || len(w.headers) >= maxBlocks || w.index == nil || w.index.entries >= maxEntries
+	indexFull := w.index == nil || w.index.entries >= maxEntries
+	return w.size >= size || len(w.headers) >= maxBlocks || indexFull
 }
+
+// has reports whether the complete records of b include the record seq.
+func (b *builder) has(seq uint64) bool { return b.prev().Seq < seq && seq <= b.last().Seq }
+
+// blockFull reports whether the open block has reached the size at which it is written.
+func (b *builder) blockFull() bool { return len(b.records)+len(b.values) >= blockBytes }
 
 // addAdmin appends a record of the series Admin.
 func (b *builder) addAdmin(e *machine.Event) {
@@ -87,24 +100,32 @@ func (b *builder) begin(e *machine.Event, total int) {
 	if len(b.written.headers) == 0 && len(b.records) == 0 {
 		b.firstTime = e.Mark.Time
 	}
-	b.event, b.total, b.changes, b.headWritten = e, total, 0, false
+	b.event = e
+	b.total = total
+	b.changes = 0
+	b.headWritten = false
 }
 
+// writeHead adds the head of the open record to the open block.
 func (b *builder) writeHead() {
 	e, h := b.event, &b.header
 	if len(b.records) == 0 {
 		h.before = uint32(b.changes)
 	}
-	h.top, h.minWall, h.maxWall = e.Mark.Revision, min(h.minWall, e.Mark.Wall), max(h.maxWall, e.Mark.Wall)
+	h.top = e.Mark.Revision
+	h.minWall = min(h.minWall, e.Mark.Wall)
+	h.maxWall = max(h.maxWall, e.Mark.Wall)
 	author := e.Author
 	if bytes.Equal(author, b.author) {
 		author = nil
 	} else {
 		b.author = append(b.author[:0], author...)
 	}
-	b.records, b.headWritten = appendHead(b.records, e, author), true
+	b.records = appendHead(b.records, e, author)
+	b.headWritten = true
 }
 
+// addChange adds the next change of the open record. If omitted is not 0, it stores that reason instead of the values.
 func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omission) {
 	if b.err != nil {
 		return
@@ -123,7 +144,7 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 	}
 	b.records = appendChange(b.records, b.event.Mark.Revision, key, prev, now, omitted)
 	b.indexKey(key)
-	var large [][]byte
+	var large [][]byte // values that are written directly, without a copy in b.values
 	switch {
 	case omitted != 0:
 	case size > blockBytes:
@@ -133,10 +154,10 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 	}
 	b.changes++
 	if b.changes == b.total {
-		b.records = append(b.records, 0)
+		b.records = append(b.records, endOfChanges)
 		b.endRecord(large)
-	} else if large != nil || len(b.records)+len(b.values) >= blockBytes {
-		b.records = append(b.records, 0)
+	} else if large != nil || b.blockFull() {
+		b.records = append(b.records, endOfChanges)
 		b.writeBlock(large)
 	}
 }
@@ -151,26 +172,38 @@ func (b *builder) dropRecord() {
 // closeRecord ends the list of changes of a record that will remain incomplete. Readers ignore that record.
 func (b *builder) closeRecord() {
 	if b.headWritten && b.changes < b.total {
-		b.records, b.headWritten = append(b.records, 0), false
+		b.records = append(b.records, endOfChanges)
+		b.headWritten = false
 	}
 }
 
+// indexKey adds a key to the bounds of the open block, and to the index of the segment.
 func (b *builder) indexKey(key []byte) {
-	h, w, bound := &b.header, &b.written, boundOf(key)
+	h := &b.header
+	bound := boundOf(key)
 	if bound.less(&h.low) {
 		h.low = bound
 	}
 	if h.high.less(&bound) {
 		h.high = bound
 	}
-	if w.index != nil && !w.index.add(key, len(w.headers)) {
-		w.index = nil
+	b.addToIndex(key, len(b.written.headers))
+}
+
+// addToIndex records that a block contains the key. If the index is full, the segment continues without an index.
+func (b *builder) addToIndex(key []byte, block int) {
+	if b.written.index == nil {
+		return
+	}
+	added := b.written.index.add(key, block)
+	if !added {
+		b.written.index = nil
 	}
 }
 
 func (b *builder) endRecord(large [][]byte) {
 	b.header.last = b.event.Mark
-	if large != nil || len(b.records)+len(b.values) >= blockBytes {
+	if large != nil || b.blockFull() {
 		b.writeBlock(large)
 	}
 }
@@ -182,11 +215,12 @@ func (b *builder) writeBlock(large [][]byte) {
 	}
 	h := &b.header
 	var records, values [][]byte
-	records, h.records = b.compressors[0].pack([][]byte{b.records}, b.hurry)
-	values, h.values = b.compressors[1].pack(append([][]byte{b.values}, large...), b.hurry)
+	records, h.records = b.compressors[recordsPart].pack([][]byte{b.records}, b.skipCompression)
+	values, h.values = b.compressors[valuesPart].pack(append([][]byte{b.values}, large...), b.skipCompression)
 	b.out = append(h.append(b.out[:0], b.written.id), records[0]...)
 	if large == nil {
-		b.out, values = append(b.out, values[0]...), nil
+		b.out = append(b.out, values[0]...)
+		values = nil
 	}
 	offset := h.offset
 	b.unsynced = true
@@ -197,7 +231,8 @@ func (b *builder) writeBlock(large [][]byte) {
 		}
 		offset += int64(len(piece))
 	}
-	b.written.headers, b.written.size = append(b.written.headers, *h), offset
+	b.written.headers = append(b.written.headers, *h)
+	b.written.size = offset
 	b.startBlock(h.last)
 }
 
@@ -210,7 +245,8 @@ func (b *builder) sync() {
 	}
 }
 
-// snapshot describes all complete records, or returns nil if there are none.
+// snapshot returns an immutable description of the segment, or nil if the segment has no block. If withTail is true, it
+// includes a copy of the open block.
 func (b *builder) snapshot(withTail bool) *segment {
 	s := b.written
 	if s.index != nil {
@@ -219,7 +255,8 @@ func (b *builder) snapshot(withTail bool) *segment {
 	if withTail && len(b.records) > 0 {
 		h := b.header
 		h.values.size = uint32(len(b.values))
-		s.headers, s.tail = append(slices.Clone(s.headers), h), &[2][]byte{slices.Clone(b.records), append([]byte{}, b.values...)}
+		s.headers = append(slices.Clone(s.headers), h)
+		s.tail = &[2][]byte{recordsPart: slices.Clone(b.records), valuesPart: append([]byte{}, b.values...)}
 	}
 	if len(s.headers) == 0 {
 		return nil
@@ -233,8 +270,10 @@ func (b *builder) snapshot(withTail bool) *segment {
 func (b *builder) finish() (*segment, error) {
 	b.writeBlock(nil)
 	w := &b.written
+	// Blocks at the end in which no record ends contain only the start of an incomplete record. They are removed.
 	for n := len(w.headers); n > 0 && w.headers[n-1].prev == w.headers[n-1].last; n-- {
-		w.headers, w.size = w.headers[:n-1], w.headers[n-1].offset
+		w.size = w.headers[n-1].offset
+		w.headers = w.headers[:n-1]
 	}
 	s := b.snapshot(false)
 	if s == nil {
@@ -248,6 +287,8 @@ func (b *builder) finish() (*segment, error) {
 	return s, errors.Join(b.err, err, b.file.Close())
 }
 
+// writeFooter appends the footer, and changes s to describe a sealed segment. The footer needs no sync: if a power failure
+// loses it, loadSegment finds the blocks by their headers.
 func (b *builder) writeFooter(s *segment) error {
 	footer := make([]byte, 0, len(s.headers)*headerSize)
 	for i := range s.headers {
@@ -256,13 +297,30 @@ func (b *builder) writeFooter(s *segment) error {
 	if s.index != nil {
 		footer = s.index.append(footer)
 	}
-	indexSize, trailer, le := len(footer)-len(s.headers)*headerSize, len(footer), binary.LittleEndian
-	footer = le.AppendUint32(le.AppendUint32(le.AppendUint64(footer, uint64(s.size)), uint32(len(s.headers))), uint32(indexSize))
-	footer = append(le.AppendUint32(footer, checksum(s.id, footer[trailer:])), trailerMagic...)
+	trailerStart := len(footer)
+	indexSize := trailerStart - len(s.headers)*headerSize
+	le := binary.LittleEndian
+	footer = le.AppendUint64(footer, uint64(s.size))
+	footer = le.AppendUint32(footer, uint32(len(s.headers)))
+	footer = le.AppendUint32(footer, uint32(indexSize))
+	footer = le.AppendUint32(footer, checksum(s.id, footer[trailerStart:]))
+	footer = append(footer, trailerMagic...)
 	if _, err := b.file.WriteAt(footer, s.size); err != nil {
 		return errors.Join(err, b.file.Truncate(s.size))
 	}
-	s.footer, s.indexSize, s.blocks = s.size, int64(indexSize), len(s.headers)
-	s.size, s.headers, s.index = s.size+int64(len(footer)), nil, nil
+	s.footer = s.size
+	s.indexSize = int64(indexSize)
+	s.blocks = len(s.headers)
+	s.size += int64(len(footer))
+	s.headers = nil
+	s.index = nil
 	return nil
+}
+
+// prev returns the mark before the first record.
+func (b *builder) prev() machine.Mark {
+	if len(b.written.headers) > 0 {
+		return b.written.headers[0].prev
+	}
+	return b.header.prev
 }

@@ -24,13 +24,17 @@ func Check(fsys vfs.FS, dir string) (r Report, _ error) {
 	}
 	j := &Journal{fs: fsys, dir: dir}
 	for _, name := range names {
-		if series, id, _, ok := parseSegmentName(name); ok {
-			r.Files++
-			if err := j.checkFile(name, id, series); isDamage(err) {
-				r.Damage = append(r.Damage, err)
-			} else if err != nil {
-				return r, err
-			}
+		series, id, _, ok := parseSegmentName(name)
+		if !ok {
+			continue
+		}
+		r.Files++
+		err := j.checkFile(name, id, series)
+		switch {
+		case isDamage(err):
+			r.Damage = append(r.Damage, err)
+		case err != nil:
+			return r, err
 		}
 	}
 	return r, nil
@@ -47,7 +51,7 @@ func (j *Journal) checkFile(name string, id uint64, series machine.Series) error
 			invalid -= s.headers[i].end() - s.headers[i].offset
 		}
 		if invalid > 0 {
-			return &damageError{name, fmt.Errorf("%d bytes belong to no complete block", invalid)}
+			return &damageError{name: name, cause: fmt.Errorf("%d bytes belong to no complete block", invalid)}
 		}
 	}
 	if s.empty() {

@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	// Smaller parts than minCompressed are not worth the time. Larger parts than maxCompressed are written from
-	// the memory of the key space, without a buffer.
+	// A part with less than minCompressed bytes is not compressed, because that would save too little.
 	minCompressed = 128
+	// A part with more than maxCompressed bytes is not compressed, so that it can be written from the memory of the key
+	// space without a buffer.
 	maxCompressed = 4 << 20
-	// skippedParts is the number of parts that are not compressed after one that has not become smaller.
+	// skippedParts is the number of parts that stay uncompressed after a part that has compressed poorly.
 	skippedParts = 16
 )
 
@@ -24,27 +25,29 @@ var deflaters, inflaters sync.Pool
 // compressor compresses one of the two parts of consecutive blocks.
 type compressor struct {
 	out  bytes.Buffer
-	skip int
+	skip int // number of the next parts that stay uncompressed
 }
 
-// pack returns the pieces to write for a part that consists of pieces, and its description. If hurry is true, it
-// does not compress. The result is valid until the next call.
-func (c *compressor) pack(pieces [][]byte, hurry bool) ([][]byte, part) {
+// pack encodes the part that consists of pieces. It returns the pieces to write, which are valid until the next call, and
+// the description of the part.
+func (c *compressor) pack(pieces [][]byte, skipCompression bool) ([][]byte, part) {
 	size := 0
 	for _, piece := range pieces {
 		size += len(piece)
 	}
 	p := part{stored: uint32(size), size: uint32(size)}
 	switch {
-	case hurry || size < minCompressed || size > maxCompressed:
+	case skipCompression || size < minCompressed || size > maxCompressed:
 	case c.skip > 0:
 		c.skip--
 	default:
 		c.deflate(pieces)
 		if c.out.Len() < size {
-			pieces, p.stored = [][]byte{c.out.Bytes()}, uint32(c.out.Len())
+			pieces = [][]byte{c.out.Bytes()}
+			p.stored = uint32(c.out.Len())
 		}
-		if size >= blockBytes/4 && c.out.Len() > size-size/8 {
+		compressedPoorly := size >= blockBytes/4 && c.out.Len() > size-size/8
+		if compressedPoorly {
 			c.skip = skippedParts
 		}
 		if c.out.Cap() > 4*blockBytes {
@@ -76,10 +79,12 @@ func (c *compressor) deflate(pieces [][]byte) {
 // inflate decompresses stored, which must result in size bytes. It reuses the memory of buf.
 func inflate(buf, stored []byte, size int) ([]byte, error) {
 	r, ok := inflaters.Get().(io.Reader)
-	if !ok {
+	if ok {
+		if err := r.(flate.Resetter).Reset(bytes.NewReader(stored), nil); err != nil {
+			return nil, err
+		}
+	} else {
 		r = flate.NewReader(bytes.NewReader(stored))
-	} else if err := r.(flate.Resetter).Reset(bytes.NewReader(stored), nil); err != nil {
-		return nil, err
 	}
 	defer inflaters.Put(r)
 	buf = slices.Grow(buf[:0], size)[:size]

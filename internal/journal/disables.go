@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// disablesName is the file with the records of the commands that have deleted earlier histories, oldest first. The state
-	// machine does not number these records, so only the members that have applied the commands have them.
+	// disablesName is the file that records each command that has disabled the history and thereby deleted it, oldest first.
+	// These records belong to no series and are not copied. Only the members that have applied such a command have its record.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )
@@ -47,8 +47,11 @@ func (j *Journal) addDisable(d machine.Disable) {
 	}
 }
 
-// addDisables ends an audit with the deletions of earlier histories, which precede all other records. It returns the start of
-// the next page. No change of keys has the revision of that cursor, so its position can count the deletions.
+// addDisables adds the deletions of earlier histories to an audit. They come last, because they are older than all other
+// records. It returns the start of the next page, or the zero value.
+//
+// The cursor of such a page has the start revision of the history. The journal has no change of keys with that revision, so
+// the field position is free to count the deletions.
 func (q *query) addDisables(start cursor) (end cursor) {
 	if !q.Audit || q.series&kv.SeriesAdmin == 0 {
 		return cursor{}
@@ -59,7 +62,8 @@ func (q *query) addDisables(start cursor) (end cursor) {
 	}
 	for ; at.position < len(q.disables); at.position++ {
 		d := &q.disables[len(q.disables)-1-at.position]
-		if d.Revision > at.revision || !q.filter.hasRecord(&machine.Mark{Revision: d.Revision, Wall: d.Wall}) || !q.selects(&d.Author) {
+		inRange := d.Revision <= at.revision && q.filter.hasRecord(&machine.Mark{Revision: d.Revision, Wall: d.Wall})
+		if !inRange || !q.selects(&d.Author) {
 			continue
 		}
 		if len(q.page.Records) >= pageLimit(q.Limit) {

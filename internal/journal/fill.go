@@ -38,7 +38,7 @@ type ListRequest struct {
 type Listing struct {
 	// Files is sorted, newest first.
 	Files []File `json:"files"`
-	// Purged is the number of purges that the files include.
+	// Purged is the number of purges whose values were removed from the files.
 	Purged uint64 `json:"purged"`
 	// Expired is the number of the newest record that the limits for age and size have removed.
 	Expired uint64 `json:"expired"`
@@ -52,6 +52,7 @@ type File struct {
 	Last  uint64 `json:"last"`
 }
 
+// List implements [Peer].
 func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	j.Flush()
 	j.mu.Lock()
@@ -60,14 +61,16 @@ func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 		return Listing{}, kv.Errorf(kv.FailedPrecondition, "this member does not have the history %x", r.ID)
 	}
 	l := Listing{Purged: j.progress.Purged, Expired: j.progress.Expired[r.Series].Seq}
-	for _, g := range slices.Backward(j.series[r.Series].all(false)) {
-		if g.prev.Seq < r.Last && r.After < g.last.Seq && len(l.Files) < maxListed {
-			l.Files = append(l.Files, File{Name: g.name, Size: g.size, After: g.prev.Seq, Last: g.last.Seq})
+	for _, seg := range slices.Backward(j.series[r.Series].all(false)) {
+		overlaps := seg.prev.Seq < r.Last && r.After < seg.last.Seq
+		if overlaps && len(l.Files) < maxListed {
+			l.Files = append(l.Files, File{Name: seg.name, Size: seg.size, After: seg.prev.Seq, Last: seg.last.Seq})
 		}
 	}
 	return l, nil
 }
 
+// ReadFile implements [Peer].
 func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte, error) {
 	if _, _, _, ok := parseSegmentName(name); !ok || offset < 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid position %d in the journal file %q", offset, name)
@@ -94,16 +97,19 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	}
 	for _, series := range [...]machine.Series{machine.Main, machine.Admin, machine.QuotaMain, machine.Busy, machine.QuotaBusy} {
 		for _, g := range slices.Backward(s.gaps) {
-			if g.series == series && !g.expired && ctx.Err() == nil && j.fillGap(ctx, s.History, g, peers) {
+			if g.series != series || g.expired || ctx.Err() != nil {
+				continue
+			}
+			if j.fillGap(ctx, s.History, g, peers) {
 				copied = true
-				break
+				break // one file per series
 			}
 		}
 	}
 	return copied
 }
 
-// Missing returns the changes of keys and the administrative changes of the history id that [Journal.Fill] has yet to copy.
+// Missing returns the ranges of records that [Journal.Fill] still has to copy for the history id. It omits the busy series.
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -124,7 +130,8 @@ func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 func Intersect(a, b []ListRequest) (both []ListRequest) {
 	for _, x := range a {
 		for _, y := range b {
-			y.After, y.Last = max(x.After, y.After), min(x.Last, y.Last)
+			y.After = max(x.After, y.After)
+			y.Last = min(x.Last, y.Last)
 			if x.Series == y.Series && y.After < y.Last {
 				both = append(both, y)
 			}
@@ -133,16 +140,25 @@ func Intersect(a, b []ListRequest) (both []ListRequest) {
 	return both
 }
 
-// fillGap copies the records of one file.
+// fillGap copies records of the gap g from one file of one peer. If the records have expired on a peer, and certainly no
+// peer has them, it marks the gap as expired.
 func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
-	expired, uncertain := false, false
+	expiredOnPeer := false
+	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		if _, complete := h.PurgesAfter(l.Purged); err != nil || !complete {
-			uncertain = true
+		// The copy must omit the values of the purges that the peer has not executed, so all these purges must be known.
+		_, purgesKnown := h.PurgesAfter(l.Purged)
+		if err != nil || !purgesKnown {
+			mayExist = true
 			continue
 		}
-		expired, uncertain = expired || l.Expired >= g.last.Seq, uncertain || len(l.Files) > 0
+		if l.Expired >= g.last.Seq {
+			expiredOnPeer = true
+		}
+		if len(l.Files) > 0 {
+			mayExist = true
+		}
 		for _, f := range l.Files {
 			if !j.hasRoomFor(f.Size) {
 				return false
@@ -158,7 +174,7 @@ func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers 
 			}
 		}
 	}
-	if expired && !uncertain {
+	if expiredOnPeer && !mayExist {
 		j.markExpired(h.ID, g)
 	}
 	return false
@@ -170,7 +186,8 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired records that the other members have removed the records of g, if this member has no older ones.
+// markExpired records that the records of g have expired on the other members. It does so only if all older records of the
+// series have also expired on this member.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -184,8 +201,8 @@ func (j *Journal) markExpired(id uint64, g gap) {
 	j.publishStats()
 }
 
-// copyFile adds the records of the gap g that the file f contains, and returns their number. The file includes
-// the first purged purges.
+// copyFile adds the records of the gap g that the file f contains, and returns their number. purged is the number of purges
+// that the peer has executed.
 func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
 	series, id, _, ok := parseSegmentName(f.Name)
 	if !ok || series != g.series {
@@ -203,12 +220,18 @@ func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g
 	j.mu.Unlock()
 	purges, complete := h.PurgesAfter(purged)
 	s, err := j.loadSegment(name, id, series)
-	if err != nil || s.empty() || !complete || id != h.ID {
+	if err != nil || s.empty() {
 		return 0, err
 	}
+	if !complete || id != h.ID { // the history can have changed during the download
+		return 0, nil
+	}
 	parts, err := j.rewrite(s, g.prev.Seq, g.last.Seq, purges)
-	if err != nil || !j.replace(nil, parts) {
+	if err != nil {
 		return 0, err
+	}
+	if !j.replace(nil, parts) {
+		return 0, nil
 	}
 	for _, part := range parts {
 		records += part.last.Seq - part.prev.Seq

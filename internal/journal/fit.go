@@ -23,11 +23,12 @@ func (e *AheadError) Error() string {
 }
 
 // CheckFit returns an [*AheadError] if the journal in dir is ahead of a log, and otherwise nil. It changes nothing. id is the
-// ID of the history in the snapshot. logEnd is the cluster time after the whole log, because the stored commit index can lag.
+// ID of the history in the snapshot. logEnd is the cluster time after the last entry of the log. The stored commit index is
+// not used, because it can be lower than the index of an entry that was applied.
 //
-// Records contain no log index, and revisions are known only after a replay, so CheckFit compares cluster times. It misses lost
-// entries within the last millisecond of the log, and those of a history that started after the snapshot. The journal drops
-// such records when the state machine announces others with their numbers.
+// Records contain no log index, and revisions are known only after a replay, so CheckFit compares cluster times. It does
+// not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
+// snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	// An unreadable file is no evidence, and must not prevent a start: its records become a gap.
 	names, _ := fsys.ReadDir(dir)
@@ -39,7 +40,10 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 			continue
 		}
 		s, err := j.loadSegment(name, id, series)
-		if err == nil && s.last.Time > logEnd && (newest == nil || s.last.Revision > newest.last.Revision) {
+		if err != nil || s.last.Time <= logEnd {
+			continue
+		}
+		if newest == nil || s.last.Revision > newest.last.Revision {
 			newest = s
 		}
 	}
@@ -77,7 +81,7 @@ func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, b
 
 // readMarks returns the marks of the block in which a record ends. It ignores errors, because queries and Verify report them.
 func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
-	i := slices.IndexFunc(segments, func(g *segment) bool { return g.endsRecord(seq) })
+	i := slices.IndexFunc(segments, func(seg *segment) bool { return seg.endsRecord(seq) })
 	if i < 0 {
 		return nil
 	}
@@ -101,9 +105,8 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	return marks
 }
 
-func (e *extent) endsRecord(seq uint64) bool { return e.prev.Seq < seq && seq <= e.last.Seq }
-
-// dropContradicted removes the records after kept. If that fails, it stops using the series, whose records become a gap.
+// dropContradicted removes the records whose number is higher than kept. If that fails, the journal no longer reads the
+// segments of the series, and their records become a gap.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
@@ -119,21 +122,21 @@ func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// A running Purge does not see the new files, so they must not contain its values.
+	// The new files must omit the values of pending purges, because a Purge that is already running does not examine them.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
-	for _, g := range s.segments {
-		if g.last.Seq <= kept {
+	for _, seg := range s.segments {
+		if seg.last.Seq <= kept {
 			continue
 		}
-		parts, err := j.rewrite(g, 0, kept, purges)
+		parts, err := j.rewrite(seg, 0, kept, purges)
 		if err != nil && !isDamage(err) {
 			return err
 		}
-		if !j.remove(g.name) {
+		if !j.remove(seg.name) {
 			j.removeAll(parts)
-			return errors.New("the file " + g.name + " remains")
+			return errors.New("the file " + seg.name + " remains")
 		}
-		others := slices.DeleteFunc(slices.Clone(s.segments), func(other *segment) bool { return other == g })
+		others := slices.DeleteFunc(slices.Clone(s.segments), func(other *segment) bool { return other == seg })
 		s.segments = withSegments(others, parts...)
 	}
 	return nil

@@ -13,43 +13,48 @@ import (
 type gap struct {
 	series     machine.Series
 	prev, last machine.Mark
-	expired    bool
+	expired    bool // the limits for age and size have removed the records
 }
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
 // gaps returns the gaps of a series up to the current position, oldest first.
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
-	s, expired, end := &j.series[series], j.progress.Expired[series], j.position.Last[series]
-	have := machine.Mark{Revision: j.position.History.Start}
-	next := func(prev, last machine.Mark) {
-		if prev.Seq > end.Seq { // the journal is ahead of a replay
+	s := &j.series[series]
+	expired := j.progress.Expired[series]
+	end := j.position.Last[series]
+	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
+
+	// visit adds the gaps before the stored records from prev.Seq+1 to last.Seq.
+	visit := func(prev, last machine.Mark) {
+		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
 		}
-		if have.Seq < expired.Seq && have.Seq < prev.Seq {
-			g := gap{series, have, expired, true}
+		if covered.Seq < expired.Seq && covered.Seq < prev.Seq {
+			g := gap{series: series, prev: covered, last: expired, expired: true}
 			if prev.Seq < expired.Seq {
 				g.last = prev
 			}
-			gaps, have = append(gaps, g), g.last
+			gaps = append(gaps, g)
+			covered = g.last
 		}
-		if have.Seq < prev.Seq {
-			gaps = append(gaps, gap{series, have, prev, false})
+		if covered.Seq < prev.Seq {
+			gaps = append(gaps, gap{series: series, prev: covered, last: prev})
 		}
-		have = last
+		covered = last
 	}
 	active := s.active
-	for _, g := range s.segments {
-		if active != nil && active.prev().Seq < g.prev.Seq {
-			next(active.prev(), active.last())
+	for _, seg := range s.segments {
+		if active != nil && active.prev().Seq < seg.prev.Seq {
+			visit(active.prev(), active.last())
 			active = nil
 		}
-		next(g.prev, g.last)
+		visit(seg.prev, seg.last)
 	}
 	if active != nil {
-		next(active.prev(), active.last())
+		visit(active.prev(), active.last())
 	}
-	next(end, end)
+	visit(end, end)
 	return gaps
 }
 
@@ -66,10 +71,11 @@ func (g *gap) public() kv.HistoryGap {
 		Since: wallTime(g.prev.Wall), Until: wallTime(g.last.Wall), Reason: kv.GapMissing,
 	}
 	if g.series == machine.Admin {
-		p.From--
+		p.From-- // an administrative change has no revision of its own, so it can share the revision of the previous record
 	}
 	if g.records() == 1 {
-		p.From, p.Since = p.To, p.Until
+		p.From = p.To
+		p.Since = p.Until
 	}
 	if g.expired {
 		p.Reason = kv.GapExpired
@@ -83,7 +89,7 @@ type snapshot struct {
 	machine.FeedPosition
 	segments [machine.SeriesCount][]*segment
 	gaps     []gap
-	// purges contains the purges that the files may not include yet.
+	// purges contains the purges whose values can still be in the files. Queries must hide these values.
 	purges   []machine.Purge
 	disables []machine.Disable
 }
@@ -106,7 +112,7 @@ func (j *Journal) snapshot() (*snapshot, error) {
 	}
 	var complete bool
 	s.purges, complete = s.History.PurgesAfter(j.progress.Purged)
-	if !complete {
+	if !complete { // the state machine no longer knows the keys of some purges, so all values up to their revision are hidden
 		s.purges = append(slices.Clone(s.purges), machine.Purge{Key: []byte{0}, End: []byte{0}, Revision: s.History.Forgotten})
 	}
 	return s, nil
@@ -115,8 +121,8 @@ func (j *Journal) snapshot() (*snapshot, error) {
 // all returns the segments, including the active one.
 func (s *series) all(withTail bool) []*segment {
 	if s.active != nil {
-		if g := s.active.snapshot(withTail); g != nil {
-			return withSegments(s.segments, g)
+		if seg := s.active.snapshot(withTail); seg != nil {
+			return withSegments(s.segments, seg)
 		}
 	}
 	return s.segments
@@ -131,17 +137,24 @@ func rangeScope(key, end []byte) Scope {
 
 // affects reports whether g can hide changes of keys in the scope, other than reserved ones.
 func (s *snapshot) affects(g *gap, scope Scope) bool {
-	return scope == nil || !g.series.OfQuotas() || slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
-		return p.After < g.last.Revision && g.prev.Revision < p.Last && scope(p.Prefix)
+	if scope == nil || !g.series.OfQuotas() {
+		return true
+	}
+	// A series of quotas contains only the keys of the quotas that existed during the gap.
+	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
+		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
+		return duringGap && scope(p.Prefix)
 	})
 }
 
 // publicGaps returns the gaps in the scope that keep selects, newest first.
 func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
-		if g := s.gaps[i].public(); s.affects(&s.gaps[i], scope) {
+		g := s.gaps[i].public()
+		switch {
+		case s.affects(&s.gaps[i], scope):
 			gaps = append(gaps, g)
-		} else if scope(kv.ReservedPrefix) {
+		case scope(kv.ReservedPrefix):
 			g.Series = kv.SeriesBusy
 			gaps = append(gaps, g)
 		}
@@ -162,8 +175,12 @@ func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps
 
 // omission returns the reason why the values of a change are not available, or 0.
 func omission(purges []machine.Purge, rev kv.Revision, c *change) kv.Omission {
+	if c.omitted == kv.ValueExcluded {
+		return c.omitted
+	}
 	for i := range purges {
-		if p := &purges[i]; c.omitted != kv.ValueExcluded && rev <= p.Revision && kv.InRange(c.key, p.Key, p.End) {
+		p := &purges[i]
+		if rev <= p.Revision && kv.InRange(c.key, p.Key, p.End) {
 			return kv.ValuePurged
 		}
 	}

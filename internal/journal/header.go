@@ -17,8 +17,8 @@ import (
 //	mark   = seq u64 | revision u64 | wall u64 | cluster time u64
 //	part   = stored size u32 | size u32 | checksum u32
 //
-// A part is compressed with DEFLATE if its stored size is less than its size. Checksums are CRC32C. That of
-// the header starts with the ID of the history, so that the blocks of another history are invalid.
+// A part is compressed with DEFLATE if its stored size is less than its size. Checksums are CRC32C. The start value
+// of the header's checksum depends on the ID of the history, so that the blocks of another history are invalid.
 const (
 	blockMagic = "CJB1"
 	headerSize = 4 + 4 + 2*32 + 3*8 + 2*12 + 2*keyBoundSize + 4
@@ -33,7 +33,8 @@ func checksum(id uint64, data []byte) uint32 {
 	return crc32.Update(uint32(id^id>>32), castagnoli, data)
 }
 
-// keyBound is the start of a key, filled with zeros. It preserves the order of keys, but not their inequality.
+// keyBound is the start of a key, padded with zeros. Bounds have the same order as their keys, but different keys can have
+// the same bound.
 type keyBound [keyBoundSize]byte
 
 func boundOf(key []byte) (b keyBound) {
@@ -50,13 +51,16 @@ type extent struct {
 	prev, last machine.Mark
 	// top is the highest revision. It is above last.Revision if a record continues in the next block.
 	top              kv.Revision
-	minWall, maxWall int64
-	low, high        keyBound
+	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
+	low, high        keyBound // range of the keys
 }
 
+// include extends e by the block that follows it.
 func (e *extent) include(other *extent) {
-	e.last, e.top = other.last, other.top
-	e.minWall, e.maxWall = min(e.minWall, other.minWall), max(e.maxWall, other.maxWall)
+	e.last = other.last
+	e.top = other.top
+	e.minWall = min(e.minWall, other.minWall)
+	e.maxWall = max(e.maxWall, other.maxWall)
 	if other.low.less(&e.low) {
 		e.low = other.low
 	}
@@ -65,8 +69,20 @@ func (e *extent) include(other *extent) {
 	}
 }
 
-type part struct{ stored, size, sum uint32 }
+// The two parts of a block.
+const (
+	recordsPart = 0
+	valuesPart  = 1
+)
 
+// part describes the records or the values of a block.
+type part struct {
+	stored uint32 // size in the file, in bytes
+	size   uint32 // size after decompression
+	sum    uint32 // checksum of the stored bytes
+}
+
+// header describes a block.
 type header struct {
 	extent
 	// before is the number of changes of the first record that earlier blocks contain.
@@ -76,6 +92,7 @@ type header struct {
 	offset int64
 }
 
+// end returns the position after the block in its file.
 func (h *header) end() int64 {
 	return h.offset + headerSize + int64(h.records.stored) + int64(h.values.stored)
 }
@@ -85,11 +102,15 @@ func (h *header) open() bool { return h.top > h.last.Revision }
 
 // contains reports whether the block has a part of the record seq.
 func (h *header) contains(seq uint64) bool {
-	return h.prev.Seq < seq && (seq <= h.last.Seq || seq == h.last.Seq+1 && h.open())
+	continuesAfterBlock := seq == h.last.Seq+1 && h.open()
+	return h.endsRecord(seq) || continuesAfterBlock
 }
 
 // follows reports whether h is the successor of the block p.
-func (h *header) follows(p *header) bool { return h.prev == p.last && (h.before > 0) == p.open() }
+func (h *header) follows(p *header) bool {
+	startsInsideRecord := h.before > 0
+	return h.prev == p.last && startsInsideRecord == p.open()
+}
 
 func (h *header) append(dst []byte, id uint64) []byte {
 	start, le := len(dst), binary.LittleEndian
@@ -110,10 +131,15 @@ func (h *header) append(dst []byte, id uint64) []byte {
 // parseHeader decodes the header at the start of data.
 func parseHeader(data []byte, id uint64, offset int64) (h header, ok bool) {
 	le := binary.LittleEndian
-	if len(data) < headerSize || string(data[:4]) != blockMagic || le.Uint32(data[headerSize-4:]) != checksum(id, data[:headerSize-4]) {
+	if len(data) < headerSize || string(data[:4]) != blockMagic {
 		return h, false
 	}
-	h.offset, h.before, data = offset, le.Uint32(data[4:]), data[8:]
+	if le.Uint32(data[headerSize-4:]) != checksum(id, data[:headerSize-4]) {
+		return h, false
+	}
+	h.offset = offset
+	h.before = le.Uint32(data[4:])
+	data = data[8:]
 	number := func() int64 {
 		n := le.Uint64(data)
 		data = data[8:]
@@ -122,12 +148,25 @@ func parseHeader(data []byte, id uint64, offset int64) (h header, ok bool) {
 	for _, m := range [...]*machine.Mark{&h.prev, &h.last} {
 		*m = machine.Mark{Seq: uint64(number()), Revision: kv.Revision(number()), Wall: number(), Time: kv.Time(number())}
 	}
-	h.top, h.minWall, h.maxWall = kv.Revision(number()), number(), number()
+	h.top = kv.Revision(number())
+	h.minWall = number()
+	h.maxWall = number()
 	for _, p := range [...]*part{&h.records, &h.values} {
-		*p, data = part{le.Uint32(data), le.Uint32(data[4:]), le.Uint32(data[8:])}, data[12:]
+		*p = part{stored: le.Uint32(data), size: le.Uint32(data[4:]), sum: le.Uint32(data[8:])}
+		data = data[12:]
 	}
-	h.low, h.high = keyBound(data), keyBound(data[keyBoundSize:])
+	h.low = keyBound(data)
+	h.high = keyBound(data[keyBoundSize:])
 	return h, h.prev.Seq <= h.last.Seq && h.records.valid() && h.values.valid()
 }
 
-func (p part) valid() bool { return p.stored == p.size || p.stored < p.size && p.size <= maxCompressed }
+// valid reports whether a builder can have written a part with these sizes.
+func (p part) valid() bool {
+	if p.stored < p.size { // compressed
+		return p.size <= maxCompressed
+	}
+	return p.stored == p.size
+}
+
+// endsRecord reports whether the end of the record seq is in this block or segment.
+func (e *extent) endsRecord(seq uint64) bool { return e.prev.Seq < seq && seq <= e.last.Seq }

@@ -5,8 +5,8 @@ import (
 	"hash/crc32"
 )
 
-// The index of a segment finds the blocks that can contain a key. The CRC32C of the key selects a bucket with
-// its lowest 6 bits. An entry consists of its highest 20 bits and the number of the block.
+// The index of a segment finds the blocks that can contain a key. The lowest 6 bits of the key's CRC32C select a
+// bucket. An entry in that bucket consists of the highest 20 bits of the CRC32C, and 12 bits for the number of the block.
 const (
 	indexBuckets = 64
 	blockBits    = 12
@@ -29,7 +29,7 @@ func hashKey(key []byte) (bucket int, high uint32) {
 	return int(sum % indexBuckets), sum >> blockBits << blockBits
 }
 
-// add returns false if the index is full.
+// add records that a block contains the key. It returns false if the index is full.
 func (x *index) add(key []byte, block int) bool {
 	if block >= 1<<blockBits || x.entries >= 4*maxEntries {
 		return false
@@ -47,7 +47,8 @@ func (x *index) add(key []byte, block int) bool {
 func (x *index) append(dst []byte) []byte {
 	directory, end := make([]byte, 0, directorySize), 0
 	for _, bucket := range x.buckets {
-		dst, end = append(dst, bucket...), end+len(bucket)
+		dst = append(dst, bucket...)
+		end += len(bucket)
 		directory = binary.LittleEndian.AppendUint32(directory, uint32(end))
 		directory = binary.LittleEndian.AppendUint32(directory, checksum(uint64(end)+1, bucket))
 	}
@@ -58,8 +59,9 @@ func (x *index) append(dst []byte) []byte {
 func findBlocks(bucket []byte, high uint32) map[int]bool {
 	blocks := map[int]bool{}
 	for ; len(bucket) >= 4; bucket = bucket[4:] {
-		if entry := binary.LittleEndian.Uint32(bucket); entry^high < 1<<blockBits {
-			blocks[int(entry^high)] = true
+		block := binary.LittleEndian.Uint32(bucket) ^ high // if the high bits are equal, only the block number remains
+		if block < 1<<blockBits {
+			blocks[int(block)] = true
 		}
 	}
 	return blocks

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -42,62 +41,14 @@ func parseSegmentName(name string) (series machine.Series, id, number uint64, ok
 	return 0, 0, 0, false
 }
 
-// progress is the content of the file stateName. If the file is lost, the journal repeats some work.
-type progress struct {
-	ID uint64 `json:"id,string"`
-	// Purged is the number of purges that all segments include.
-	Purged uint64 `json:"purged"`
-	// Expired contains the newest records that the limits for age and size have removed.
-	Expired machine.Marks `json:"expired"`
-}
-
-func (j *Journal) loadProgress(id uint64) progress {
-	var p progress
-	f, err := j.fs.OpenFile(j.path(stateName), os.O_RDONLY)
-	if err != nil {
-		return progress{ID: id}
-	}
-	defer f.Close()
-	data := make([]byte, 4<<10)
-	n, _ := f.ReadAt(data, 0) // the checksum shows whether it is complete
-	text, sum, _ := bytes.Cut(data[:n], []byte("\n"))
-	if string(sum) != fmt.Sprintf("%08x\n", checksum(id, text)) || json.Unmarshal(text, &p) != nil || p.ID != id {
-		return progress{ID: id}
-	}
-	return p
-}
-
-func (j *Journal) saveProgress() error {
-	text, err := json.Marshal(j.progress)
-	if err != nil {
-		return err
-	}
-	return j.saveFile(stateName, fmt.Appendf(text, "\n%08x\n", checksum(j.progress.ID, text)))
-}
-
-func (j *Journal) saveFile(name string, data []byte) error {
-	if err := j.fs.MkdirAll(j.dir); err != nil {
-		return err
-	}
-	temp := j.path(name + tempSuffix)
-	f, err := j.fs.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(data, 0)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return errors.Join(j.fs.Rename(temp, j.path(name)), j.fs.SyncDir(j.dir))
-}
-
 // load replaces the segments in memory by those of the history id.
 func (j *Journal) load(id uint64) {
 	for s := range j.series {
 		j.seal(machine.Series(s))
 		j.series[s] = series{}
 	}
-	j.progress, j.tidy = j.loadProgress(id), false
+	j.progress = j.loadProgress(id)
+	j.unusedRemoved = false
 	names, err := j.fs.ReadDir(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		j.report("cannot list the files of the journal", err)
@@ -109,7 +60,8 @@ func (j *Journal) load(id uint64) {
 		if !ok || owner != id {
 			continue
 		}
-		switch s, err := j.loadSegment(name, id, series); {
+		s, err := j.loadSegment(name, id, series)
+		switch {
 		case err != nil:
 			j.report("cannot read a file of the journal", err)
 		case s.empty():
@@ -129,29 +81,31 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
 	})
-	s, end := &j.series[series], uint64(0)
-	for _, g := range list {
-		if g.prev.Seq < end {
-			j.remove(g.name)
+	s := &j.series[series]
+	end := uint64(0) // the last record of the adopted segments
+	for _, seg := range list {
+		if seg.prev.Seq < end {
+			j.remove(seg.name)
 			continue
 		}
 		j.seal(series)
-		end = g.last.Seq
-		if g.sealed() {
-			s.segments = append(s.segments, g)
+		end = seg.last.Seq
+		if seg.sealed() {
+			s.segments = append(s.segments, seg)
 			continue
 		}
 		var err error
-		if s.active, err = j.resume(g); err == nil {
+		s.active, err = j.resume(seg)
+		if err == nil {
 			continue
 		}
 		// After a power failure, an unsynced file can have holes. The replay of the Raft log fills them.
-		parts, err := j.rewrite(g, 0, math.MaxUint64, nil)
+		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
 			j.report("cannot repair a file of the journal", err)
-			parts = []*segment{g}
+			parts = []*segment{seg}
 		} else {
-			j.remove(g.name)
+			j.remove(seg.name)
 		}
 		s.segments = append(s.segments, parts...)
 	}
@@ -165,11 +119,14 @@ func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*s
 		return nil, err
 	}
 	defer r.close()
-	if s.size, err = r.file.Size(); err != nil {
+	s.size, err = r.file.Size()
+	if err != nil {
 		return nil, err
 	}
-	if err = r.readFooter(); isDamage(err) {
-		s.footer, s.indexSize = 0, 0
+	err = r.readFooter()
+	if isDamage(err) { // this includes a segment that was never sealed
+		s.footer = 0
+		s.indexSize = 0
 		s.headers, err = r.scanHeaders()
 		r.table = s.headers
 	}
@@ -180,17 +137,19 @@ func (j *Journal) loadSegment(name string, id uint64, series machine.Series) (*s
 	return s, nil
 }
 
-func isDamage(err error) bool { return errors.As(err, new(*damageError)) }
-
+// readFooter reads the trailer and the headers of a sealed segment.
 func (r *reader) readFooter() error {
 	t, err := r.read(nil, r.size-trailerSize, trailerSize)
 	if err != nil {
 		return err
 	}
 	le := binary.LittleEndian
-	r.footer, r.blocks, r.indexSize = int64(le.Uint64(t)), int(le.Uint32(t[8:])), int64(le.Uint32(t[12:]))
-	if string(t[20:]) != trailerMagic || le.Uint32(t[16:]) != checksum(r.id, t[:16]) || r.footer <= 0 {
-		return &damageError{r.name, errChecksum}
+	r.footer = int64(le.Uint64(t))
+	r.blocks = int(le.Uint32(t[8:]))
+	r.indexSize = int64(le.Uint32(t[12:]))
+	intact := string(t[20:]) == trailerMagic && le.Uint32(t[16:]) == checksum(r.id, t[:16])
+	if !intact || r.footer <= 0 {
+		return r.damaged(errChecksum)
 	}
 	return r.loadHeaders()
 }
@@ -199,26 +158,53 @@ func (r *reader) readFooter() error {
 func (r *reader) scanHeaders() (headers []header, err error) {
 	var data []byte
 	for offset, size := int64(0), int64(headerSize); offset+headerSize <= r.size; {
-		if data, err = r.read(data, offset, min(size, r.size-offset)); isDamage(err) {
+		data, err = r.read(data, offset, min(size, r.size-offset))
+		if isDamage(err) {
 			offset += size // an unreadable sector
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
-		// The copies of the headers in the footer are not in ascending order.
-		if h, ok := parseHeader(data, r.id, offset); ok && h.end() <= r.size && (headers == nil || h.after(&headers[len(headers)-1])) {
-			headers, offset, size = append(headers, h), h.end(), headerSize
-		} else if at := bytes.Index(data[1:], []byte(blockMagic)); at >= 0 {
-			offset, size = offset+1+int64(at), headerSize
+		h, ok := parseHeader(data, r.id, offset)
+		complete := ok && h.end() <= r.size
+		// A damaged footer can contain valid copies of the headers. The order excludes them, because they repeat earlier records.
+		inOrder := headers == nil || h.after(&headers[len(headers)-1])
+		if complete && inOrder {
+			headers = append(headers, h)
+			offset = h.end()
+			size = headerSize
+			continue
+		}
+		// Continue at the next position at which a header can start.
+		if at := bytes.Index(data[1:], []byte(blockMagic)); at >= 0 {
+			offset += 1 + int64(at)
+			size = headerSize
 		} else {
-			offset, size = offset+int64(len(data)-len(blockMagic)), blockBytes
+			offset += int64(len(data) - len(blockMagic)) // the magic bytes can start at the end of data
+			size = blockBytes
 		}
 	}
 	return headers, nil
 }
 
+// after reports whether the content of h comes later than the content of the block p. Blocks can be missing between them.
 func (h *header) after(p *header) bool {
-	return h.prev.Seq >= p.last.Seq && (h.prev.Seq > p.prev.Seq || h.before > p.before)
+	startsLater := h.prev.Seq > p.prev.Seq || h.before > p.before
+	return h.prev.Seq >= p.last.Seq && startsLater
+}
+
+// fitsNeighbours reports whether block i continues the previous block. The first block must start with a new record, and
+// the last block must end with a complete one.
+func fitsNeighbours(headers []header, i int) bool {
+	h := &headers[i]
+	if i == len(headers)-1 && h.open() {
+		return false
+	}
+	if i == 0 {
+		return h.before == 0
+	}
+	return h.follows(&headers[i-1])
 }
 
 // resume verifies a segment without a footer, and returns a builder that continues it.
@@ -234,7 +220,7 @@ func (j *Journal) resume(s *segment) (*builder, error) {
 	end := int64(0)
 	for i := range r.table {
 		h := &r.table[i]
-		if h.offset != end || i == 0 && h.before > 0 || i > 0 && !h.follows(&r.table[i-1]) || i == len(r.table)-1 && h.open() {
+		if h.offset != end || !fitsNeighbours(r.table, i) {
 			return nil, errors.Join(errChecksum, f.Close())
 		}
 		if err := cmp.Or(r.readBlock(&blk, i), r.loadValues(&blk)); err != nil {
@@ -245,9 +231,7 @@ func (j *Journal) resume(s *segment) (*builder, error) {
 			b.firstTime = blk.records[0].Mark.Time
 		}
 		for k := range blk.changes {
-			if x := b.written.index; x != nil && !x.add(blk.changes[k].key, i) {
-				b.written.index = nil
-			}
+			b.addToIndex(blk.changes[k].key, i)
 		}
 	}
 	if err := f.Truncate(end); err != nil {

@@ -12,7 +12,8 @@ import (
 
 // pastKey is what is known about a key at the revision of a [kv.PastRange].
 type pastKey struct {
-	// state is the previous version in the first known change after the revision, or else the version in memory.
+	// state is the version that the first known change after the revision has replaced. Without such a change, it is the
+	// version in memory.
 	state version
 	// changed is the revision of that change, or 0.
 	changed kv.Revision
@@ -77,12 +78,7 @@ func (p *pastRange) collect(ctx context.Context) error {
 	}
 	p.prune(limit)
 	if p.journal != nil {
-		p.result.Gaps = p.journal.publicGaps(rangeScope(p.Key, p.End), func(g *kv.HistoryGap) bool {
-			if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
-				return false
-			}
-			return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
-		})
+		p.result.Gaps = p.journal.publicGaps(rangeScope(p.Key, p.End), p.mayHideChanges)
 		for _, series := range machine.KeySeries() {
 			if err := p.findChanges(ctx, series, limit); err != nil {
 				return err
@@ -90,6 +86,15 @@ func (p *pastRange) collect(ctx context.Context) error {
 		}
 	}
 	return p.fillPage(p.prune(limit))
+}
+
+// mayHideChanges reports whether g can contain changes of keys that must be reverted: those after the requested revision,
+// up to p.base.
+func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
+	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
+		return false
+	}
+	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 
 // prune removes all keys except the first limit ones, and returns these in order.
@@ -108,18 +113,29 @@ func (p *pastRange) prune(limit int) []string {
 // findChanges finds the first change of each key after the revision.
 func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limit int) error {
 	f := newFilter(p.Key, p.End)
-	f.minRevision, f.maxRevision = p.Revision+1, p.base
+	f.minRevision = p.Revision + 1
+	f.maxRevision = p.base
 	s := p.journal.scan(ctx, series, f)
 	defer s.close()
-	note := func(_ *block, block, _ int, c *change) error {
-		rev, k := s.record.Mark.Revision, p.keys[string(c.key)]
+	recordChange := func(_ *block, block, _ int, c *change) error {
+		rev := s.record.Mark.Revision
+		k := p.keys[string(c.key)]
 		if k == nil {
 			k = new(pastKey)
 			p.keys[string(c.key)] = k
-		} else if k.changed != 0 && k.changed < rev {
+		}
+		hasEarlierChange := k.changed != 0 && k.changed < rev
+		if hasEarlierChange {
 			return nil
 		}
-		*k = pastKey{c.prev, rev, omission(p.journal.purges, rev, c), machine.MayBeBusy(&c.now.KeyValue), s.reader.segment, block}
+		*k = pastKey{
+			state:     c.prev,
+			changed:   rev,
+			omitted:   omission(p.journal.purges, rev, c),
+			mayBeBusy: machine.MayBeBusy(&c.now.KeyValue),
+			segment:   s.reader.segment,
+			block:     block,
+		}
 		k.state.Key = nil
 		if len(p.keys) > 2*limit {
 			p.prune(limit)
@@ -137,7 +153,7 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 		if !f.hasRecord(&s.record.Mark) {
 			continue
 		}
-		if err := s.changes(0, note); err != nil {
+		if err := s.changes(0, recordChange); err != nil {
 			return err
 		}
 	}
@@ -146,14 +162,18 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 // unknown returns the reason why the state of a key at the revision is unknown, or 0.
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
-	case k.state.Version == 0: // created later, but a gap can hide that it had been deleted before
+	case k.state.Version == 0:
+		// The key was created later. It can still have existed at the revision, if a gap hides its deletion.
 		for _, g := range p.result.Gaps {
-			if g.From < k.changed && (g.Series != kv.SeriesBusy || k.mayBeBusy) {
+			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
+			if g.From < k.changed && mayContainKey {
 				return kv.ValueInGap
 			}
 		}
 		return 0
-	case k.state.ModRevision > p.Revision, k.state.ModRevision < p.Revision && p.maybeSkipped():
+	case k.state.ModRevision > p.Revision: // the journal lacks the change that has written this version
+		return kv.ValueInGap
+	case k.state.ModRevision < p.Revision && p.maybeSkipped():
 		return kv.ValueInGap
 	case p.KeysOnly:
 		return 0
@@ -162,7 +182,7 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 }
 
 // maybeSkipped reports whether a recovery, a restore or an import may have skipped the revision. A key can then have had
-// a value that this cluster has never seen. The history does not know what has happened before its start.
+// a value that this cluster has never seen. This is also assumed for revisions before the start of the history.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }
@@ -171,13 +191,15 @@ func (p *pastRange) maybeSkipped() bool {
 func (p *pastRange) fillPage(keys []string) error {
 	var stored []*pastKey // with a value in the journal
 	for _, name := range keys {
-		k, key := p.keys[name], []byte(name)
+		k := p.keys[name]
+		key := []byte(name)
 		if p.memory.payload >= kv.HistoryPageBytes {
 			p.next = key
 			break
 		}
 		size := len(key)
-		switch reason := p.unknown(k); {
+		reason := p.unknown(k)
+		switch {
 		case reason != 0:
 			p.result.Unknown = append(p.result.Unknown, kv.UnknownKey{Key: key, Reason: reason})
 		case k.state.Version == 0:
@@ -185,13 +207,16 @@ func (p *pastRange) fillPage(keys []string) error {
 		case p.KeysOnly:
 			k.state.Key = key
 		case k.changed != 0:
-			k.state.Key, stored, size = key, append(stored, k), size+k.state.size
+			k.state.Key = key
+			stored = append(stored, k)
+			size += k.state.size
 		default:
 			found, err := p.view.Range(&kv.Range{Key: key, Revision: p.base})
 			if err != nil {
 				return err
 			}
-			k.state.KeyValue, size = found.KVs[0], size+len(found.KVs[0].Value)
+			k.state.KeyValue = found.KVs[0]
+			size += len(found.KVs[0].Value)
 		}
 		if err := p.memory.add(size); err != nil {
 			return err
@@ -201,7 +226,10 @@ func (p *pastRange) fillPage(keys []string) error {
 		return err
 	}
 	for _, name := range keys {
-		if k := p.keys[name]; (p.next == nil || name < string(p.next)) && k.state.Version != 0 && p.unknown(k) == 0 {
+		k := p.keys[name]
+		onPage := p.next == nil || name < string(p.next)
+		existed := k.state.Version != 0
+		if onPage && existed && p.unknown(k) == 0 {
 			p.result.KVs = append(p.result.KVs, k.state.KeyValue)
 		}
 	}
@@ -226,7 +254,8 @@ func (p *pastRange) loadValues(keys []*pastKey) (err error) {
 			if r != nil {
 				r.close()
 			}
-			if r, err = p.journal.j.openReader(k.segment); err != nil {
+			r, err = p.journal.j.openReader(k.segment)
+			if err != nil {
 				return err
 			}
 			if err := r.loadHeaders(); err != nil {
@@ -234,7 +263,8 @@ func (p *pastRange) loadValues(keys []*pastKey) (err error) {
 			}
 		}
 		if h := &r.table[k.block]; b.header != h {
-			b.header, b.values = h, nil
+			b.header = h
+			b.values = nil
 		}
 		if err := r.loadValues(&b); err != nil {
 			return err

@@ -31,8 +31,9 @@ func parseCursor(text string) (c cursor, err error) {
 	if text == "" {
 		return cursor{revision: math.MaxInt64}, nil
 	}
-	if _, err := fmt.Sscanf(text, "%d-%d-%d", &c.revision, &c.admin, &c.position); err != nil || c.String() != text ||
-		c.revision < 1 || c.position < 0 {
+	_, err = fmt.Sscanf(text, "%d-%d-%d", &c.revision, &c.admin, &c.position)
+	wellFormed := err == nil && c.String() == text
+	if !wellFormed || c.revision < 1 || c.position < 0 {
 		return c, kv.Errorf(kv.InvalidArgument, "invalid continuation %.40q: use the one of the previous page", text)
 	}
 	return c, nil
@@ -78,8 +79,39 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 	if err != nil {
 		return kv.HistoryPage{}, err
 	}
+	f := filterFor(q, start)
+	series := seriesFor(q)
+	scope := v.Scope
+	if len(q.Key) > 0 {
+		scope = rangeScope(q.Key, q.End)
+	}
+	return read(j, func(s *snapshot) (kv.HistoryPage, error) {
+		run := &query{HistoryQuery: q, snapshot: s, viewer: v, filter: f, series: series, memory: reservation{reserve: q.Reserve}}
+		if q.Own && v.Author.User != "" {
+			run.nameFreed, err = s.predecessor(ctx, v)
+			if err != nil {
+				return kv.HistoryPage{}, err
+			}
+		}
+		run.page.Restricted = v.MayRead != nil
+		end, err := run.collect(ctx, start)
+		if err != nil {
+			return kv.HistoryPage{}, err
+		}
+		run.page.Revision = s.Revision
+		if end.revision != 0 {
+			run.page.Continue = end.String()
+		}
+		run.page.Gaps = s.publicGaps(scope, func(g *kv.HistoryGap) bool { return run.reached(g, end.revision) })
+		return run.page, nil
+	})
+}
+
+// filterFor returns the filter for the page of q that begins at start.
+func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	f := newFilter(q.Key, q.End)
-	f.minRevision, f.maxRevision = q.MinRevision, min(cmp.Or(q.MaxRevision, math.MaxInt64), start.revision)
+	f.minRevision = q.MinRevision
+	f.maxRevision = min(cmp.Or(q.MaxRevision, math.MaxInt64), start.revision)
 	if len(q.Revisions) > 0 {
 		f.revisions = slices.Sorted(slices.Values(q.Revisions))
 	}
@@ -89,54 +121,50 @@ func (j *Journal) Records(ctx context.Context, q *kv.HistoryQuery, v *Viewer) (k
 	if !q.Until.IsZero() {
 		f.maxWall = q.Until.UnixMilli()
 	}
+	return f
+}
+
+// seriesFor returns the series that q reads. Administrative changes appear only in an audit, or if callers explicitly
+// request their own ones.
+func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
-	if ownAdmin := q.Own && q.Series&kv.SeriesAdmin != 0; !q.Audit && !ownAdmin || len(q.Key) > 0 || q.OnlyDeletions {
+	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
+	mayReadAdmin := q.Audit || requestsOwnAdmin
+	selectsOnlyKeys := len(q.Key) > 0 || q.OnlyDeletions
+	if !mayReadAdmin || selectsOnlyKeys {
 		series &^= kv.SeriesAdmin
 	}
-	scope := v.Scope
-	if len(q.Key) > 0 {
-		scope = rangeScope(q.Key, q.End)
-	}
-	return read(j, func(s *snapshot) (kv.HistoryPage, error) {
-		x := &query{HistoryQuery: q, snapshot: s, viewer: v, filter: f, series: series, memory: reservation{reserve: q.Reserve}}
-		if q.Own && v.Author.User != "" {
-			if x.nameFreed, err = s.predecessor(ctx, v); err != nil {
-				return kv.HistoryPage{}, err
-			}
-		}
-		x.page.Restricted = v.MayRead != nil
-		end, err := x.collect(ctx, start)
-		if err != nil {
-			return kv.HistoryPage{}, err
-		}
-		x.page.Revision = s.Revision
-		if end.revision != 0 {
-			x.page.Continue = end.String()
-		}
-		x.page.Gaps = s.publicGaps(scope, func(g *kv.HistoryGap) bool { return x.reached(g, end.revision) })
-		return x.page, nil
-	})
+	return series
 }
 
 // reached reports whether the page, which ends at the revision end, could contain a record of the gap g.
 func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
-	f, from := q.filter, max(g.From, end)
+	f := q.filter
+	from := max(g.From, end)
 	if g.Reason == kv.GapDisabled && q.series&kv.SeriesAdmin != 0 {
-		from = max(1, end)
+		from = max(1, end) // administrative changes can precede the first change of keys
 	}
 	if g.From > g.To && f.revisions == nil { // the gap is between two revisions
 		from = max(g.To, end)
 	}
-	if g.Series != 0 && g.Series&q.series == 0 || !f.hasRevision(from, g.To) ||
-		!g.Until.IsZero() && g.Until.UnixMilli() < f.minWall || !g.Since.IsZero() && g.Since.UnixMilli() > f.maxWall {
+	inOtherSeries := g.Series != 0 && g.Series&q.series == 0
+	if inOtherSeries || !f.hasRevision(from, g.To) {
+		return false
+	}
+	endsTooEarly := !g.Until.IsZero() && g.Until.UnixMilli() < f.minWall
+	startsTooLate := !g.Since.IsZero() && g.Since.UnixMilli() > f.maxWall
+	if endsTooEarly || startsTooLate {
 		return false
 	}
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	found := map[kv.Revision]bool{} // in another series
+	// The changes of a revision are in one series. If the page contains them, they are not in this gap.
+	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
-		found[q.page.Records[i].Revision] = found[q.page.Records[i].Revision] || q.page.Records[i].Admin == nil
+		if r := &q.page.Records[i]; r.Admin == nil {
+			found[r.Revision] = true
+		}
 	}
 	return slices.ContainsFunc(f.revisions, func(r kv.Revision) bool { return from <= r && r <= g.To && !found[r] })
 }
@@ -161,14 +189,18 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 			return q.addDisables(start), nil
 		}
 		at := cursorOf(s.record)
-		if order := at.compare(start); order <= 0 && q.filter.hasRecord(&s.record.Mark) {
-			if len(q.page.Records) >= pageLimit(q.Limit) || q.pageFull() || blocks > pageBlocks && order < 0 {
+		order := at.compare(start)
+		if order <= 0 && q.filter.hasRecord(&s.record.Mark) {
+			// The limit for the blocks does not apply at the start of the page. Otherwise, the next page could start there again.
+			readTooMuch := blocks > pageBlocks && order < 0
+			if len(q.page.Records) >= pageLimit(q.Limit) || q.pageFull() || readTooMuch {
 				return at, nil
 			}
 			if order == 0 {
 				at.position = start.position
 			}
-			if at.position, err = q.add(s, at.position); err != nil || at.position > 0 {
+			at.position, err = q.add(s, at.position)
+			if err != nil || at.position > 0 {
 				return at, err
 			}
 		}
@@ -182,7 +214,10 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 func newest(scanners []*scanner) (best *scanner, blocks int) {
 	for _, s := range scanners {
 		blocks += s.blocksRead
-		if s.record != nil && (best == nil || cursorOf(s.record).compare(cursorOf(best.record)) > 0) {
+		if s.record == nil {
+			continue
+		}
+		if best == nil || cursorOf(s.record).compare(cursorOf(best.record)) > 0 {
 			best = s
 		}
 	}
@@ -199,25 +234,35 @@ func (q *query) pageFull() bool {
 // position of the next change.
 func (q *query) add(s *scanner, from int) (next int, err error) {
 	r := s.record
-	if (q.Author != "" || q.Own) && !q.decodeAuthor(r.Author) || q.Own && q.beforeCaller(r) {
+	filtersAuthors := q.Author != "" || q.Own
+	if filtersAuthors && !q.decodeAuthor(r.Author) {
+		return 0, nil
+	}
+	if q.Own && q.beforeCaller(r) {
 		return 0, nil
 	}
 	out := kv.HistoryRecord{Series: r.Series.Public(), Revision: r.Mark.Revision, Time: wallTime(r.Mark.Wall), Total: r.total}
 	matches := r.Series == machine.Admin
-	readable := matches
+	readable := matches // the caller may read a part of the record, and therefore its message
 	if matches {
 		out.Admin = machine.DecodeAdmin(r.Admin)
 	} else {
 		err = s.changes(from, func(b *block, i, position int, c *change) error {
 			mayRead := q.viewer.MayRead == nil || q.viewer.MayRead(c.key)
-			if !mayRead && !(q.Own && q.NoChanges) || q.OnlyDeletions && c.now.Version != 0 {
+			listsOwnRecords := q.Own && q.NoChanges // such a list reveals no key
+			if !mayRead && !listsOwnRecords {
+				return nil
+			}
+			isDeletion := c.now.Version == 0
+			if q.OnlyDeletions && !isDeletion {
 				return nil
 			}
 			q.decodeAuthor(r.Author)
 			if hidden, err := q.hide(s, b, i, position, c); hidden || err != nil {
 				return err
 			}
-			matches, readable = true, readable || mayRead
+			matches = true
+			readable = readable || mayRead
 			if q.NoChanges {
 				if readable && !q.HideRoutine {
 					return errStop
@@ -225,7 +270,8 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 				return nil
 			}
 			if len(out.Changes) > 0 && q.pageFull() {
-				next, out.Partial = position, true
+				next = position
+				out.Partial = true
 				return errStop
 			}
 			change, err := q.copyChange(s.reader, b, &r.Mark, c)
@@ -248,18 +294,23 @@ func (q *query) add(s *scanner, from int) (next int, err error) {
 	return next, q.memory.add(len(r.Author) + len(r.Admin))
 }
 
+// copyChange converts a change for the page. The result shares no memory with the block.
 func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv.KeyChange, error) {
 	q.changes++
 	out := kv.KeyChange{Key: bytes.Clone(c.key), Omitted: omission(q.purges, at.Revision, c)}
 	if c.now.Expires != 0 {
 		out.TTL = c.now.Expires.Sub(at.Time)
 	}
-	out.Expired = c.now.Version == 0 &&
-		(c.prev.Expires != 0 && c.prev.Expires <= at.Time || c.prev.Lease != 0 && q.author.Interface == kv.InterfaceCluster)
+	deleted := c.now.Version == 0
+	ttlEnded := c.prev.Expires != 0 && c.prev.Expires <= at.Time
+	leaseEnded := c.prev.Lease != 0 && q.author.Interface == kv.InterfaceCluster
+	out.Expired = deleted && (ttlEnded || leaseEnded)
 	if out.Omitted == 0 {
-		out.PrevSize, out.NewSize = c.prev.size, c.now.size
+		out.PrevSize = c.prev.size
+		out.NewSize = c.now.size
 	}
-	withValues, size := out.Omitted == 0 && !q.NoValues && !q.Audit, len(c.key)
+	withValues := out.Omitted == 0 && !q.NoValues && !q.Audit
+	size := len(c.key)
 	if withValues {
 		size += c.prev.size + c.now.size
 	}
@@ -282,30 +333,38 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 		}
 		return &k
 	}
-	out.Prev, out.New = export(&c.prev), export(&c.now)
+	out.Prev = export(&c.prev)
+	out.New = export(&c.now)
 	return out, nil
 }
 
 // decodeAuthor sets q.author, and reports whether the query selects this author.
 func (q *query) decodeAuthor(raw []byte) bool {
 	if q.rawAuthor == nil || !bytes.Equal(raw, q.rawAuthor) {
-		q.rawAuthor, q.author = append(q.rawAuthor[:0], raw...), machine.DecodeAuthor(raw)
+		q.rawAuthor = append(q.rawAuthor[:0], raw...)
+		q.author = machine.DecodeAuthor(raw)
 		q.authorMatches = q.selects(&q.author)
 	}
 	return q.authorMatches
 }
 
+// selects reports whether the query selects the records of the author a.
 func (q *query) selects(a *kv.Author) bool {
-	return (q.Author == "" || q.viewer.names(q.Author, a)) && (!q.Own || q.viewer.is(a))
+	if q.Author != "" && !q.viewer.names(q.Author, a) {
+		return false
+	}
+	return !q.Own || q.viewer.is(a)
 }
 
 // reservation counts the memory of a result.
 type reservation struct {
-	reserve func(bytes int64) error // can be nil
-	// payload is the size of the keys, values and messages. total includes the structs.
-	payload, total, reserved int64
+	reserve  func(bytes int64) error // can be nil
+	payload  int64                   // size of the keys, values and messages, in bytes
+	total    int64                   // payload, and an estimate for the structs
+	reserved int64                   // argument of the last call of reserve
 }
 
+// add counts one item. It calls reserve only after the total has grown by a step, and not for every item.
 func (r *reservation) add(payload int) error {
 	const perItem, step = 256, 16 << 10
 	r.payload += int64(payload)

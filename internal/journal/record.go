@@ -18,10 +18,13 @@ import (
 //
 // The values are in the other part of the block, in the same order.
 const (
-	changeOmitted = 3 // an index of storedOmissions
-	changePrev    = 1 << 2
-	changeNew     = 1 << 3
-	changeMarker  = 1 << 7
+	// The bits of a change.
+	changeOmitted = 3      // mask for an index of storedOmissions
+	changePrev    = 1 << 2 // the key existed before the revision
+	changeNew     = 1 << 3 // the key exists after the revision
+	changeMarker  = 1 << 7 // always set, so that the bits differ from endOfChanges
+
+	endOfChanges = 0
 )
 
 var storedOmissions = [...]kv.Omission{0, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge}
@@ -29,10 +32,8 @@ var storedOmissions = [...]kv.Omission{0, kv.ValueExcluded, kv.ValuePurged, kv.V
 // record is a record, or the part of it that one block contains.
 type record struct {
 	machine.Event
-	total int
-	// before is the number of changes in earlier blocks. open is true if later blocks contain more.
-	before  int
-	open    bool
+	total   int // number of changes in all blocks
+	before  int // number of changes in earlier blocks
 	changes []change
 }
 
@@ -43,7 +44,8 @@ type change struct {
 	omitted   kv.Omission
 }
 
-// version is a key without its name. A decoded version has no Value, but the position of the value in its block.
+// version is the state of a key before or after a change. Decoding does not set Value. The fields at and size are the
+// position of the value among the values of the block.
 type version struct {
 	kv.KeyValue
 	at, size int
@@ -97,7 +99,10 @@ type decoder struct {
 	values, limit int
 }
 
-func (d *decoder) fail() { d.data, d.failed = nil, true }
+func (d *decoder) fail() {
+	d.data = nil
+	d.failed = true
+}
 
 func (d *decoder) uint() uint64 {
 	if len(d.data) > 0 && d.data[0] < 0x80 {
@@ -122,7 +127,8 @@ func (d *decoder) byte() (b byte) {
 		d.fail()
 		return 0
 	}
-	b, d.data = d.data[0], d.data[1:]
+	b = d.data[0]
+	d.data = d.data[1:]
 	return b
 }
 
@@ -132,20 +138,25 @@ func (d *decoder) bytes() (b []byte) {
 		d.fail()
 		return nil
 	}
-	b, d.data = d.data[:n:n], d.data[n:]
+	b = d.data[:n:n]
+	d.data = d.data[n:]
 	return b
 }
 
 func (d *decoder) version(v *version, key []byte, rev kv.Revision) {
-	v.Key, v.ModRevision = key, rev-kv.Revision(d.uint())
+	v.Key = key
+	v.ModRevision = rev - kv.Revision(d.uint())
 	v.CreateRevision = v.ModRevision - kv.Revision(d.uint())
-	v.Version, v.Lease, v.Expires = int64(d.uint()), kv.LeaseID(d.uint()), kv.Time(d.uint())
+	v.Version = int64(d.uint())
+	v.Lease = kv.LeaseID(d.uint())
+	v.Expires = kv.Time(d.uint())
 	size := d.uint()
 	if size > uint64(d.limit-d.values) {
 		d.fail()
 		return
 	}
-	v.at, v.size = d.values, int(size)
+	v.at = d.values
+	v.size = int(size)
 	d.values += v.size
 }
 
@@ -164,23 +175,31 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 		if author := d.bytes(); len(author) > 0 {
 			e.Author = author
 		}
-		r := record{Event: e, open: e.Mark.Seq > h.last.Seq}
+		r := record{Event: e}
 		if len(b.records) == 0 {
 			r.before = int(h.before)
 		}
 		if series == machine.Admin {
 			r.Admin = d.bytes()
 		} else {
-			r.total, r.changes = int(d.uint()), b.decodeChanges(&d, e.Mark.Revision)
+			r.total = int(d.uint())
+			r.changes = b.decodeChanges(&d, e.Mark.Revision)
 		}
 		b.records = append(b.records, r)
 	}
-	return !d.failed && len(b.records) > 0 && (h.open() && e.Prev == h.last || !h.open() && e.Mark == h.last)
+	if d.failed || len(b.records) == 0 {
+		return false
+	}
+	// The header names the last complete record.
+	if h.open() {
+		return e.Prev == h.last
+	}
+	return e.Mark == h.last
 }
 
 func (b *block) decodeChanges(d *decoder, rev kv.Revision) []change {
 	start := len(b.changes)
-	for bits := d.byte(); bits != 0; bits = d.byte() {
+	for bits := d.byte(); bits != endOfChanges; bits = d.byte() {
 		b.changes = append(b.changes, change{key: d.bytes(), omitted: storedOmissions[bits&changeOmitted]})
 		c := &b.changes[len(b.changes)-1]
 		if bits&changePrev != 0 {

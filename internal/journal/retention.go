@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ageSteps is the number of segments for the maximum age. A record can exceed this age by one step.
+// ageSteps is the number of segments into which the maximum age is divided. Only whole segments expire, so a record can exceed
+// the maximum age by one step.
 const ageSteps = 16
 
 // Expire removes the records that exceed the maximum age or size at the cluster time now, and the files of
@@ -27,15 +28,15 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 		j.reportReset = now
 		j.lastReport.Store(nil)
 	}
-	if !j.tidy && j.rewriting.TryLock() {
+	if !j.unusedRemoved && j.rewriting.TryLock() {
 		if err := j.removeUnused(); err != nil {
 			j.report("cannot remove old files of the journal", err)
 		}
 		j.rewriting.Unlock()
 	}
-	h, before := j.position.History, j.progress
-	if !h.Enabled {
-		return !j.tidy
+	before := j.progress
+	if !j.position.History.Enabled {
+		return !j.unusedRemoved
 	}
 	for series := range machine.SeriesCount {
 		j.expireSeries(series, now)
@@ -48,22 +49,34 @@ func (j *Journal) Expire(now kv.Time) (again bool) {
 	return true
 }
 
+// expireSeries removes the oldest segments of a series until the others are within the limits for age and size.
 func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
-	s, maxAge, share := &j.series[series], j.position.History.MaxAge, j.share(series)
-	if b := s.active; b != nil && (now.Sub(b.firstTime) > maxAge/ageSteps || b.written.size > share) {
-		j.seal(series)
+	s := &j.series[series]
+	maxAge := j.position.History.MaxAge
+	share := j.share(series)
+	if b := s.active; b != nil { // the active segment can expire only after it is sealed
+		spansStep := now.Sub(b.firstTime) > maxAge/ageSteps
+		if spansStep || b.written.size > share {
+			j.seal(series)
+		}
 	}
 	expired := &j.progress.Expired[series]
 	for size := s.bytes(); len(s.segments) > 0; {
-		g := s.segments[0]
-		if size <= share && now.Sub(g.last.Time) <= maxAge || !j.remove(g.name) {
+		oldest := s.segments[0]
+		withinLimits := size <= share && now.Sub(oldest.last.Time) <= maxAge
+		if withinLimits {
 			break
 		}
-		size, s.segments = size-g.size, s.segments[1:]
-		if g.last.Seq > expired.Seq {
-			*expired = g.last
+		if !j.remove(oldest.name) {
+			break
+		}
+		size -= oldest.size
+		s.segments = s.segments[1:]
+		if oldest.last.Seq > expired.Seq {
+			*expired = oldest.last
 		}
 	}
+	// Old gaps expire too, so that Fill no longer tries to copy their records.
 	for _, g := range j.gaps(series) {
 		if now.Sub(g.last.Time) > maxAge && g.last.Seq > expired.Seq {
 			*expired = g.last
@@ -78,52 +91,67 @@ func (j *Journal) removeUnused() error {
 		return err
 	}
 	for _, name := range names {
-		_, id, _, ok := parseSegmentName(name)
-		unused := ok && id != j.progress.ID || strings.HasSuffix(name, tempSuffix) || name == stateName && j.progress.ID == 0
+		_, id, _, isSegment := parseSegmentName(name)
+		ofOtherHistory := isSegment && id != j.progress.ID
+		stateWithoutHistory := name == stateName && j.progress.ID == 0
+		unused := ofOtherHistory || stateWithoutHistory || strings.HasSuffix(name, tempSuffix)
 		if unused && !j.remove(name) {
 			return errors.New("the file " + name + " remains")
 		}
 	}
-	j.tidy = true
+	j.unusedRemoved = true
 	return nil
 }
 
-// Shrink removes the oldest segments of some series until the journal has at most size bytes, and reports whether
-// it has. The records count as missing, so that [Journal.Fill] copies them when the disk has space again.
-// It begins with the series of quotas, which must not displace other records.
+// Shrink removes the oldest segments of the series in which until the journal has at most size bytes. It reports whether the
+// journal has reached that size. The removed records count as missing, so that [Journal.Fill] copies them when the disk has
+// space again. The series of quotas are always removed first, because they must not displace other records.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	defer j.publishStats()
 	for {
-		var oldest *series
 		total := int64(0)
 		for series := range machine.SeriesCount {
-			s := &j.series[series]
-			total += s.bytes()
-			if which&series.Public() != 0 && s.bytes() > 0 && (oldest == nil || s.oldestTime() < oldest.oldestTime()) {
-				oldest = s
-			}
+			total += j.series[series].bytes()
 		}
-		for _, series := range []machine.Series{machine.QuotaMain, machine.QuotaBusy} { // the last one wins
-			if s := &j.series[series]; s.bytes() > 0 {
-				oldest = s
-			}
+		if total <= max(size, 0) {
+			return true
 		}
-		if total <= max(size, 0) || oldest == nil {
-			return total <= max(size, 0)
+		oldest := j.nextToShrink(which)
+		if oldest == nil {
+			return false
 		}
 		if len(oldest.segments) == 0 {
 			j.seal(oldest.active.written.series)
 			continue
 		}
-		g := oldest.segments[0]
-		if !j.remove(g.name) {
+		seg := oldest.segments[0]
+		if !j.remove(seg.name) {
 			return false
 		}
-		j.warn("removing the oldest history, because the disk is nearly full", "series", g.series, "revision", g.last.Revision)
+		j.warn("removing the oldest history, because the disk is nearly full", "series", seg.series, "revision", seg.last.Revision)
 		oldest.segments = oldest.segments[1:]
 	}
+}
+
+// nextToShrink returns the series from which Shrink removes a segment next, or nil if there is none.
+func (j *Journal) nextToShrink(which kv.Series) (oldest *series) {
+	for _, series := range []machine.Series{machine.QuotaBusy, machine.QuotaMain} {
+		if s := &j.series[series]; s.bytes() > 0 {
+			return s
+		}
+	}
+	for series := range machine.SeriesCount {
+		s := &j.series[series]
+		if which&series.Public() == 0 || s.bytes() <= 0 {
+			continue
+		}
+		if oldest == nil || s.oldestTime() < oldest.oldestTime() {
+			oldest = s
+		}
+	}
+	return oldest
 }
 
 // oldestTime returns the cluster time of the last record in the oldest segment. s must not be empty.
@@ -142,7 +170,8 @@ func (j *Journal) DropUnapplied() error {
 	s, err := j.snapshot()
 	if errors.Is(err, kv.ErrHistoryDisabled) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	j.mu.Lock()

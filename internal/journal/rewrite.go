@@ -1,18 +1,14 @@
 package journal
 
 import (
-	"context"
 	"errors"
-	"io/fs"
-	"math"
 	"slices"
 
 	"github.com/concord-kv/concord/internal/state/machine"
-	"github.com/concord-kv/concord/kv"
 )
 
-// rewrite copies the records from after+1 to last of the segment s to new files, without the values that purges
-// remove. It skips damaged blocks, and returns a segment for each run of records.
+// rewrite copies the records from after+1 to last of the segment s to new files. It omits the values that the given purges
+// remove, and skips damaged blocks. Each result contains consecutive records, so damage can cause several results.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {
@@ -20,26 +16,9 @@ func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge
 	}
 	defer r.close()
 	c := &copier{j: j, id: s.id, purges: purges}
-	var b block
-	err = r.loadHeaders()
-	for i := 0; i < len(r.table) && err == nil; i++ {
-		if h := &r.table[i]; h.last.Seq < after || h.prev.Seq >= last {
-			continue
-		}
-		if err = r.readBlock(&b, i); err == nil {
-			err = r.loadValues(&b)
-		}
-		if isDamage(err) {
-			err = nil
-			continue
-		}
-		for k := 0; k < len(b.records) && err == nil; k++ {
-			if seq := b.records[k].Mark.Seq; after < seq && seq <= last {
-				err = c.add(&b, &b.records[k])
-			}
-		}
-	}
-	if err = errors.Join(err, c.endRun()); err != nil {
+	err = c.copyRange(r, after, last)
+	err = errors.Join(err, c.endRun())
+	if err != nil {
 		j.removeAll(c.done)
 		return nil, err
 	}
@@ -61,8 +40,47 @@ type copier struct {
 	done   []*segment
 }
 
+// copyRange copies the readable records from after+1 to last.
+func (c *copier) copyRange(r *reader, after, last uint64) error {
+	if err := r.loadHeaders(); err != nil {
+		return err
+	}
+	var b block
+	for i := range r.table {
+		if h := &r.table[i]; h.last.Seq < after || h.prev.Seq >= last {
+			continue
+		}
+		err := r.readBlock(&b, i)
+		if err == nil {
+			err = r.loadValues(&b)
+		}
+		if isDamage(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for k := range b.records {
+			if seq := b.records[k].Mark.Seq; seq <= after || seq > last {
+				continue
+			}
+			if err := c.add(&b, &b.records[k]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// continuesWith reports whether r directly follows the changes that c.out has received. That is false after a damaged block.
+func (c *copier) continuesWith(r *record) bool {
+	changesOfOpenRecord := c.out.changes % max(c.out.total, 1) // 0 if the last record is complete
+	return c.out.last() == r.Prev && changesOfOpenRecord == r.before
+}
+
+// add copies a record, or the part of it that the block b contains.
 func (c *copier) add(b *block, r *record) (err error) {
-	if o := c.out; o != nil && (o.last() != r.Prev || o.changes%max(o.total, 1) != r.before) {
+	if c.out != nil && !c.continuesWith(r) {
 		if err := c.endRun(); err != nil {
 			return err
 		}
@@ -71,7 +89,8 @@ func (c *copier) add(b *block, r *record) (err error) {
 		if r.before > 0 {
 			return nil // the start of the record is lost
 		}
-		if c.out, err = c.j.newBuilder(c.id, r.Series, r.Prev); err != nil {
+		c.out, err = c.j.newBuilder(c.id, r.Series, r.Prev)
+		if err != nil {
 			return err
 		}
 	}
@@ -80,17 +99,19 @@ func (c *copier) add(b *block, r *record) (err error) {
 		c.out.addAdmin(&r.Event)
 	case r.before == 0:
 		c.out.begin(&r.Event, r.total)
-	default:
+	default: // the record continues from the previous block
 		c.out.event = &r.Event
 	}
 	for i := range r.changes {
-		x := &r.changes[i]
-		x.prev.Value, x.now.Value = b.value(&x.prev), b.value(&x.now)
-		c.out.addChange(x.key, &x.prev.KeyValue, &x.now.KeyValue, omission(c.purges, r.Mark.Revision, x))
+		change := &r.changes[i]
+		change.prev.Value = b.value(&change.prev)
+		change.now.Value = b.value(&change.now)
+		c.out.addChange(change.key, &change.prev.KeyValue, &change.now.KeyValue, omission(c.purges, r.Mark.Revision, change))
 	}
 	return c.out.err
 }
 
+// endRun seals the segment that is being written, if there is one.
 func (c *copier) endRun() error {
 	if c.out == nil {
 		return nil
@@ -111,7 +132,7 @@ func (j *Journal) find(name string) *segment {
 		if s.active != nil && s.active.written.name == name {
 			j.seal(series)
 		}
-		if i := slices.IndexFunc(s.segments, func(g *segment) bool { return g.name == name }); i >= 0 {
+		if i := slices.IndexFunc(s.segments, func(seg *segment) bool { return seg.name == name }); i >= 0 {
 			return s.segments[i]
 		}
 	}
@@ -130,13 +151,12 @@ func (j *Journal) replace(old *segment, parts []*segment) bool {
 			j.removeAll(parts)
 			return false
 		}
-		s.segments = slices.DeleteFunc(slices.Clone(s.segments), func(g *segment) bool { return g == old })
+		s.segments = slices.DeleteFunc(slices.Clone(s.segments), func(seg *segment) bool { return seg == old })
 	}
 	for i, p := range parts {
 		s := &j.series[p.series]
-		overlaps := func(prev, last machine.Mark) bool { return prev.Seq < p.last.Seq && p.prev.Seq < last.Seq }
-		if j.closed || p.id != j.progress.ID || s.active != nil && overlaps(s.active.prev(), s.active.last()) ||
-			slices.ContainsFunc(s.segments, func(g *segment) bool { return overlaps(g.prev, g.last) }) {
+		inCurrentHistory := !j.closed && p.id == j.progress.ID
+		if !inCurrentHistory || s.overlaps(p) {
 			j.removeAll(parts[i:])
 			return false
 		}
@@ -145,182 +165,11 @@ func (j *Journal) replace(old *segment, parts []*segment) bool {
 	return true
 }
 
-// repair replaces a damaged segment by its readable records.
-func (j *Journal) repair(damage *damageError) error {
-	j.rewriting.Lock()
-	defer j.rewriting.Unlock()
-	return j.repairLocked(damage)
-}
-
-func (j *Journal) repairLocked(damage *damageError) error {
-	j.mu.Lock()
-	old := j.find(damage.name)
-	j.mu.Unlock()
-	if old == nil {
-		return nil // the file was replaced or has expired
+// overlaps reports whether the series already has one of the records of other.
+func (s *series) overlaps(other *segment) bool {
+	overlaps := func(prev, last machine.Mark) bool { return prev.Seq < other.last.Seq && other.prev.Seq < last.Seq }
+	if s.active != nil && overlaps(s.active.prev(), s.active.last()) {
+		return true
 	}
-	j.report("a file of the journal is damaged; keeping its readable records", damage)
-	var parts []*segment
-	s, err := j.loadSegment(old.name, old.id, old.series)
-	if err == nil && !s.empty() {
-		parts, err = j.rewrite(s, old.prev.Seq, old.last.Seq, nil)
-	}
-	if err != nil && !isDamage(err) {
-		return err
-	}
-	j.replace(old, parts)
-	return nil
-}
-
-// Verify compares the checksums of one segment, and repairs it if necessary. Each call examines the next segment.
-func (j *Journal) Verify() {
-	j.rewriting.Lock()
-	defer j.rewriting.Unlock()
-	j.mu.Lock()
-	var all []*segment
-	for series := range j.series {
-		all = append(all, j.series[series].all(false)...)
-	}
-	j.mu.Unlock()
-	if len(all) == 0 {
-		return
-	}
-	s := all[(slices.IndexFunc(all, func(g *segment) bool { return g.name == j.verified })+1)%len(all)]
-	j.verified = s.name
-	err := j.verify(s)
-	if damage, ok := errors.AsType[*damageError](err); ok {
-		err = j.repairLocked(damage)
-	}
-	if err != nil {
-		j.report("cannot verify a file of the journal", err)
-	}
-}
-
-func (j *Journal) verify(s *segment) error {
-	r, err := j.openReader(s)
-	if err != nil {
-		return err
-	}
-	defer r.close()
-	err = r.loadHeaders()
-	var buf []byte
-	for i := 0; i < len(r.table) && err == nil; i++ {
-		h := &r.table[i]
-		if buf, err = r.verifyPart(buf, h.offset+headerSize, h.records); err == nil {
-			buf, err = r.verifyPart(buf, h.end()-int64(h.values.stored), h.values)
-		}
-	}
-	for i := 0; i < indexBuckets && r.indexSize > 0 && err == nil; i++ {
-		_, err = r.readBucket(i)
-	}
-	return err
-}
-
-// Purged returns the number of purges that the files of the history id include.
-func (j *Journal) Purged(id uint64) uint64 {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.progress.ID != id {
-		return 0
-	}
-	return j.progress.Purged
-}
-
-// Purge removes the values of all pending purges from the files. It must not be called during a replay.
-func (j *Journal) Purge(ctx context.Context) {
-	j.rewriting.Lock()
-	defer j.rewriting.Unlock()
-	j.mu.Lock()
-	j.drain()
-	h, done := j.position.History, j.progress.Purged
-	j.mu.Unlock()
-	if h == nil || done >= h.PurgeCount {
-		return
-	}
-	s, err := j.snapshot()
-	if err == nil {
-		err = s.purge(ctx, done)
-	}
-	if damage, ok := errors.AsType[*damageError](err); ok {
-		err = j.repairLocked(damage)
-	} else if err == nil {
-		err = j.finishPurge(s.History)
-	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, kv.ErrHistoryDisabled) {
-		j.report("cannot remove purged values from the journal; trying again", err)
-	}
-}
-
-func (j *Journal) finishPurge(h *machine.History) error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if h.ID != j.progress.ID || j.closed {
-		return nil
-	}
-	if err := j.removeUnused(); err != nil {
-		return err
-	}
-	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	j.progress.Purged = h.PurgeCount
-	return j.saveProgress()
-}
-
-// purge rewrites the segments that contain values of the purges after the first done ones.
-func (s *snapshot) purge(ctx context.Context, done uint64) error {
-	j := s.j
-	purges, complete := s.History.PurgesAfter(done)
-	for _, g := range slices.Concat(s.segments[:]...) {
-		if g.series == machine.Admin {
-			continue
-		}
-		discard := !complete && g.prev.Revision < s.History.Forgotten
-		if found, err := s.hasValues(ctx, g, purges); err != nil {
-			return err
-		} else if !found && !discard {
-			continue
-		}
-		j.mu.Lock()
-		old := j.find(g.name)
-		j.mu.Unlock()
-		if old == nil {
-			continue
-		}
-		var parts []*segment
-		if !discard {
-			var err error
-			if parts, err = j.rewrite(old, 0, math.MaxUint64, purges); err != nil {
-				return err
-			}
-		}
-		if !j.replace(old, parts) {
-			return errors.New("the file " + old.name + " was not replaced")
-		}
-	}
-	return nil
-}
-
-// hasValues reports whether the segment g contains a value that one of the purges removes.
-func (s *snapshot) hasValues(ctx context.Context, g *segment, purges []machine.Purge) (found bool, err error) {
-	for i := 0; i < len(purges) && !found && err == nil; i++ {
-		f := newFilter(purges[i].Key, purges[i].End)
-		f.maxRevision = purges[i].Revision
-		scan := &scanner{ctx: ctx, j: s.j, filter: f, segments: []*segment{g}, below: math.MaxUint64}
-		for err = scan.next(); err == nil && scan.record != nil && !found; {
-			if f.hasRecord(&scan.record.Mark) {
-				err = scan.changes(0, func(_ *block, _, _ int, c *change) error {
-					found = found || c.omitted == 0 || c.omitted == kv.ValueTooLarge
-					return nil
-				})
-			}
-			if err == nil {
-				err = scan.next()
-			}
-		}
-		scan.close()
-		// The segment can end with the start of a record that could not be completed. A rewrite drops it.
-		found = found || g.top > g.last.Revision
-	}
-	return found, err
+	return slices.ContainsFunc(s.segments, func(seg *segment) bool { return overlaps(seg.prev, seg.last) })
 }

@@ -47,8 +47,12 @@ func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 
 // renews reports whether c is known to repeat the previous put of a temporary key, with the same value, lease and TTL.
 func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
-	prev, now, at := &c.prev, &c.now, &s.record.Mark
-	if now.Lease == 0 && now.Expires == 0 || prev.Lease != now.Lease || (prev.Expires == 0) != (now.Expires == 0) {
+	prev, now := &c.prev, &c.now
+	at := &s.record.Mark
+	hadTTL := prev.Expires != 0
+	hasTTL := now.Expires != 0
+	temporary := now.Lease != 0 || hasTTL
+	if !temporary || prev.Lease != now.Lease || hadTTL != hasTTL {
 		return false, nil
 	}
 	if same, err := q.sameValue(s, b, c); !same {
@@ -61,11 +65,16 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 	return known && prev.Expires.Sub(written) == now.Expires.Sub(at.Time), err
 }
 
-// A query runs from new to old, so timeOf also reads the timesAhead revisions before the requested one. It retains about maxTimes.
-const timesAhead, maxTimes = 1000, 32_000
+const (
+	// timesAhead is the number of older revisions whose times timeOf also reads. A query runs from new to old, so it will
+	// probably need them next.
+	timesAhead = 1000
+	// maxTimes is the number of cached times above which timeOf clears the cache.
+	maxTimes = 32_000
+)
 
 // timeOf returns the cluster time at which a revision was written. known is false if the journal lacks that revision.
-// The blocks that it reads count towards the limit of the scanner owner, after which the page ends.
+// The blocks that it reads are added to owner.blocksRead, so that they count towards the limit of the page.
 func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, _ error) {
 	if t, ok := q.times[rev]; ok {
 		return t, true, nil
@@ -74,7 +83,8 @@ func (q *query) timeOf(owner *scanner, rev kv.Revision) (_ kv.Time, known bool, 
 		q.times = map[kv.Revision]kv.Time{}
 	}
 	f := newFilter(nil, nil)
-	f.minRevision, f.maxRevision = rev-timesAhead, rev
+	f.minRevision = rev - timesAhead
+	f.maxRevision = rev
 	for _, series := range machine.KeySeries() {
 		s := q.scan(owner.ctx, series, f)
 		err := s.next()

@@ -4,60 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
-	"slices"
 
 	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
-
-// filter selects records by the properties that the headers of blocks summarize. All bounds are inclusive.
-type filter struct {
-	minRevision, maxRevision kv.Revision
-	// revisions is sorted. It is nil if all revisions are selected.
-	revisions        []kv.Revision
-	minWall, maxWall int64
-	// key and end are a range as in kv.Range. key is nil if all keys are selected.
-	key, end []byte
-}
-
-func newFilter(key, end []byte) *filter {
-	f := &filter{maxRevision: math.MaxInt64, minWall: math.MinInt64, maxWall: math.MaxInt64}
-	if len(key) > 0 {
-		f.key, f.end = key, end
-	}
-	return f
-}
-
-func (f *filter) hasRevision(from, to kv.Revision) bool {
-	from, to = max(from, f.minRevision), min(to, f.maxRevision)
-	if f.revisions == nil || from > to {
-		return from <= to
-	}
-	i, _ := slices.BinarySearch(f.revisions, from)
-	return i < len(f.revisions) && f.revisions[i] <= to
-}
-
-func (f *filter) hasKey(key []byte) bool { return f.key == nil || kv.InRange(key, f.key, f.end) }
-
-func (f *filter) hasRecord(m *machine.Mark) bool {
-	return f.hasRevision(m.Revision, m.Revision) && f.minWall <= m.Wall && m.Wall <= f.maxWall
-}
-
-// overlaps reports whether a block or segment can contain a selected record.
-func (f *filter) overlaps(e *extent) bool {
-	if !f.hasRevision(e.prev.Revision, e.top) || e.maxWall < f.minWall || e.minWall > f.maxWall {
-		return false
-	}
-	if f.key == nil {
-		return true
-	}
-	low, high := boundOf(f.key), boundOf(f.end)
-	if len(f.end) == 0 {
-		high = low
-	}
-	return !e.high.less(&low) && (kv.FromKey(f.end) || !high.less(&e.low))
-}
 
 // scanner reads the records of one series, newest first. It skips the blocks that its filter excludes, but
 // returns all records of the other blocks. It returns a record that spans several blocks once.
@@ -65,17 +15,20 @@ type scanner struct {
 	ctx    context.Context
 	j      *Journal
 	filter *filter
-	// segments contains the segments that follow, and below is a bound for the numbers of the records that follow.
+	// segments contains the segments that were not opened yet, oldest first.
 	segments []*segment
-	below    uint64
+	// below is higher than the number of every record that next can still return.
+	below uint64
 
 	reader *reader
 	// indexed contains the blocks that can have the key of the filter, or is nil.
 	indexed map[int]bool
 	block   block
-	// at is the number of the block, and left the number of its records that follow.
-	at, left int
-	// blocksRead measures the work.
+	// at is the number of the current block in its segment.
+	at int
+	// left is the number of records in the current block that next has not examined yet.
+	left int
+	// blocksRead counts the blocks that were read, so that a query can limit its work.
 	blocksRead int
 
 	// record is the current record. It is nil at the end.
@@ -94,14 +47,18 @@ func (s *scanner) close() {
 	}
 }
 
-// next sets s.record.
+// next sets s.record to the next older record, or to nil if there is none.
 func (s *scanner) next() error {
-	for s.record = nil; ; {
+	s.record = nil
+	for {
 		switch {
 		case s.left > 0:
 			s.left--
-			if r := &s.block.records[s.left]; r.Mark.Seq < s.below && r.Mark.Seq <= s.reader.last.Seq {
-				s.record, s.below = r, r.Mark.Seq
+			r := &s.block.records[s.left]
+			complete := r.Mark.Seq <= s.reader.last.Seq // a segment can end with the start of an incomplete record
+			if complete && r.Mark.Seq < s.below {
+				s.record = r
+				s.below = r.Mark.Seq
 				return nil
 			}
 		case s.at > 0:
@@ -123,8 +80,12 @@ func (s *scanner) next() error {
 	}
 }
 
+// selects reports whether block i can contain a record that the filter selects.
 func (s *scanner) selects(i int) bool {
-	return (s.indexed == nil || s.indexed[i]) && s.filter.overlaps(&s.reader.table[i].extent)
+	if s.indexed != nil && !s.indexed[i] {
+		return false
+	}
+	return s.filter.overlaps(&s.reader.table[i].extent)
 }
 
 func (s *scanner) read(b *block, i int) error {
@@ -137,18 +98,24 @@ func (s *scanner) read(b *block, i int) error {
 
 func (s *scanner) nextSegment() (err error) {
 	s.close()
-	g := s.segments[len(s.segments)-1]
+	seg := s.segments[len(s.segments)-1]
 	s.segments = s.segments[:len(s.segments)-1]
-	if !s.filter.overlaps(&g.extent) {
+	if !s.filter.overlaps(&seg.extent) {
 		return nil
 	}
-	if s.reader, err = s.j.openReader(g); err != nil {
+	s.reader, err = s.j.openReader(seg)
+	if err != nil {
 		return err
 	}
 	s.indexed = nil
-	if s.filter.key != nil && len(s.filter.end) == 0 {
-		if s.indexed, err = s.reader.blocksWith(s.filter.key); err != nil || s.indexed != nil && len(s.indexed) == 0 {
+	selectsOneKey := s.filter.key != nil && len(s.filter.end) == 0
+	if selectsOneKey {
+		s.indexed, err = s.reader.blocksWith(s.filter.key)
+		if err != nil {
 			return err
+		}
+		if s.indexed != nil && len(s.indexed) == 0 {
+			return nil // the index shows that the segment does not contain the key
 		}
 	}
 	err = s.reader.loadHeaders()
@@ -162,12 +129,16 @@ var errStop = errors.New("stop")
 // changes calls yield for the selected changes of the current record, in order, starting at position from.
 // The argument i of yield is the number of the block b.
 func (s *scanner) changes(from int, yield func(b *block, i, position int, c *change) error) error {
-	table, seq, first := s.reader.table, s.record.Mark.Seq, s.at
+	table := s.reader.table
+	seq := s.record.Mark.Seq
+	first := s.at // becomes the first block of the record
 	for first > 0 && table[first-1].contains(seq) {
 		first--
 	}
 	for i := first; i < len(table) && table[i].contains(seq); i++ {
-		if !s.selects(i) || i+1 < len(table) && table[i+1].contains(seq) && int(table[i+1].before) <= from {
+		continuesInNext := i+1 < len(table) && table[i+1].contains(seq)
+		endsBeforeFrom := continuesInNext && int(table[i+1].before) <= from
+		if endsBeforeFrom || !s.selects(i) {
 			continue
 		}
 		b := &s.block
@@ -182,9 +153,11 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 			if !s.filter.hasKey(r.changes[k].key) {
 				continue
 			}
-			if err := yield(b, i, r.before+k, &r.changes[k]); errors.Is(err, errStop) {
+			err := yield(b, i, r.before+k, &r.changes[k])
+			if errors.Is(err, errStop) {
 				return nil
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -197,9 +170,13 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]
-	if step := cmp.Compare(position, r.before); step < 0 || position >= r.before+len(r.changes) {
-		i += step
-		if position < 0 || position >= s.record.total || i < 0 || i >= len(table) || !table[i].contains(seq) {
+	inBlock := r.before <= position && position < r.before+len(r.changes)
+	if !inBlock {
+		if position < 0 || position >= s.record.total {
+			return nil, nil
+		}
+		i += cmp.Compare(position, r.before) // the previous or the next block
+		if i < 0 || i >= len(table) || !table[i].contains(seq) {
 			return nil, nil
 		}
 		b = new(block)
@@ -221,7 +198,8 @@ const maxRepairs = 256
 func read[T any](j *Journal, f func(*snapshot) (T, error)) (result T, err error) {
 	for range maxRepairs {
 		var s *snapshot
-		if s, err = j.snapshot(); err != nil {
+		s, err = j.snapshot()
+		if err != nil {
 			return result, err
 		}
 		result, err = f(s)

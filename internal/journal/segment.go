@@ -33,12 +33,13 @@ type segment struct {
 	name   string
 	size   int64
 
-	// A sealed segment has its headers and its index on disk, starting at footer.
-	footer, indexSize int64
-	blocks            int
+	// A sealed segment has its headers and its index in the footer of the file.
+	footer    int64 // position of the footer; 0 if the segment is not sealed
+	indexSize int64 // in bytes; 0 if there is no index
+	blocks    int
 
-	// Other segments have them in memory. index is nil if there is none. If tail is not nil, it contains the
-	// two parts of the last block, which is not written yet.
+	// A segment that is not sealed has its headers and its index in memory. index is nil if there is none. If tail is not
+	// nil, it contains the two parts of the last block, which is not written yet.
 	headers []header
 	index   *index
 	tail    *[2][]byte
@@ -92,7 +93,7 @@ func (j *Journal) path(name string) string { return filepath.Join(j.dir, name) }
 func (j *Journal) openReader(s *segment) (*reader, error) {
 	f, err := j.fs.OpenFile(j.path(s.name), os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &damageError{s.name, err}
+		return nil, &damageError{name: s.name, cause: err}
 	}
 	if err != nil {
 		return nil, err
@@ -102,10 +103,13 @@ func (j *Journal) openReader(s *segment) (*reader, error) {
 
 func (r *reader) close() { _ = r.file.Close() } // nothing was written
 
+// damaged returns the error for damage in the segment.
+func (r *reader) damaged(cause error) error { return &damageError{name: r.name, cause: cause} }
+
 // read reads size bytes into the memory of buf.
 func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
 	if offset < 0 || size < 0 || offset+size > r.size {
-		return nil, &damageError{r.name, io.ErrUnexpectedEOF}
+		return nil, r.damaged(io.ErrUnexpectedEOF)
 	}
 	buf = slices.Grow(buf[:0], int(size))[:size]
 	n, err := r.file.ReadAt(buf, offset)
@@ -113,11 +117,12 @@ func (r *reader) read(buf []byte, offset, size int64) ([]byte, error) {
 	case n == len(buf):
 		return buf, nil
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.EIO):
-		return nil, &damageError{r.name, err}
+		return nil, r.damaged(err)
 	}
 	return nil, err
 }
 
+// loadHeaders reads r.table from the footer, unless it is already in memory.
 func (r *reader) loadHeaders() error {
 	if r.table != nil {
 		return nil
@@ -129,10 +134,12 @@ func (r *reader) loadHeaders() error {
 	table, offset := make([]header, r.blocks), int64(0)
 	for i := range table {
 		h, ok := parseHeader(data[i*headerSize:], r.id, offset)
-		if !ok || i > 0 && !h.follows(&table[i-1]) {
-			return &damageError{r.name, errChecksum}
+		inOrder := i == 0 || h.follows(&table[i-1])
+		if !ok || !inOrder {
+			return r.damaged(errChecksum)
 		}
-		table[i], offset = h, h.end()
+		table[i] = h
+		offset = h.end()
 	}
 	r.table = table
 	return nil
@@ -163,42 +170,48 @@ func (r *reader) readBucket(i int) ([]byte, error) {
 	}
 	bucket, err := r.read(nil, base+start, end-start)
 	if err == nil && checksum(uint64(end)+1, bucket) != binary.LittleEndian.Uint32(directory[8*i+4:]) {
-		return nil, &damageError{r.name, errChecksum}
+		return nil, r.damaged(errChecksum)
 	}
 	return bucket, err
 }
 
-// readPart returns the records (which is 0) or the values (1) of a block.
+// readPart returns the decompressed records or values of a block. which is recordsPart or valuesPart.
 func (r *reader) readPart(b *block, which int) (data []byte, err error) {
 	h := b.header
 	if r.tail != nil && h == &r.table[len(r.table)-1] {
 		return r.tail[which], nil
 	}
-	p, offset, buffers := h.records, h.offset+headerSize, b.buffers[2*which:]
-	if which == 1 {
-		p, offset = h.values, offset+int64(h.records.stored)
+	p := h.records
+	offset := h.offset + headerSize
+	if which == valuesPart {
+		p = h.values
+		offset += int64(h.records.stored)
 	}
-	if buffers[0], err = r.read(buffers[0], offset, int64(p.stored)); err != nil {
+	buffers := b.buffers[2*which:]
+	buffers[0], err = r.read(buffers[0], offset, int64(p.stored))
+	if err != nil {
 		return nil, err
 	}
 	if crc32.Checksum(buffers[0], castagnoli) != p.sum {
-		return nil, &damageError{r.name, errChecksum}
+		return nil, r.damaged(errChecksum)
 	}
 	if p.stored == p.size {
 		return buffers[0], nil
 	}
-	if buffers[1], err = inflate(buffers[1], buffers[0], int(p.size)); err != nil {
-		return nil, &damageError{r.name, err}
+	buffers[1], err = inflate(buffers[1], buffers[0], int(p.size))
+	if err != nil {
+		return nil, r.damaged(err)
 	}
 	return buffers[1], nil
 }
 
 // readBlock decodes the records of block i into b.
 func (r *reader) readBlock(b *block, i int) error {
-	b.header, b.values = &r.table[i], nil
-	data, err := r.readPart(b, 0)
+	b.header = &r.table[i]
+	b.values = nil
+	data, err := r.readPart(b, recordsPart)
 	if err == nil && !b.decode(r.series, data) {
-		return &damageError{r.name, errChecksum}
+		return r.damaged(errChecksum)
 	}
 	return err
 }
@@ -206,7 +219,7 @@ func (r *reader) readBlock(b *block, i int) error {
 // loadValues sets b.values.
 func (r *reader) loadValues(b *block) (err error) {
 	if b.values == nil {
-		b.values, err = r.readPart(b, 1)
+		b.values, err = r.readPart(b, valuesPart)
 	}
 	return err
 }
@@ -217,13 +230,16 @@ func (b *block) value(v *version) []byte { return b.values[v.at : v.at+v.size] }
 func (r *reader) verifyPart(buf []byte, offset int64, p part) (_ []byte, err error) {
 	sum := uint32(0)
 	for end := offset + int64(p.stored); offset < end; offset += int64(len(buf)) {
-		if buf, err = r.read(buf, offset, min(end-offset, 4*blockBytes)); err != nil {
+		buf, err = r.read(buf, offset, min(end-offset, 4*blockBytes))
+		if err != nil {
 			return nil, err
 		}
 		sum = crc32.Update(sum, castagnoli, buf)
 	}
 	if sum != p.sum {
-		return nil, &damageError{r.name, errChecksum}
+		return nil, r.damaged(errChecksum)
 	}
 	return buf, nil
 }
+
+func isDamage(err error) bool { return errors.As(err, new(*damageError)) }

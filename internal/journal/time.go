@@ -12,7 +12,8 @@ import (
 // RevisionAtTime implements [kv.History.RevisionAtTime] for a caller that can read only the keys in the scope.
 func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) (kv.Revision, error) {
 	return read(j, func(s *snapshot) (kv.Revision, error) {
-		f, found := newFilter(nil, nil), kv.Revision(0)
+		found := kv.Revision(0) // the newest revision that is known not to be after t
+		f := newFilter(nil, nil)
 		f.maxWall = t.UnixMilli()
 		h := s.History
 		if h.Started == 0 && h.Start > 1 {
@@ -22,9 +23,10 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) 
 			found = h.Start
 		}
 		for _, l := range h.Losses {
-			if f.maxWall >= l.Until {
+			switch {
+			case f.maxWall >= l.Until:
 				found = max(found, l.Next)
-			} else if f.maxWall > l.Since {
+			case f.maxWall > l.Since:
 				err := kv.Errorf(kv.OutOfRange, "%w: the cluster was recovered from one member, and lacks the changes of the lost members "+
 					"from %s until %s", kv.ErrHistoryGap, timeText(l.Since), timeText(l.Until))
 				return 0, kv.WithNextStep(err, fmt.Sprintf("use revision %d, which is the last known state before this period", l.After))
@@ -60,23 +62,34 @@ func (e *GapError) Error() string { return fmt.Sprintf("%v: %v", kv.ErrHistoryGa
 // Unwrap returns [kv.ErrHistoryGap].
 func (e *GapError) Unwrap() error { return kv.ErrHistoryGap }
 
-// checkNext returns a [GapError] if the time of the revision after rev is unknown. Outside of the series Main, it accepts a
-// gap that is compacted, because a read from the journal reports the keys that have changed in it.
+// checkNext returns a [GapError] if the revision after rev can be in a gap. Its time is then unknown, so rev may not be the
+// last revision before the requested time.
+//
+// A gap outside the series Main is accepted if its revisions are compacted. A read of such a revision uses the journal, and
+// reports the keys that have changed in the gap as unknown.
 func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) error {
 	for _, g := range s.gaps {
-		if g.series == machine.Admin || g.records() == 1 || rev < g.prev.Revision || rev >= g.last.Revision || !s.affects(&g, scope) {
+		if g.series == machine.Admin || g.records() == 1 { // the time of the last record in a gap is known
+			continue
+		}
+		spansNext := g.prev.Revision <= rev && rev < g.last.Revision
+		if !spansNext || !s.affects(&g, scope) {
 			continue
 		}
 		if g.series != machine.Main {
 			f := newFilter(nil, nil)
-			f.minRevision, f.maxRevision = rev+1, rev+1
-			if next, err := s.newestRevision(ctx, f); err != nil {
+			f.minRevision = rev + 1
+			f.maxRevision = rev + 1
+			next, err := s.newestRevision(ctx, f)
+			if err != nil {
 				return err
-			} else if next != 0 || g.last.Revision <= s.j.feed.CompactRevision() {
+			}
+			inOtherSeries := next != 0
+			if inOtherSeries || g.last.Revision <= s.j.feed.CompactRevision() {
 				continue
 			}
 		}
-		return &GapError{g.public(), rev}
+		return &GapError{Gap: g.public(), Before: rev}
 	}
 	return nil
 }
@@ -88,7 +101,8 @@ func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revi
 		if err != nil {
 			return 0, err
 		}
-		found, f.minRevision = max(found, m.Revision), max(f.minRevision, m.Revision)
+		found = max(found, m.Revision)
+		f.minRevision = max(f.minRevision, m.Revision)
 	}
 	return found, nil
 }
@@ -114,11 +128,15 @@ func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter)
 func (j *Journal) Status() (kv.HistoryStatus, error) {
 	return read(j, func(s *snapshot) (status kv.HistoryStatus, err error) {
 		for _, list := range [...][]*segment{s.segments[machine.Main], s.segments[machine.QuotaMain]} {
-			if len(list) > 0 && (status.Oldest.IsZero() || list[0].minWall < status.Oldest.UnixMilli()) {
+			if len(list) == 0 {
+				continue
+			}
+			if status.Oldest.IsZero() || list[0].minWall < status.Oldest.UnixMilli() {
 				status.Oldest = wallTime(list[0].minWall)
 			}
 		}
-		status.Gaps, status.Journal = s.publicGaps(nil, func(*kv.HistoryGap) bool { return true }), j.Stats()
+		status.Gaps = s.publicGaps(nil, func(*kv.HistoryGap) bool { return true })
+		status.Journal = j.Stats()
 		return status, nil
 	})
 }

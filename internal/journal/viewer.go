@@ -14,7 +14,8 @@ import (
 type Viewer struct {
 	// Author identifies the caller, for [kv.HistoryQuery.Own].
 	Author kv.Author
-	// Created is the time at which the access token of the caller was created, or 0. The record of this event can have expired.
+	// Created is the time at which the access token of the caller was created, or 0. The journal cannot supply this time,
+	// because the record of the creation can have expired.
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
@@ -26,19 +27,35 @@ type Viewer struct {
 
 // names reports whether name selects the author a; see [kv.HistoryQuery.Author].
 func (v *Viewer) names(name string, a *kv.Author) bool {
-	if addr, err := netip.ParseAddr(name); err == nil && v.Addresses && addr.Unmap().WithZone("") == a.Address {
+	addr, err := netip.ParseAddr(name)
+	isPermittedAddress := err == nil && v.Addresses
+	switch {
+	case isPermittedAddress && addr.Unmap().WithZone("") == a.Address:
 		return true
+	case a.User == name, a.User == kv.TokenUser(kv.TokenID{}, name):
+		return true
+	case a.Name == name, strings.HasPrefix(a.Name, name+"@"):
+		return true
+	case trust.Selects(name, a.User):
+		return true
+	case name == kv.InterfaceCluster, name == kv.InterfaceEmbedded:
+		return a.Interface == name
 	}
-	return a.User == name || a.User == kv.TokenUser(kv.TokenID{}, name) || a.Name == name || strings.HasPrefix(a.Name, name+"@") ||
-		trust.Selects(name, a.User) ||
-		a.Interface == name && (name == kv.InterfaceCluster || name == kv.InterfaceEmbedded)
+	return false
 }
 
 // is reports whether a is the caller; see [kv.HistoryQuery.Own].
 func (v *Viewer) is(a *kv.Author) bool {
 	own := &v.Author
-	return a.User == own.User && a.Name == own.Name && a.Interface != kv.InterfaceCluster &&
-		(a.User != "" || a.Name != "" || a.Address == own.Address.Unmap().WithZone(""))
+	sameIdentity := a.User == own.User && a.Name == own.Name
+	if !sameIdentity || a.Interface == kv.InterfaceCluster {
+		return false
+	}
+	anonymous := a.User == "" && a.Name == ""
+	if anonymous { // only the address distinguishes such callers
+		return a.Address == own.Address.Unmap().WithZone("")
+	}
+	return true
 }
 
 // predecessor returns the last record up to which the name of the caller belonged to another user or token, or the zero value.
@@ -50,8 +67,9 @@ func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, er
 			return machine.Mark{}, err
 		}
 		a := machine.DecodeAdmin(scan.record.Admin)
-		if a.Action == "user delete" && trust.UserName(a.Target) == v.Author.User ||
-			a.Action == "token create" && kv.TokenUser(kv.TokenID{}, a.Target) == v.Author.User {
+		userDeleted := a.Action == "user delete" && trust.UserName(a.Target) == v.Author.User
+		tokenCreated := a.Action == "token create" && kv.TokenUser(kv.TokenID{}, a.Target) == v.Author.User
+		if userDeleted || tokenCreated {
 			return scan.record.Mark, nil
 		}
 	}

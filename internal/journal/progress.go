@@ -1,0 +1,65 @@
+package journal
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+)
+
+// progress is the content of the file stateName. If the file is lost, the journal repeats some work.
+type progress struct {
+	ID uint64 `json:"id,string"`
+	// Purged is the number of purges whose values were removed from all segments.
+	Purged uint64 `json:"purged"`
+	// Expired contains the newest records that the limits for age and size have removed.
+	Expired machine.Marks `json:"expired"`
+}
+
+// loadProgress returns the saved progress of the history id, or no progress if the file is missing or invalid.
+func (j *Journal) loadProgress(id uint64) progress {
+	var p progress
+	f, err := j.fs.OpenFile(j.path(stateName), os.O_RDONLY)
+	if err != nil {
+		return progress{ID: id}
+	}
+	defer f.Close()
+	data := make([]byte, 4<<10)
+	n, _ := f.ReadAt(data, 0) // the checksum shows whether it is complete
+	text, sum, _ := bytes.Cut(data[:n], []byte("\n"))
+	if string(sum) != fmt.Sprintf("%08x\n", checksum(id, text)) {
+		return progress{ID: id}
+	}
+	if err := json.Unmarshal(text, &p); err != nil || p.ID != id {
+		return progress{ID: id}
+	}
+	return p
+}
+
+func (j *Journal) saveProgress() error {
+	text, err := json.Marshal(j.progress)
+	if err != nil {
+		return err
+	}
+	return j.saveFile(stateName, fmt.Appendf(text, "\n%08x\n", checksum(j.progress.ID, text)))
+}
+
+// saveFile replaces a small file. It syncs the content before the rename, so that a crash leaves the old or the new content.
+func (j *Journal) saveFile(name string, data []byte) error {
+	if err := j.fs.MkdirAll(j.dir); err != nil {
+		return err
+	}
+	temp := j.path(name + tempSuffix)
+	f, err := j.fs.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, 0)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return errors.Join(j.fs.Rename(temp, j.path(name)), j.fs.SyncDir(j.dir))
+}

@@ -1,0 +1,129 @@
+package journal
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"math"
+	"slices"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Purged returns the number of purges whose values were removed from the files of the history id.
+func (j *Journal) Purged(id uint64) uint64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.progress.ID != id {
+		return 0
+	}
+	return j.progress.Purged
+}
+
+// Purge removes the values of all pending purges from the files. It must not be called during a replay.
+func (j *Journal) Purge(ctx context.Context) {
+	j.rewriting.Lock()
+	defer j.rewriting.Unlock()
+	j.mu.Lock()
+	j.drain()
+	h := j.position.History
+	done := j.progress.Purged
+	j.mu.Unlock()
+	if h == nil || done >= h.PurgeCount {
+		return
+	}
+	s, err := j.snapshot()
+	if err == nil {
+		err = s.purge(ctx, done)
+	}
+	damage, damaged := errors.AsType[*damageError](err)
+	switch {
+	case damaged:
+		err = j.repairLocked(damage) // the next call continues the purge
+	case err == nil:
+		err = j.finishPurge(s.History)
+	}
+	if err != nil && ctx.Err() == nil && !errors.Is(err, kv.ErrHistoryDisabled) {
+		j.report("cannot remove purged values from the journal; trying again", err)
+	}
+}
+
+// finishPurge records that the purges of h are complete. It first removes temporary files, which can contain purged values,
+// and makes all removals durable. Otherwise, a power failure could bring back a file that no later purge would examine.
+func (j *Journal) finishPurge(h *machine.History) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if h.ID != j.progress.ID || j.closed {
+		return nil
+	}
+	if err := j.removeUnused(); err != nil {
+		return err
+	}
+	if err := j.fs.SyncDir(j.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	j.progress.Purged = h.PurgeCount
+	return j.saveProgress()
+}
+
+// purge rewrites the segments that contain values of the purges after the first done ones.
+func (s *snapshot) purge(ctx context.Context, done uint64) error {
+	j := s.j
+	purges, complete := s.History.PurgesAfter(done)
+	for _, seg := range slices.Concat(s.segments[:]...) {
+		if seg.series == machine.Admin {
+			continue
+		}
+		// If the keys of some purges are no longer known, every segment that they can have affected is removed completely.
+		discard := !complete && seg.prev.Revision < s.History.Forgotten
+		found, err := s.hasValues(ctx, seg, purges)
+		if err != nil {
+			return err
+		}
+		if !found && !discard {
+			continue
+		}
+		j.mu.Lock()
+		old := j.find(seg.name)
+		j.mu.Unlock()
+		if old == nil {
+			continue
+		}
+		var parts []*segment
+		if !discard {
+			parts, err = j.rewrite(old, 0, math.MaxUint64, purges)
+			if err != nil {
+				return err
+			}
+		}
+		if !j.replace(old, parts) {
+			return errors.New("the file " + old.name + " was not replaced")
+		}
+	}
+	return nil
+}
+
+// hasValues reports whether the segment seg contains a value that one of the purges removes.
+func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine.Purge) (found bool, err error) {
+	for i := 0; i < len(purges) && !found && err == nil; i++ {
+		f := newFilter(purges[i].Key, purges[i].End)
+		f.maxRevision = purges[i].Revision
+		scan := &scanner{ctx: ctx, j: s.j, filter: f, segments: []*segment{seg}, below: math.MaxUint64}
+		for err = scan.next(); err == nil && scan.record != nil && !found; {
+			if f.hasRecord(&scan.record.Mark) {
+				err = scan.changes(0, func(_ *block, _, _ int, c *change) error {
+					found = found || c.omitted == 0 || c.omitted == kv.ValueTooLarge
+					return nil
+				})
+			}
+			if err == nil {
+				err = scan.next()
+			}
+		}
+		scan.close()
+		// The segment can end with the start of a record that could not be completed. A rewrite drops it.
+		found = found || seg.top > seg.last.Revision
+	}
+	return found, err
+}

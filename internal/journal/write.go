@@ -1,0 +1,176 @@
+package journal
+
+import (
+	"errors"
+
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/internal/state/mvcc"
+	"github.com/concord-kv/concord/kv"
+)
+
+// Drain writes the records that wait in the feed.
+func (j *Journal) Drain() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.drain()
+}
+
+func (j *Journal) drain() {
+	if j.closed {
+		return
+	}
+	// The loop takes only the batches that wait now, so it ends even if the state machine continues to add batches. It runs
+	// at least once, because the position can change without a batch.
+	for left, _ := j.feed.Waiting(); ; left-- {
+		batch, position := j.feed.Take()
+		if batch != nil {
+			j.moveTo(batch.Before)
+			_, backlog := j.feed.Waiting()
+			batch.Events(func(e *machine.Event) { j.write(batch, e, backlog.Large()) })
+			batch.Close()
+		}
+		j.moveTo(position)
+		if left <= 1 {
+			break
+		}
+	}
+	for _, d := range j.feed.TakeDisables() {
+		j.addDisable(d)
+	}
+	j.publishStats()
+}
+
+// moveTo sets the position of the journal in the feed. It loads the files if the position belongs to another history, and
+// removes the records that contradict the position.
+func (j *Journal) moveTo(p machine.FeedPosition) {
+	if j.position.History == nil {
+		j.loadDisables()
+	}
+	if j.position.History == nil || j.position.History.ID != p.History.ID {
+		j.load(p.History.ID)
+	}
+	before := j.position
+	j.position = p
+	for series := range machine.SeriesCount {
+		// After a snapshot or dropped events, it is unknown where a difference starts, so all records of the series are removed.
+		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
+			j.dropContradicted(series, 0)
+		}
+	}
+}
+
+// write appends a record. It skips the record if the journal already has it, or cannot store it.
+func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression bool) {
+	s, h := &j.series[e.Series], j.position.History
+	if j.contradicts(e.Series, e.Mark) {
+		j.dropContradicted(e.Series, e.Prev.Seq)
+	}
+	cannotStore := j.failed || j.space.Budget <= 0
+	expired := e.Mark.Seq <= j.progress.Expired[e.Series].Seq
+	if cannotStore || expired || s.has(e.Mark.Seq) {
+		return
+	}
+	// A replay can write a record that was missing when a later purge ran. The purge must then run again, or the purged
+	// values would stay on the disk.
+	if h.PurgeCount < j.progress.Purged {
+		j.progress.Purged = h.PurgeCount
+		if err := j.saveProgress(); err != nil {
+			j.fail(err)
+			return
+		}
+	}
+	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
+	// A record that exceeds the limit of the cluster is stored without its values. If it exceeds only the lower limit of this
+	// member, it remains a gap, because other members have its values.
+	if tooLarge && j.limit() == h.MaxBytes {
+		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
+	}
+}
+
+// appendRecord writes a record to the active segment. If omit is not 0, it writes no values.
+func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompression bool, omit kv.Omission) (tooLarge bool) {
+	s := &j.series[e.Series]
+	h := j.position.History
+	share := j.share(e.Series)
+	if s.active != nil {
+		followsLastRecord := s.active.last() == e.Prev
+		if !followsLastRecord || s.active.full(segmentSize(share)) {
+			j.seal(e.Series)
+		}
+	}
+	if s.active == nil {
+		var err error
+		s.active, err = j.newBuilder(h.ID, e.Series, e.Prev)
+		if err != nil {
+			j.fail(err)
+			return false
+		}
+	}
+	b := s.active
+	b.skipCompression = skipCompression
+	b.maxSize = share
+	if e.Series == machine.Admin {
+		b.addAdmin(e)
+	} else {
+		begun := false
+		batch.Changes(e.Mark.Revision, func(c *mvcc.Change) {
+			if !begun {
+				begun = true
+				b.begin(e, c.Total)
+			}
+			omitted := omit
+			if h.Excludes(c.Key) {
+				omitted = kv.ValueExcluded
+			}
+			b.addChange(c.Key, &c.Prev, &c.New, omitted)
+		})
+	}
+	if b.err != nil {
+		j.seal(e.Series)
+	}
+	return errors.Is(b.err, errRecordTooLarge)
+}
+
+// fail reports a failed write, and stops the writer until the next flush. A record that is too large does not stop the writer.
+func (j *Journal) fail(err error) {
+	j.failed = !errors.Is(err, errRecordTooLarge)
+	j.report("cannot write the journal; the history of this member has a gap", err)
+}
+
+// seal ends the active segment of a series.
+func (j *Journal) seal(series machine.Series) {
+	s := &j.series[series]
+	if s.active == nil {
+		return
+	}
+	seg, err := s.active.finish()
+	s.active = nil
+	if seg != nil {
+		s.segments = withSegments(s.segments, seg)
+	}
+	if err != nil {
+		j.fail(err)
+	}
+}
+
+// Flush writes the waiting records to the files, so that they survive the end of the process.
+func (j *Journal) Flush() { j.flush(func(b *builder) { b.writeBlock(nil) }) }
+
+// Sync makes the waiting records durable.
+func (j *Journal) Sync() { j.flush((*builder).sync) }
+
+func (j *Journal) flush(write func(*builder)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.failed = false
+	j.drain()
+	for s := range machine.SeriesCount {
+		if b := j.series[s].active; b != nil {
+			write(b)
+			if b.err != nil {
+				j.seal(s)
+			}
+		}
+	}
+	j.publishStats()
+}
