@@ -46,7 +46,8 @@ func (a *publishedAccess) subject(c commandCaller, now kv.Time) auth.Subject {
 
 // set replaces the users, roles and tokens, and publishes them for other goroutines.
 func (a *accessControl) set(tables *auth.Tables, tokens *auth.LoginTokens) {
-	a.tokens, a.nextExpiry = tokens, min(tables.NextExpiry(), tokens.External.NextExpiry())
+	a.tokens = tokens
+	a.nextExpiry = min(tables.NextExpiry(), tokens.External.NextExpiry())
 	next := &publishedAccess{tables: tables, tokens: tokens.Copy(), lastLoginDeadline: tokens.LastDeadline(), nextExpiry: a.nextExpiry}
 	old := a.published.Load()
 	if old != nil && old.tables == tables {
@@ -88,7 +89,8 @@ func (m *Machine) callerName() string {
 func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	caller := &m.access.caller
 	c := d.caller(flags)
-	*caller, m.recorder.user = m.access.published.Load().subject(c, m.applied.time), c.name
+	*caller = m.access.published.Load().subject(c, m.applied.time)
+	m.recorder.user = c.name
 	m.access.callerMark = c.token
 	m.recorder.shownUser = c.name
 	if caller.IsUser() && bytes.IndexByte(c.name, ':') >= 0 { // other names need no allocation
@@ -97,7 +99,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	if caller.Limits().Suspended { // before a transaction can store this temporary error for its request ID
+	// A suspension is temporary, so it is checked before anything is stored for the request ID of a transaction.
+	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}
 	switch k {
@@ -145,6 +148,7 @@ func (m *Machine) authorizeLease(id kv.LeaseID) error {
 	return nil
 }
 
+// authorizeTxn returns nil if the caller of the current command may run t.
 func (m *Machine) authorizeTxn(t *kv.Txn) error {
 	if m.managesSchema(&m.access.caller, t) {
 		return nil
@@ -191,6 +195,7 @@ func (m *Machine) ViewAs(c *kv.Caller) View {
 	if c == nil {
 		return m.View()
 	}
+	// The keys and the permissions must belong together. Start again if the permissions change while the view is opened.
 	for {
 		before := m.AuthTables()
 		v := m.View()

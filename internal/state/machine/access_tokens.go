@@ -66,12 +66,13 @@ func EncodeEnsureRootToken(dst []byte, id kv.TokenID) []byte {
 	return appendAccessToken(dst, accessTokenEnsureRoot, id)
 }
 
-// tokenOfCommand decodes the ID of a token, and adds the time and the caller of the command.
+// tokenOfCommand decodes the ID of a token. The result also has the time and the caller of the current command.
 func (m *Machine) tokenOfCommand(d *decoder) kv.AccessToken {
 	n := kv.AccessToken{Created: m.applied.time}
 	copy(n.ID[:], d.take(uint64(len(n.ID))))
 	if m.ClusterLevel() >= Level3 {
-		n.Creator, n.Origin = m.callerName(), m.access.caller.Origin()
+		n.Creator = m.callerName()
+		n.Origin = m.access.caller.Origin()
 	}
 	return n
 }
@@ -155,10 +156,7 @@ func (d *decoder) newAccessToken(n *kv.AccessToken) {
 // tables. Only root may create or revoke a token with the role root: a caller with
 // [kv.ManageAuth] could otherwise gain root rights.
 func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToken) (*auth.Tables, error) {
-	affectsRoot := op == accessTokenCreate && slices.Contains(n.Roles, kv.RootName) ||
-		op == accessTokenRevoke && old.AccessTokenIsRoot(n.ID) ||
-		op == accessTokenBootstrap || op == accessTokenEnsureRoot
-	if affectsRoot && !m.access.caller.IsRoot() {
+	if affectsRootToken(old, op, n) && !m.access.caller.IsRoot() {
 		return nil, kv.ErrPermissionDenied
 	}
 	switch op {
@@ -170,6 +168,17 @@ func (m *Machine) changeAccessTokens(old *auth.Tables, op byte, n *kv.AccessToke
 		return old.Bootstrap(n.ID, n.Created)
 	}
 	return old.EnsureRootToken(n.ID, n.Created)
+}
+
+// affectsRootToken reports whether the operation op creates or revokes an access token with the role root.
+func affectsRootToken(tables *auth.Tables, op byte, n *kv.AccessToken) bool {
+	switch op {
+	case accessTokenCreate:
+		return slices.Contains(n.Roles, kv.RootName)
+	case accessTokenRevoke:
+		return tables.AccessTokenIsRoot(n.ID)
+	}
+	return op == accessTokenBootstrap || op == accessTokenEnsureRoot
 }
 
 // expireAccessTokens removes expired access tokens. It runs at the start of each entry,

@@ -55,7 +55,8 @@ func (m *Machine) run(command []byte, wantResult bool) any {
 func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 	switch k {
 	case kindUploadPiece, kindGrant, kindRevoke, kindCompact:
-		if err := m.alarmError(k == kindUploadPiece || k == kindGrant); err != nil {
+		addsData := k == kindUploadPiece || k == kindGrant
+		if err := m.alarmError(addsData); err != nil {
 			return err
 		}
 	}
@@ -118,6 +119,7 @@ func (m *Machine) runOther(d *decoder, k kind, flags byte) any {
 	return nil
 }
 
+// panicCommandError stops the member because of a command that it cannot decode; see [CommandError].
 func (m *Machine) panicCommandError(command []byte, err error) {
 	e := &CommandError{Index: m.applied.index, Reason: errUnknown.Error()}
 	if len(command) > 0 {
@@ -144,20 +146,21 @@ const resultsPerAllocation = 16
 // the shared array could keep a large value in memory.
 func (m *Machine) newPutResult(prev []kv.KeyValue) *putResult {
 	var r *putResult
-	switch {
-	case prev != nil:
+	if prev != nil {
 		r = &putResult{}
-	case len(m.freeResults) == 0:
-		m.freeResults = make([]putResult, resultsPerAllocation)
-		fallthrough
-	default:
-		r, m.freeResults = &m.freeResults[0], m.freeResults[1:]
+	} else {
+		if len(m.freeResults) == 0 {
+			m.freeResults = make([]putResult, resultsPerAllocation)
+		}
+		r = &m.freeResults[0]
+		m.freeResults = m.freeResults[1:]
 	}
 	r.ops[0] = kv.OpResult{Kind: kv.OpPut, Prev: prev}
 	r.Ops = r.ops[:]
 	return r
 }
 
+// runPut applies a single put without a request ID. It is the fast path of [Machine.runTxn].
 func (m *Machine) runPut(op *kv.Op, wantResult bool) any {
 	if err := m.alarmError(true); err != nil {
 		return err
@@ -167,9 +170,11 @@ func (m *Machine) runPut(op *kv.Op, wantResult bool) any {
 			return err
 		}
 	}
-	if m.config.Load().hasRule(op.Key) {
+	if m.config.Load().hasRule(op.Key) { // only a transaction checks quotas and schemas
 		t := &m.txn
-		t.Compare, t.Success, t.Failure = t.Compare[:0], append(t.Success[:0], *op), t.Failure[:0]
+		t.Compare = t.Compare[:0]
+		t.Success = append(t.Success[:0], *op)
+		t.Failure = t.Failure[:0]
 		result := m.runNewTxn(t, false)
 		clearTxn(t)
 		return result
@@ -223,7 +228,9 @@ func checkKey(key []byte) error {
 
 // put executes a put that checkPut has validated, and returns the previous version of the key.
 func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
-	value, id, expires := op.Value, op.Lease, kv.Time(0)
+	value := op.Value
+	id := op.Lease
+	expires := kv.Time(0)
 	if op.IgnoreValue || op.IgnoreLease {
 		old, _ := tx.Get(op.Key)
 		if op.IgnoreValue {
@@ -238,7 +245,8 @@ func (m *Machine) put(tx *mvcc.Tx, op *kv.Op) mvcc.Record {
 	}
 	record, prev := tx.Put(op.Key, value, id, expires)
 	m.notePut(op.Key)
-	m.recorder.notePut(&record.KeyValue, &prev.KeyValue, m.account(op.Key, weightOf(&prev), weightOf(&record)))
+	hasQuota := m.updateQuotaUse(op.Key, weightOf(&prev), weightOf(&record))
+	m.recorder.notePut(&record.KeyValue, &prev.KeyValue, hasQuota)
 	m.updateLeaseTable(op.Key, &prev, id, expires)
 	m.applied.writtenBytes += int64(len(op.Key)+len(value)) + recordOverhead
 	m.applied.hash.put(op.Key, value, &record.KeyValue)
@@ -262,10 +270,12 @@ func (m *Machine) updateLeaseTable(key []byte, prev *mvcc.Record, id kv.LeaseID,
 	m.shared.leases.SetTTL(key, prev.Expires, expires)
 }
 
+// delete deletes a key if it exists, and returns its last version.
 func (m *Machine) delete(tx *mvcc.Tx, key []byte) (prev mvcc.Record, existed bool) {
 	prev, existed = tx.Delete(key)
 	if existed {
-		m.recorder.noteDelete(&prev.KeyValue, m.account(key, weightOf(&prev), weight{}))
+		hasQuota := m.updateQuotaUse(key, weightOf(&prev), weight{})
+		m.recorder.noteDelete(&prev.KeyValue, hasQuota)
 		m.updateLeaseTable(key, &prev, 0, 0)
 		m.applied.writtenBytes += int64(len(key)) + recordOverhead
 		m.applied.hash.bytes(key)

@@ -6,7 +6,9 @@ func EncodeAuditNote(dst []byte, action, target, details string) []byte {
 }
 
 func (m *Machine) runAuditNote(d *decoder) any {
-	action, target, details := string(d.bytes()), string(d.bytes()), string(d.bytes())
+	action := string(d.bytes())
+	target := string(d.bytes())
+	details := string(d.bytes())
 	if d.end() != nil {
 		return nil
 	}

@@ -22,8 +22,10 @@ func (m *Machine) runAuth(d *decoder) any {
 	for _, s := range [...]*string{&c.Name, &c.Role, &c.Hash} {
 		*s = string(d.bytes())
 	}
-	c.NoPassword, c.Permission.Access = d.byte() == 1, kv.Access(d.byte())
-	c.Permission.Key, c.Permission.End = d.bytes(), d.bytes()
+	c.NoPassword = d.byte() == 1
+	c.Permission.Access = kv.Access(d.byte())
+	c.Permission.Key = d.bytes()
+	c.Permission.End = d.bytes()
 	if c.Op == 0 || c.Op > auth.LastOp {
 		d.fail(errUnknown)
 	}

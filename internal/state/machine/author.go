@@ -34,7 +34,11 @@ var embeddedAuthor = appendAuthor(nil, &kv.Author{Interface: kv.InterfaceEmbedde
 // AppendAuthor adds the author a, which can be nil, to the encoded command cmd. Call it after [AppendCaller].
 // It does nothing if the journal would not store the author. It shortens fields that are too long.
 func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
-	if c := m.config.Load(); a == nil || !c.history.Enabled && kind(cmd[0]) != kindHistory {
+	if a == nil {
+		return cmd
+	}
+	mayEnableHistory := kind(cmd[0]) == kindHistory
+	if !m.History().Enabled && !mayEnableHistory {
 		return cmd
 	}
 	switch kind(cmd[0]) {
@@ -69,29 +73,38 @@ func appendAuthor(dst []byte, a *kv.Author) []byte {
 	at, bits := len(dst), byte(0)
 	dst = append(dst, 0)
 	if a.Interface != "" {
-		bits, dst = bits|authorInterface, appendBytes(dst, shorten(a.Interface, kv.MaxAuthorInterface))
+		bits = bits | authorInterface
+		dst = appendBytes(dst, shorten(a.Interface, kv.MaxAuthorInterface))
 	}
-	if addr := a.Address.Unmap(); addr.Is4() {
+	switch addr := a.Address.Unmap(); {
+	case addr.Is4():
 		ip := addr.As4()
-		bits, dst = bits|authorAddress, append(append(dst, byte(len(ip))), ip[:]...)
-	} else if addr.Is6() {
+		bits = bits | authorAddress
+		dst = append(append(dst, byte(len(ip))), ip[:]...)
+	case addr.Is6():
 		ip := addr.As16()
-		bits, dst = bits|authorAddress, append(append(dst, byte(len(ip))), ip[:]...)
+		bits = bits | authorAddress
+		dst = append(append(dst, byte(len(ip))), ip[:]...)
 	}
 	if a.Name != "" {
-		bits, dst = bits|authorName, appendBytes(dst, shorten(a.Name, kv.MaxAuthorName))
+		bits = bits | authorName
+		dst = appendBytes(dst, shorten(a.Name, kv.MaxAuthorName))
 	}
 	if a.Message != "" {
-		bits, dst = bits|authorMessage, appendBytes(dst, shorten(a.Message, kv.MaxAuthorMessage))
+		bits = bits | authorMessage
+		dst = appendBytes(dst, shorten(a.Message, kv.MaxAuthorMessage))
 	}
 	if a.Reverts > 0 {
-		bits, dst = bits|authorReverts, binary.AppendUvarint(dst, uint64(a.Reverts))
+		bits = bits | authorReverts
+		dst = binary.AppendUvarint(dst, uint64(a.Reverts))
 	}
 	if a.Restores > 0 {
-		bits, dst = bits|authorRestores, binary.AppendUvarint(dst, uint64(a.Restores))
+		bits = bits | authorRestores
+		dst = binary.AppendUvarint(dst, uint64(a.Restores))
 	}
 	if a.Continues > 0 {
-		bits, dst = bits|authorContinues, binary.AppendUvarint(dst, uint64(a.Continues))
+		bits = bits | authorContinues
+		dst = binary.AppendUvarint(dst, uint64(a.Continues))
 	}
 	dst[at] = bits
 	return dst

@@ -25,8 +25,8 @@ var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has c
 // BackupSchedule returns the stored schedule. The caller must not modify the recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
-// PauseBackups pauses the schedule, if there is one. A state that was changed outside of the Raft log needs it,
-// because the original cluster may still use the destination.
+// PauseBackups pauses the schedule, if there is one. Call it after a change of the state outside of the Raft log,
+// such as a restore: the original cluster may still write its backups to the same destination.
 func (m *Machine) PauseBackups() {
 	if c := *m.config.Load(); c.backups.Destination != "" {
 		c.backups.Paused = true
@@ -34,7 +34,8 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention gives a restored schedule the longer periods of a later one. Later recipients could be those of a thief.
+// ExtendBackupRetention lets a restored schedule keep backups at least as long as a later schedule of the same cluster does.
+// It does not copy the later recipients, because an attacker may have set them.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		c.backups.KeepAtLeast(later)
@@ -42,10 +43,12 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	}
 }
 
-// EncryptedMarker is the end of the marker of a restored schedule that lacks the recipients of its source.
+// EncryptedMarker is a suffix of the marker of a restored schedule. It means that the restored backup was encrypted, but
+// that the schedule does not have the recipients of that backup.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource removes the recipients, which may have been replaced, and records that the operator must choose new ones.
+// NoteEncryptedSource removes the recipients from a restored schedule, because they may have been replaced since then.
+// It adds [EncryptedMarker], so that the operator must choose new recipients.
 func (m *Machine) NoteEncryptedSource() {
 	if c := *m.config.Load(); c.settings.Level >= Level4 {
 		c.backups.Recipients = nil
@@ -79,11 +82,14 @@ func appendSchedule(dst []byte, s *kv.StoredBackupSchedule) []byte {
 }
 
 func (d *decoder) schedule() (s kv.StoredBackupSchedule) {
-	s.Version, s.Marker, s.Destination = d.uint(), string(d.bytes()), string(d.bytes())
+	s.Version = d.uint()
+	s.Marker = string(d.bytes())
+	s.Destination = string(d.bytes())
 	for n := d.count(1); n > 0 && d.err == nil; n-- {
 		s.Recipients = append(s.Recipients, string(d.bytes()))
 	}
-	s.Interval, s.KeepAll = d.ttl(), d.ttl()
+	s.Interval = d.ttl()
+	s.KeepAll = d.ttl()
 	for _, n := range [...]*int{&s.KeepDaily, &s.KeepWeekly, &s.KeepMonthly} {
 		*n = int(d.atMost(kv.MaxBackupsKept, errRange))
 	}
@@ -101,11 +107,14 @@ func (m *Machine) runBackupSchedule(d *decoder) any {
 	}
 	c := *m.config.Load()
 	action, details := "backup schedule", describeSchedule(&next.BackupSchedule)
-	switch err := next.Check(); {
+	err := next.Check()
+	switch {
 	case next.Version != c.backups.Version:
 		return errScheduleChanged
 	case next.Destination == "":
-		action, details, next = "backup off", "", kv.StoredBackupSchedule{Version: next.Version}
+		action = "backup off"
+		details = ""
+		next = kv.StoredBackupSchedule{Version: next.Version}
 		if c.settings.Level >= Level4 {
 			next.BackupSchedule = c.backups.BackupSchedule
 			next.Destination = ""

@@ -58,7 +58,8 @@ func appendCaller(dst []byte, c *kv.Caller) (flag byte, _ []byte) {
 	start := len(dst)
 	flag = flagCaller
 	if c.Token != 0 {
-		flag, dst = flagToken, binary.LittleEndian.AppendUint64(dst, c.Token)
+		flag = flagToken
+		dst = binary.LittleEndian.AppendUint64(dst, c.Token)
 	} else {
 		dst = binary.AppendUvarint(dst, c.AuthRevision)
 	}
@@ -94,8 +95,11 @@ func (d *decoder) caller(flags byte) (c commandCaller) {
 	d.data = d.data[:begin:begin]
 	if flags&flagToken == 0 {
 		c.revision = trailer.uint()
-	} else if mark := trailer.take(8); mark != nil {
-		c.token = binary.LittleEndian.Uint64(mark)
+	} else {
+		mark := trailer.take(8)
+		if mark != nil {
+			c.token = binary.LittleEndian.Uint64(mark)
+		}
 	}
 	c.name = trailer.data
 	if len(c.name) == 0 { // after an error, data is nil

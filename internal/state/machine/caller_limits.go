@@ -70,7 +70,8 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 	case old.Suspended && !now.Suspended:
 		m.audit("token resume", token, "")
 	}
-	old.Suspended, now.Suspended = false, false
+	old.Suspended = false
+	now.Suspended = false
 	if old != now {
 		m.audit("token set", token, fmt.Sprintf("%s; before: %s", cmp.Or(now.String(), "no limits"), cmp.Or(old.String(), "no limits")))
 	}
@@ -89,6 +90,7 @@ func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	return nil
 }
 
+// recordCreator stores the current caller as the creator of a new lease.
 func (m *Machine) recordCreator(id kv.LeaseID) {
 	if name := m.callerName(); name != "" && m.ClusterLevel() >= Level3 {
 		m.shared.leases.SetCreator(id, name)
@@ -101,11 +103,12 @@ var errProtectedLease = kv.Errorf(kv.PermissionDenied,
 
 // authorizeRevoke returns nil if the caller may revoke an existing lease. m.mu must be locked.
 func (m *Machine) authorizeRevoke(id kv.LeaseID) error {
-	for range m.shared.leases.Keys(id) {
+	for range m.shared.leases.Keys(id) { // for a lease with keys, only the permissions for these keys count
 		return m.authorizeLease(id)
 	}
 	l, _ := m.shared.leases.Get(id)
-	if m.Settings().ProtectLeases && l.Creator != m.callerName() && m.access.caller.CheckRight(kv.ManageCluster) != nil {
+	protected := m.Settings().ProtectLeases && l.Creator != m.callerName()
+	if protected && m.access.caller.CheckRight(kv.ManageCluster) != nil {
 		return errProtectedLease
 	}
 	return nil

@@ -27,8 +27,8 @@ import (
 //	compact  = revision
 //	expire   = term, n × (zigzag id, generation), n × (key, mod revision)
 //
-// The other commands are described in settings.go, members.go, maintenance.go, auth.go, backup_schedule.go, quotas.go, schemas.go,
-// login_tokens.go, access_tokens.go and history.go, and the trailers in caller.go, author.go and trace.go.
+// Each other command is described in the file that applies it; see [Machine.runOther]. The trailers are described in
+// caller.go, author.go and trace.go.
 //
 // The meaning of a kind never changes; a new format needs a new kind. A member
 // rejects commands with unknown kinds or flags.

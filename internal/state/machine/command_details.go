@@ -68,7 +68,8 @@ func DetailsOf(command []byte) (details CommandDetails, ok bool) {
 	}
 	switch k {
 	case kindGrant:
-		details.Granted, details.TTL = []kv.LeaseID{kv.LeaseID(d.int())}, d.ttl()
+		details.Granted = []kv.LeaseID{kv.LeaseID(d.int())}
+		details.TTL = d.ttl()
 	case kindKeepAlive:
 		for n := d.count(1); n > 0; n-- {
 			details.Renewed = append(details.Renewed, kv.LeaseID(d.int()))

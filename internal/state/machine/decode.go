@@ -32,15 +32,19 @@ type decoder struct {
 	uploadIncomplete bool
 }
 
+// fail records that the command cannot be decoded; see the field err.
 func (d *decoder) fail(err error) {
 	if d.err == nil && d.rejected == nil {
-		d.err, d.data = err, nil
+		d.err = err
+		d.data = nil
 	}
 }
 
+// reject records that the command is well formed, but exceeds a limit; see the field rejected.
 func (d *decoder) reject(err error) {
 	if d.err == nil && d.rejected == nil {
-		d.rejected, d.data = err, nil
+		d.rejected = err
+		d.data = nil
 	}
 }
 
@@ -161,7 +165,8 @@ func (d *decoder) branches(t *kv.Txn, depth int) {
 }
 
 func (d *decoder) compare(c *kv.Compare) {
-	c.Target, c.Relation = kv.CompareTarget(d.byte()), kv.Relation(d.byte())
+	c.Target = kv.CompareTarget(d.byte())
+	c.Relation = kv.Relation(d.byte())
 	withEnd := d.byte()
 	if c.Target > kv.CompareLease || c.Relation > kv.NotEqual || withEnd > 1 {
 		d.fail(errUnknown)
@@ -244,20 +249,25 @@ func (d *decoder) rangeOp(r *kv.Range) {
 	if bits&rangeEnd != 0 {
 		r.End = d.bytes()
 	}
-	r.KeysOnly, r.CountOnly = bits&rangeKeysOnly != 0, bits&rangeCountOnly != 0
-	var n [7]int64
-	for i := range n {
-		if bits&(rangeRevision<<i) != 0 {
-			n[i] = d.int()
+	r.KeysOnly = bits&rangeKeysOnly != 0
+	r.CountOnly = bits&rangeCountOnly != 0
+	number := func(bit uint64) int64 { // a number whose bit is not set is 0, and is not encoded
+		if bits&bit == 0 {
+			return 0
 		}
+		return d.int()
 	}
-	r.Revision, r.Limit = kv.Revision(n[0]), n[1]
-	r.Sort = kv.Sort{By: kv.SortTarget(n[2] >> 2 & 0xff), Order: kv.SortOrder(n[2] & 3)}
-	if n[2] < 0 || n[2]>>2 > int64(kv.SortByValue) || r.Sort.Order > kv.Descending {
+	r.Revision = kv.Revision(number(rangeRevision))
+	r.Limit = number(rangeLimit)
+	sort := number(rangeSort)
+	r.MinMod = kv.Revision(number(rangeMinMod))
+	r.MaxMod = kv.Revision(number(rangeMaxMod))
+	r.MinCreate = kv.Revision(number(rangeMinCreate))
+	r.MaxCreate = kv.Revision(number(rangeMaxCreate))
+	r.Sort = kv.Sort{By: kv.SortTarget(sort >> 2 & 0xff), Order: kv.SortOrder(sort & 3)}
+	if sort < 0 || sort>>2 > int64(kv.SortByValue) || r.Sort.Order > kv.Descending {
 		d.fail(errUnknown)
 	}
-	r.MinMod, r.MaxMod = kv.Revision(n[3]), kv.Revision(n[4])
-	r.MinCreate, r.MaxCreate = kv.Revision(n[5]), kv.Revision(n[6])
 }
 
 func (d *decoder) expire() (term kv.Term, leases []ExpiredLease, keys []ExpiredKey) {

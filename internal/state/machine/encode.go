@@ -16,8 +16,11 @@ import (
 // EncodeTxn encodes a command that runs the transaction t. The result of the command is a
 // *kv.TxnResult or an error.
 func EncodeTxn(dst []byte, t *kv.Txn) []byte {
-	singlePut := len(t.Compare) == 0 && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut && t.ID.IsZero() && len(t.Failure) == 0
-	if singlePut && !schemakey.Is(t.Success[0].Key) { // only a transaction has the exception [Machine.managesSchema]
+	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
+	singlePut := unconditional && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
+	// A put of a schema is encoded as a transaction. As kindPut, it would be denied to an administrator without a
+	// permission for its key, because only transactions have the exception [Machine.managesSchema].
+	if singlePut && t.ID.IsZero() && !schemakey.Is(t.Success[0].Key) {
 		return appendPut(append(dst, byte(kindPut), 0), &t.Success[0], nil)
 	}
 	dst = appendRequestID(append(dst, byte(kindTxn), 0), len(dst)+1, t.ID)

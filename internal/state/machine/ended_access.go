@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// From level 4, the state records what keeps ended access from returning after downtime or a restore.
+// From level 4, the state contains the wall-clock deadlines of access tokens, and the retired cluster secrets and certificate
+// authorities. Without these records, an expired token or a replaced key could be valid again after downtime or a restore.
 //
 //	command = n fingerprint (32 bytes)…
 //	section = string n fingerprint…        the string contains the deadlines of the access tokens
@@ -47,7 +48,8 @@ func (m *Machine) runRetireKeys(d *decoder) any {
 	return m.headerResult()
 }
 
-// retire forgets the oldest keys at the limit, because a replacement must never fail.
+// retire adds to [Machine.RetiredKeys]. Above maxRetiredKeys, it drops the oldest keys instead of returning an error,
+// because the replacement of a key must never fail.
 func (m *Machine) retire(keys []Fingerprint) {
 	c := *m.config.Load()
 	c.retired = slices.Clone(c.retired)
@@ -61,7 +63,8 @@ func (m *Machine) retire(keys []Fingerprint) {
 	m.setConfig(&c)
 }
 
-// setDeadlines dates the tokens that the current entry has created, and all tokens after the level was raised.
+// setDeadlines gives a wall-clock deadline to each access token that has a TTL, but no deadline yet. These are the tokens
+// that the current entry has created, or all tokens if the entry has raised the cluster level to 4.
 func (m *Machine) setDeadlines() {
 	if m.ClusterLevel() < Level4 {
 		return
@@ -73,6 +76,7 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
+// recordLineage stores the current caller as the creator of the token id in next, unless old already has this token.
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
@@ -84,18 +88,20 @@ func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
-	m.access.set(next, auth.NewLoginTokens()) // a logout leaves no trace, and clients log in again by themselves
+	// All logins end, because the state does not record which users have logged out. Clients log in again by themselves.
+	m.access.set(next, auth.NewLoginTokens())
 	m.retire(retired)
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but the tokens also have deadlines below feature level 4, if the state knows the time.
+// DatedAuthTables is like [Machine.AuthTables], but also gives the tokens their deadlines below feature level 4. It cannot
+// do so if the state has no wall-clock time.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }
 
-// ReplaceAccess sets the tables to those of a state with the cluster time at, and ends all logins. It may only be called after
-// Restore and before Bootstrap.
+// ReplaceAccess replaces the users, roles and tokens by the tables of another state, and ends all logins. at is the cluster
+// time of that state. ReplaceAccess may only be called after Restore and before Bootstrap.
 func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless it has only one key. With each
-// request limit, a command may have 1 MiB. A larger command could never be proposed, and would stop all expiry.
+// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless it has only one key. A command of
+// 1 MiB is always permitted, whatever the request limit is. The leader could fail forever to propose a larger command, and
+// then no lease or key would expire.
 const maxExpiredKeyBytes = 512 << 10
 
 // Expired returns the leases and the keys with a TTL that have expired at the cluster time
@@ -41,13 +42,15 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 		leases = append(leases, ExpiredLease{ID: l.ID, Generation: l.Generation})
 	}
 	keys = m.addModRevisions(keys, now)
-	first := m.likeFirst(keys)
-	return leases, first, more || len(first) < len(keys)
+	selected := m.selectByQuota(keys)
+	omitted := len(selected) < len(keys)
+	return leases, selected, more || omitted
 }
 
-// likeFirst keeps either the keys with a quota or the others. A revision with both would let the values of a quota
-// displace the history of other keys.
-func (m *Machine) likeFirst(keys []ExpiredKey) []ExpiredKey {
+// selectByQuota returns the keys with a quota if the first key has one, and otherwise the keys without a quota. The keys
+// of one command expire at one revision. The journal stores a revision with both kinds in the series of ordinary keys,
+// where the values from a prefix with a quota would displace the history of other keys.
+func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil
 	return slices.DeleteFunc(keys, func(k ExpiredKey) bool { return (quotas.of(k.Key) != nil) != hasQuota })
@@ -64,13 +67,18 @@ func (m *Machine) addModRevisions(keys []ExpiredKey, now kv.Time) []ExpiredKey {
 	kept := keys[:0]
 	for _, k := range keys {
 		res, err := v.Range(&kv.Range{Key: k.Key, KeysOnly: true})
-		if err != nil || len(res.KVs) == 0 || res.KVs[0].Expires == 0 || res.KVs[0].Expires > now {
+		if err != nil || len(res.KVs) == 0 {
 			continue
 		}
-		kept = append(kept, ExpiredKey{Key: k.Key, ModRevision: res.KVs[0].ModRevision})
+		if current := &res.KVs[0]; hasExpired(current, now) {
+			kept = append(kept, ExpiredKey{Key: k.Key, ModRevision: current.ModRevision})
+		}
 	}
 	return kept
 }
+
+// hasExpired reports whether k has a TTL that has ended at the cluster time now.
+func hasExpired(k *kv.KeyValue, now kv.Time) bool { return k.Expires != 0 && k.Expires <= now }
 
 // Expiry returns a command that removes expired leases and expired keys, at most max of each. Only
 // the leader of the given term may propose the command. The result more is true if there may be
@@ -95,7 +103,12 @@ func (m *Machine) Expiry(term kv.Term, now kv.Time, max int) (command []byte, mo
 // not before the parameter since.
 func (m *Machine) TimeCommand(term kv.Term, since kv.Time) []byte {
 	last, access := kv.Time(m.clusterTime.Load()), m.access.published.Load()
-	if last >= since || m.nextKeyDeadline() == math.MaxInt64 && access.lastLoginDeadline <= last && !access.timeCommandDue(last, since) {
+	if last >= since {
+		return nil
+	}
+	keysCanExpire := m.nextKeyDeadline() != math.MaxInt64
+	loginsCanExpire := access.lastLoginDeadline > last
+	if !keysCanExpire && !loginsCanExpire && !access.timeCommandDue(last, since) {
 		return nil
 	}
 	return EncodeExpire(nil, term, nil, nil)

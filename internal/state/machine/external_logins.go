@@ -68,7 +68,9 @@ func (m *Machine) runExternalLogin(d *decoder) any {
 	var l trust.Login
 	data := d.data
 	copy(l.Token[:], d.take(uint64(len(l.Token))))
-	l.Name, l.IssuedAt, l.Renews = string(d.bytes()), int64(d.uint()), d.byte() == 1
+	l.Name = string(d.bytes())
+	l.IssuedAt = int64(d.uint())
+	l.Renews = d.byte() == 1
 	for n := d.count(1); n > 0; n-- {
 		l.Rules = append(l.Rules, d.uint())
 	}
@@ -103,7 +105,7 @@ func (m *Machine) ExternalLogins() *auth.LoginTokens {
 	return m.access.published.Load().tokens.External
 }
 
-// WallDeadline is like [auth.Tables.Deadline], and also knows the external logins.
+// WallDeadline is like [auth.Tables.Deadline], but mark can also identify an external login.
 func (m *Machine) WallDeadline(mark uint64) int64 {
 	if token := m.ExternalLogins().ByMark(mark); token != nil {
 		return token.WallDeadline
@@ -111,7 +113,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates the cluster time at a wall-clock time after the last entry. It returns 0 if entries have no such time.
+// TimeAt estimates the cluster time that corresponds to a wall-clock time after the last entry. It returns 0 below level 4,
+// and if no entry has had a wall-clock time.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

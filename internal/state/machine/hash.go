@@ -51,7 +51,10 @@ func (h *runningHash) put(key, value []byte, k *kv.KeyValue) {
 func hashBytes(p []byte) uint64 {
 	s := uint64(len(p)) ^ secret3
 	if len(p) >= 64 {
-		a, b, c, d := s, s^secret1, s^secret2, s^secret0
+		a := s
+		b := s ^ secret1
+		c := s ^ secret2
+		d := s ^ secret0
 		for ; len(p) >= 64; p = p[64:] {
 			a = fold(a, word(p[0:])^secret0, word(p[8:]))
 			b = fold(b, word(p[16:])^secret1, word(p[24:]))

@@ -20,9 +20,9 @@ const (
 )
 
 func (h *hashHistory) record(index kv.Index, hash runningHash) {
-	h.recent[index%hashSlots] = entryHash{index, hash}
+	h.recent[index%hashSlots] = entryHash{index: index, hash: hash}
 	if index%hashSampleInterval == 0 {
-		h.sampled[index/hashSampleInterval%hashSlots] = entryHash{index, hash}
+		h.sampled[index/hashSampleInterval%hashSlots] = entryHash{index: index, hash: hash}
 	}
 }
 

@@ -27,7 +27,8 @@ const (
 // HistoryLevel is the cluster level that the history needs.
 const HistoryLevel = 2
 
-// History is the replicated description of the journal. It is immutable; a change replaces it.
+// History contains the replicated settings of the journal, and the events that affect all its records.
+// It is immutable; a change replaces it.
 type History struct {
 	kv.HistorySettings
 	// ID changes whenever the history starts again. Records with different IDs must not be mixed.
@@ -84,7 +85,7 @@ func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 // Excludes reports whether the values of key are not recorded.
 func (h *History) Excludes(key []byte) bool {
 	for _, prefix := range h.Exclude {
-		if len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix {
+		if hasPrefix(key, prefix) {
 			return true
 		}
 	}
@@ -101,22 +102,24 @@ func (m *Machine) History() *History { return m.config.Load().history }
 // EnableHistory makes history a part of the initial state of a new cluster. Call it before [Machine.Bootstrap].
 func (m *Machine) EnableHistory() {
 	c := *m.config.Load()
-	c.settings.Level, c.history = max(c.settings.Level, HistoryLevel), defaultHistory()
+	c.settings.Level = max(c.settings.Level, HistoryLevel)
+	c.history = defaultHistory()
 	c.history.Enabled = true
 	m.setConfig(&c)
 }
 
-// restartHistory makes the members discard their journals. A state that was changed outside of the Raft log needs it.
+// restartHistory makes the members discard their journals. Call it after a change of the state outside of the Raft log.
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		m.shared.history = revisionSamples{} // they would map the time since the backup to earlier revisions
+		// The old samples would map a time between the backup and the restore to an earlier revision.
+		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
 }
 
-// RecordLoss records that other members may have changed keys between the last entry and now, with the revisions
-// before next. A recovery calls it before it removes these members and calls [Machine.AdvanceRevision].
+// RecordLoss adds a [Loss] to the history: between the last entry and now, other members may have changed keys at
+// revisions before next. A recovery calls it before it removes these members and calls [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	h := *m.History()
 	if !h.Enabled {
@@ -125,9 +128,10 @@ func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	since := m.recorder.wall
 	m.advanceWall(now.UnixMilli(), 0)
 	h.Started = m.History().Started
-	h.Losses = append(slices.Clone(h.Losses), Loss{m.store.Revision(), next, since, m.recorder.wall})
+	h.Losses = append(slices.Clone(h.Losses), Loss{After: m.store.Revision(), Next: next, Since: since, Until: m.recorder.wall})
 	if len(h.Losses) > maxLosses {
-		h.Losses[1].After, h.Losses[1].Since = h.Losses[0].After, h.Losses[0].Since
+		h.Losses[1].After = h.Losses[0].After
+		h.Losses[1].Since = h.Losses[0].Since
 		h.Losses = h.Losses[1:]
 	}
 	m.setHistory(&h)
@@ -263,9 +267,11 @@ func (m *Machine) runHistory(d *decoder) any {
 	}
 	m.setHistory(next)
 	m.applied.hash.bytes(next.append(nil))
-	if before, after := describeHistory(old), describeHistory(next); !old.Enabled {
+	before, after := describeHistory(old), describeHistory(next)
+	switch {
+	case !old.Enabled:
 		m.audit("history enable", "", after)
-	} else if before != after {
+	case before != after:
 		m.audit("history change", "", after)
 	}
 	return m.headerResult()
@@ -274,7 +280,8 @@ func (m *Machine) runHistory(d *decoder) any {
 func describeHistory(h *History) string {
 	size, units := h.MaxBytes, []string{" bytes", "KiB", "MiB", "GiB", "TiB"}
 	for size%1024 == 0 && len(units) > 1 {
-		size, units = size/1024, units[1:]
+		size = size / 1024
+		units = units[1:]
 	}
 	text := fmt.Sprintf("max age %s, max size %d%s", kv.FormatDuration(h.MaxAge), size, units[0])
 	if len(h.Exclude) > 0 {
@@ -296,96 +303,26 @@ func (m *Machine) runPurge(d *decoder) any {
 	h := *m.History()
 	if err := checkKey(p.Key); err != nil {
 		return err
-	} else if len(p.End) > maxKeyBytes {
+	}
+	if len(p.End) > maxKeyBytes {
 		return kv.ErrKeyTooLarge
-	} else if !h.Enabled {
+	}
+	if !h.Enabled {
 		return kv.ErrHistoryDisabled
 	}
-	h.Purges, h.PurgeCount = append(slices.Clone(h.Purges), p), h.PurgeCount+1
+	h.Purges = append(slices.Clone(h.Purges), p)
+	h.PurgeCount = h.PurgeCount + 1
 	size := 0
 	for _, q := range h.Purges {
 		size += len(q.Key) + len(q.End)
 	}
 	for len(h.Purges) > maxPurges || size > maxPurgeBytes {
 		size -= len(h.Purges[0].Key) + len(h.Purges[0].End)
-		h.Forgotten, h.Purges = h.Purges[0].Revision, h.Purges[1:]
+		h.Forgotten = h.Purges[0].Revision
+		h.Purges = h.Purges[1:]
 	}
 	m.setHistory(&h)
 	m.applied.hash.mix(hashBytes(p.Key), hashBytes(p.End)^h.PurgeCount)
 	m.audit("history purge", string(p.Key), DescribeRange(p.Key, p.End))
 	return m.headerResult()
-}
-
-// The bits in the first byte of an encoded [History].
-const (
-	storedEnabled = 1 << iota
-	storedLosses
-)
-
-// append encodes h for a snapshot:
-//
-//	history = bits (1 byte) maxAge maxBytes id start started purgeCount forgotten n prefix… n (key end revision)…
-//	          [n (after next since until)…]
-func (h *History) append(dst []byte) []byte {
-	dst = append(dst, boolByte(h.Enabled)*storedEnabled|boolByte(len(h.Losses) > 0)*storedLosses)
-	for _, n := range [...]uint64{
-		milliseconds(h.MaxAge), uint64(h.MaxBytes), h.ID, uint64(h.Start), uint64(h.Started), h.PurgeCount, uint64(h.Forgotten),
-		uint64(len(h.Exclude)),
-	} {
-		dst = binary.AppendUvarint(dst, n)
-	}
-	for _, prefix := range h.Exclude {
-		dst = appendBytes(dst, prefix)
-	}
-	dst = binary.AppendUvarint(dst, uint64(len(h.Purges)))
-	for _, p := range h.Purges {
-		dst = binary.AppendUvarint(appendBytes(appendBytes(dst, p.Key), p.End), uint64(p.Revision))
-	}
-	if len(h.Losses) > 0 {
-		dst = binary.AppendUvarint(dst, uint64(len(h.Losses)))
-	}
-	for _, l := range h.Losses {
-		for _, n := range [...]int64{int64(l.After), int64(l.Next), l.Since, l.Until} {
-			dst = binary.AppendUvarint(dst, uint64(n))
-		}
-	}
-	return dst
-}
-
-func (c *stateSnapshot) writeJournal(s *sectionWriter) {
-	s.raw(string(c.config.history.append(nil)))
-	s.uint(uint64(c.wall))
-	s.marks(c.last[:QuotaMain])
-}
-
-func (s *sectionWriter) marks(marks []Mark) {
-	for _, k := range marks {
-		for _, n := range [...]uint64{k.Seq, uint64(k.Revision), uint64(k.Wall), uint64(k.Time)} {
-			s.uint(n)
-		}
-	}
-}
-
-func (c *stateSnapshot) readJournal(s *sectionReader) {
-	h, bits := new(History), s.byte()
-	h.Enabled, h.MaxAge, h.MaxBytes = bits&storedEnabled != 0, s.duration(), s.int()
-	h.ID, h.Start, h.Started = s.uint(), kv.Revision(s.int()), s.int()
-	h.PurgeCount, h.Forgotten = s.uint(), kv.Revision(s.int())
-	s.repeat(kv.MaxHistoryExcludes, func() { h.Exclude = append(h.Exclude, string(s.bytes(kv.MaxHistoryPrefix))) })
-	s.repeat(maxPurges, func() {
-		h.Purges = append(h.Purges, Purge{s.bytes(maxKeyBytes), s.bytes(maxKeyBytes), kv.Revision(s.int())})
-	})
-	if bits&storedLosses != 0 {
-		s.repeat(maxLosses, func() {
-			h.Losses = append(h.Losses, Loss{kv.Revision(s.int()), kv.Revision(s.int()), s.int(), s.int()})
-		})
-	}
-	c.config.history, c.wall, c.last = h, s.int(), h.firstMarks()
-	s.marks(c.last[:QuotaMain])
-}
-
-func (s *sectionReader) marks(marks []Mark) {
-	for i := range marks {
-		marks[i] = Mark{s.uint(), kv.Revision(s.int()), s.int(), kv.Time(s.int())}
-	}
 }

@@ -20,7 +20,7 @@ const maxAuditText = 4 << 10
 //	admin = index action target details
 func (m *Machine) audit(action, target, details string) {
 	r := &m.recorder
-	if !r.on {
+	if !r.enabled {
 		return
 	}
 	m.addEvent(Admin)
@@ -39,10 +39,11 @@ func DecodeAdmin(data []byte) *kv.AdminChange {
 
 // DescribeRange describes a range of keys for people, as in prefix "app/".
 func DescribeRange(key, end []byte) string {
+	fromFirstKey := len(key) == 0 || kv.FromKey(key)
 	switch {
 	case len(end) == 0:
 		return fmt.Sprintf("key %q", key)
-	case kv.FromKey(end) && (len(key) == 0 || kv.FromKey(key)):
+	case fromFirstKey && kv.FromKey(end):
 		return "all keys"
 	case bytes.Equal(end, kv.Prefix(key)):
 		return fmt.Sprintf("prefix %q", key)
@@ -81,7 +82,7 @@ func (m *Machine) auditAuth(c *auth.Change) {
 
 // auditToken records a change of the access token id. tables must contain the token.
 func (m *Machine) auditToken(action string, tables *auth.Tables, id kv.TokenID) {
-	if !m.recorder.on {
+	if !m.recorder.enabled {
 		return
 	}
 	t, _ := tables.AccessToken(id)
@@ -131,21 +132,21 @@ func (m *Machine) auditMembers(changes []MemberChange, before, after *membership
 
 func (m *Machine) auditSettings(old, now Settings) {
 	var details []string
-	for _, s := range [...]struct {
-		name     string
-		old, now any
-	}{
-		{"leader reads", old.LeaderReads, now.LeaderReads}, {"retention", old.Retention, now.Retention},
-		{"retained bytes", old.HistoryBytes, now.HistoryBytes}, {"autopilot", old.Autopilot, now.Autopilot},
-		{"voters", old.Voters, now.Voters}, {"dead after", old.DeadAfter, now.DeadAfter}, {"cluster level", old.Level, now.Level},
-		{"remove after", cmp.Or(old.RemoveAfter, DefaultRemoveAfter), cmp.Or(now.RemoveAfter, DefaultRemoveAfter)},
-		{"leader zone", strconv.Quote(old.LeaderZone), strconv.Quote(now.LeaderZone)},
-		{"lease protection", old.ProtectLeases, now.ProtectLeases},
-	} {
-		if s.old != s.now {
-			details = append(details, fmt.Sprintf("%s from %v to %v", s.name, s.old, s.now))
+	compare := func(name string, before, after any) {
+		if before != after {
+			details = append(details, fmt.Sprintf("%s from %v to %v", name, before, after))
 		}
 	}
+	compare("leader reads", old.LeaderReads, now.LeaderReads)
+	compare("retention", old.Retention, now.Retention)
+	compare("retained bytes", old.HistoryBytes, now.HistoryBytes)
+	compare("autopilot", old.Autopilot, now.Autopilot)
+	compare("voters", old.Voters, now.Voters)
+	compare("dead after", old.DeadAfter, now.DeadAfter)
+	compare("cluster level", old.Level, now.Level)
+	compare("remove after", cmp.Or(old.RemoveAfter, DefaultRemoveAfter), cmp.Or(now.RemoveAfter, DefaultRemoveAfter))
+	compare("leader zone", strconv.Quote(old.LeaderZone), strconv.Quote(now.LeaderZone))
+	compare("lease protection", old.ProtectLeases, now.ProtectLeases)
 	if details != nil {
 		m.audit("settings change", "", strings.Join(details, ", "))
 	}
@@ -153,7 +154,11 @@ func (m *Machine) auditSettings(old, now Settings) {
 
 // auditCompaction records a compaction, unless it is one of the regular compactions by the leader.
 func (m *Machine) auditCompaction(rev kv.Revision) {
-	if r := &m.recorder; r.on && DecodeAuthor(append([]byte{0}, r.trailer...)).Interface != kv.InterfaceCluster {
+	if !m.recorder.enabled {
+		return
+	}
+	author := DecodeAuthor(append([]byte{0}, m.recorder.trailer...)) // 0 encodes an empty user name
+	if author.Interface != kv.InterfaceCluster {
 		m.audit("keys compact", "", fmt.Sprintf("up to revision %d", rev))
 	}
 }

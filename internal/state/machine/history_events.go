@@ -13,8 +13,12 @@ type Series uint8
 
 // The series.
 const (
+	// Main contains the revisions with an ordinary change of a key.
 	Main Series = iota
+	// Busy contains the revisions that have only frequent changes, such as heartbeats and locks. They have their own share,
+	// so that they do not displace the records of Main.
 	Busy
+	// Admin contains the administrative changes.
 	Admin
 	// QuotaMain and QuotaBusy contain the revisions of Main and Busy that change only prefixes with quotas.
 	QuotaMain
@@ -75,10 +79,11 @@ const (
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// ignoredStep is the largest step, in milliseconds, by which the wall-clock time does not follow a clock
-	// backwards. It follows larger steps, because one wrong clock would otherwise freeze all later times.
+	// ignoredStep applies if an entry has an earlier wall-clock time than the state. A step back of fewer milliseconds is
+	// ignored. A larger step is accepted, because one clock that is far ahead would otherwise freeze all later times.
 	ignoredStep = 60_000
-	// busyVersion is the version above which a put is a heartbeat. Lease objects of Kubernetes have no lease.
+	// busyVersion is the version of a key above which each put counts as a heartbeat. This rule finds the Lease objects of
+	// Kubernetes, which are rewritten all the time, but are not attached to a lease.
 	busyVersion = 1000
 )
 
@@ -88,18 +93,19 @@ type recorder struct {
 	wall int64
 	last Marks
 
-	// on is a copy of History.Enabled.
-	on bool
+	// enabled is a copy of History.Enabled.
+	enabled bool
 	// user and trailer are the author of the current command.
 	user, trailer []byte
 	// shownUser is user as the journal stores it; see [trust.UserName]. The state does not depend on it.
 	shownUser []byte
-	// open describes the open transaction.
+	// open describes the changes that the current transaction has made so far.
 	open changeKinds
 
-	// pending contains the events that the feed has not received yet. author is the last author in it.
-	pending      Batch
-	author, next []byte
+	// pending contains the events that the feed has not received yet.
+	pending Batch
+	// lastAuthor is the last encoded author in pending. nextAuthor is the memory in which addEvent encodes the next one.
+	lastAuthor, nextAuthor []byte
 }
 
 // advanceWall sets the wall-clock time for an entry. If the entry has none, the time advances like the cluster time.
@@ -117,7 +123,7 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 		return
 	}
 	m.applied.hash.mix(uint64(r.wall), r.last[Main].Seq^r.last[Admin].Seq<<32)
-	if h := m.History(); r.on && h.Started == 0 {
+	if h := m.History(); r.enabled && h.Started == 0 {
 		started := *h
 		started.Started = r.wall
 		m.setHistory(&started)
@@ -126,7 +132,9 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 
 // setAuthor removes the author trailer from d, if flags announce one.
 func (r *recorder) setAuthor(d *decoder, flags byte) {
-	r.user, r.shownUser, r.trailer = nil, nil, nil
+	r.user = nil
+	r.shownUser = nil
+	r.trailer = nil
 	if flags&flagAuthor != 0 {
 		r.trailer = d.author()
 	} else if flags&callerFlags == 0 {
@@ -134,43 +142,55 @@ func (r *recorder) setAuthor(d *decoder, flags byte) {
 	}
 }
 
-func temporary(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0 }
+func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0 }
 
-func reserved(key []byte) bool {
-	return len(key) >= len(kv.ReservedPrefix) && string(key[:len(kv.ReservedPrefix)]) == kv.ReservedPrefix
-}
+func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
 // MayBeBusy reports whether a change of the series Busy can have created or deleted the key k.
-func MayBeBusy(k *kv.KeyValue) bool { return temporary(k) || reserved(k.Key) }
+func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
-	if r.on {
-		r.open.add(now.Key, hasQuota, now.Version <= busyVersion && !(MayBeBusy(now) && (prev.Version == 0 || MayBeBusy(prev))))
+	if !r.enabled {
+		return
 	}
+	wasOrdinary := prev.Version != 0 && !MayBeBusy(prev)
+	staysBusy := MayBeBusy(now) && !wasOrdinary
+	heartbeat := now.Version > busyVersion || staysBusy
+	r.open.add(now.Key, hasQuota, !heartbeat)
 }
 
 func (r *recorder) noteDelete(prev *kv.KeyValue, hasQuota bool) {
-	if r.on {
+	if r.enabled {
 		r.open.add(prev.Key, hasQuota, !MayBeBusy(prev))
 	}
 }
 
 // changeKinds describes the changes of a revision.
 type changeKinds struct {
-	notable bool // one is not a heartbeat
-	inside  bool // one has a quota
-	outside bool // one has no quota, and is not reserved like the record of an apply
+	notable      bool // at least one change is not a heartbeat
+	insideQuota  bool // at least one changed key has a quota
+	outsideQuota bool // at least one changed key has no quota; reserved keys, such as the record of an apply, do not count
 }
 
 func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
-	*c = changeKinds{c.notable || notable, c.inside || hasQuota, c.outside || !hasQuota && !reserved(key)}
+	if notable {
+		c.notable = true
+	}
+	switch {
+	case hasQuota:
+		c.insideQuota = true
+	case !isReservedKey(key):
+		c.outsideQuota = true
+	}
 }
 
+// series returns the series in which the journal stores the revision.
 func (c changeKinds) series() Series {
-	switch limited := c.inside && !c.outside; {
-	case limited && c.notable:
+	onlyQuotas := c.insideQuota && !c.outsideQuota
+	switch {
+	case onlyQuotas && c.notable:
 		return QuotaMain
-	case limited:
+	case onlyQuotas:
 		return QuotaBusy
 	case c.notable:
 		return Main
@@ -181,13 +201,14 @@ func (c changeKinds) series() Series {
 // commit commits a transaction that has changes.
 func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	revision := tx.Commit()
-	if r := &m.recorder; r.on {
+	if r := &m.recorder; r.enabled {
 		m.addEvent(r.open.series())
 		r.open = changeKinds{}
 	}
 	return revision
 }
 
+// addEvent appends an event for the current command to the pending batch, and advances the mark of its series.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -196,15 +217,15 @@ func (m *Machine) addEvent(series Series) {
 		events[at] |= eventTime
 		events = binary.AppendUvarint(binary.AppendUvarint(events, uint64(r.wall)), uint64(m.applied.time))
 	}
-	r.next = append(appendBytes(r.next[:0], r.shownUser), r.trailer...)
-	if at == 0 || !bytes.Equal(r.next, r.author) {
+	r.nextAuthor = append(appendBytes(r.nextAuthor[:0], r.shownUser), r.trailer...)
+	if at == 0 || !bytes.Equal(r.nextAuthor, r.lastAuthor) {
 		events[at] |= eventAuthor
-		events = appendBytes(events, r.next)
-		r.author, r.next = r.next, r.author
+		events = appendBytes(events, r.nextAuthor)
+		r.lastAuthor, r.nextAuthor = r.nextAuthor, r.lastAuthor
 	}
 	r.pending.events = events
 	r.pending.count++
-	r.last[series] = Mark{r.last[series].Seq + 1, m.store.Revision(), r.wall, m.applied.time}
+	r.last[series] = Mark{Seq: r.last[series].Seq + 1, Revision: m.store.Revision(), Wall: r.wall, Time: m.applied.time}
 }
 
 // flushEvents passes the pending events to the feed.
@@ -216,10 +237,10 @@ func (m *Machine) flushEvents() {
 	}
 }
 
-// resetEvents tells the journal the current history settings and record numbers, and starts a new batch of events.
+// resetEvents passes the current history settings and record numbers to the journal, and starts a new batch of events.
 // Call it after a command or a restored snapshot has replaced either of them.
 func (m *Machine) resetEvents() {
-	m.recorder.on = m.History().Enabled
+	m.recorder.enabled = m.History().Enabled
 	m.feed.add(nil, m.feedPosition())
 	m.startEvents()
 }
@@ -240,19 +261,22 @@ func (b *Batch) Events(yield func(*Event)) {
 	for d := (decoder{data: b.events}); len(d.data) > 0; {
 		flags := d.byte()
 		if flags&eventTime != 0 {
-			e.Mark.Wall, e.Mark.Time = int64(d.uint()), kv.Time(d.uint())
+			e.Mark.Wall = int64(d.uint())
+			e.Mark.Time = kv.Time(d.uint())
 		}
 		if flags&eventAuthor != 0 {
 			e.Author = d.bytes()
 		}
-		e.Series, e.Admin = Series(flags&eventSeries), nil
+		e.Series = Series(flags & eventSeries)
+		e.Admin = nil
 		if e.Series == Admin {
 			e.Admin = d.bytes()
 		} else {
 			revision++
 		}
 		e.Prev = last[e.Series]
-		e.Mark.Seq, e.Mark.Revision = e.Prev.Seq+1, revision
+		e.Mark.Seq = e.Prev.Seq + 1
+		e.Mark.Revision = revision
 		last[e.Series] = e.Mark
 		yield(&e)
 	}

@@ -105,14 +105,25 @@ func (f *Feed) add(b *Batch, after FeedPosition) {
 	if n := len(f.batches); n > 0 {
 		open = f.batches[n-1]
 	}
-	if open == nil || open.hasView || open.After != b.Before || len(open.events) > batchEventBytes || open.written > batchWrittenBytes {
+	if open == nil || !open.canAppend(b) {
 		open = &Batch{Before: b.Before}
 		f.batches = append(f.batches, open)
 	}
-	open.After, open.events = after, append(open.events, b.events...)
+	open.After = after
+	open.events = append(open.events, b.events...)
 	open.count += b.count
 	open.written += b.written
 	f.backlog.add(b, 1)
+}
+
+// canAppend reports whether the events of next can be added to b.
+func (b *Batch) canAppend(next *Batch) bool {
+	if b.hasView { // the view does not contain later revisions
+		return false
+	}
+	consecutive := b.After == next.Before
+	full := len(b.events) > batchEventBytes || b.written > batchWrittenBytes
+	return consecutive && !full
 }
 
 // retainChanges opens a view for all waiting events. It must be called before their revisions become unreadable.
@@ -127,7 +138,8 @@ func (m *Machine) retainChanges() {
 		if b.hasView {
 			break
 		}
-		b.view, b.hasView = m.store.View(), true
+		b.view = m.store.View()
+		b.hasView = true
 	}
 	f.mu.Unlock()
 	f.Shed(maxRetainedBytes)
@@ -187,7 +199,8 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	b := f.removeFirst()
 	if !b.hasView {
 		f.m.storeMu.RLock()
-		b.view, b.hasView = f.m.store.View(), true
+		b.view = f.m.store.View()
+		b.hasView = true
 		f.m.storeMu.RUnlock()
 	}
 	if len(f.batches) == 0 {
@@ -196,7 +209,8 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	return b, b.After
 }
 
-// Disable describes a command that has deleted the history. It is no part of the replicated state. The journal stores it as JSON.
+// Disable describes a command that has deleted the history. It is not part of the replicated state.
+// The journal stores it as JSON.
 type Disable struct {
 	Index    kv.Index    `json:"index"`
 	Revision kv.Revision `json:"revision"`
@@ -209,7 +223,7 @@ func (m *Machine) announceDisable() {
 		author := DecodeAuthor(append(appendBytes(nil, r.shownUser), r.trailer...))
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.disables = append(f.disables, Disable{m.applied.index, m.store.Revision(), r.wall, author})
+		f.disables = append(f.disables, Disable{Index: m.applied.index, Revision: m.store.Revision(), Wall: r.wall, Author: author})
 	}
 }
 
@@ -217,7 +231,8 @@ func (m *Machine) announceDisable() {
 func (f *Feed) TakeDisables() (all []Disable) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all, f.disables = f.disables, nil
+	all = f.disables
+	f.disables = nil
 	return all
 }
 

@@ -21,14 +21,15 @@ type QuotaPeriod struct {
 const (
 	// ongoing is the last revision of a quota that still exists.
 	ongoing kv.Revision = math.MaxInt64
-	// maxQuotaPeriods limits [History.Quotas]. Beyond it, two periods that have ended become one for all keys.
+	// maxQuotaPeriods limits [History.Quotas]. Beyond it, the two oldest periods that have ended are merged into one period
+	// with an empty prefix, which covers all keys.
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
 // currentQuotaPeriods returns the periods of a history that starts now.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
-		all = append(all, QuotaPeriod{prefix, m.store.Revision(), ongoing})
+		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
 	}
 	return all
 }
@@ -41,19 +42,22 @@ func (m *Machine) noteQuotaPeriod(prefix string, ends bool) {
 	}
 	h.Quotas = slices.Clone(h.Quotas)
 	if !ends {
-		h.Quotas = append(h.Quotas, QuotaPeriod{prefix, m.store.Revision(), ongoing})
+		h.Quotas = append(h.Quotas, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})
 	}
 	var ended []int
 	for i := range h.Quotas {
-		if p := &h.Quotas[i]; p.Last != ongoing {
+		p := &h.Quotas[i]
+		switch {
+		case p.Last != ongoing:
 			ended = append(ended, i)
-		} else if ends && p.Prefix == prefix {
+		case ends && p.Prefix == prefix:
 			p.Last = m.store.Revision()
 		}
 	}
 	if len(h.Quotas) > maxQuotaPeriods && len(ended) > 1 {
 		first := &h.Quotas[ended[0]]
-		first.Prefix, first.Last = "", max(first.Last, h.Quotas[ended[1]].Last)
+		first.Prefix = ""
+		first.Last = max(first.Last, h.Quotas[ended[1]].Last)
 		h.Quotas = slices.Delete(h.Quotas, ended[1], ended[1]+1)
 	}
 	m.setHistory(&h)
@@ -72,7 +76,11 @@ func (c *stateSnapshot) writeQuotaHistory(s *sectionWriter) {
 func (c *stateSnapshot) readQuotaHistory(s *sectionReader) {
 	h := c.config.history
 	s.repeat(maxQuotaPeriods, func() {
-		h.Quotas = append(h.Quotas, QuotaPeriod{string(s.bytes(kv.MaxRulePrefix)), kv.Revision(s.int()), kv.Revision(s.int())})
+		h.Quotas = append(h.Quotas, QuotaPeriod{
+			Prefix: string(s.bytes(kv.MaxRulePrefix)),
+			After:  kv.Revision(s.int()),
+			Last:   kv.Revision(s.int()),
+		})
 	})
 	s.marks(c.last[QuotaMain:])
 }

@@ -83,7 +83,8 @@ func (m *Machine) runKeepAlive(d *decoder) any {
 			continue
 		}
 		m.hashLease(l)
-		results[i].TTL, results[i].Left = l.Duration(), l.Duration()
+		results[i].TTL = l.Duration()
+		results[i].Left = l.Duration()
 	}
 	if len(ids) == 1 {
 		return &results[0]
@@ -131,27 +132,34 @@ func (m *Machine) runExpire(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	if term == m.applied.term && !m.expirySuspended() {
-		m.lock()
-		before := m.store.Revision()
-		for _, e := range leases {
-			l, ok := m.shared.leases.Get(e.ID)
-			if ok && l.Generation == e.Generation && l.Deadline <= m.applied.time {
-				m.revoke(e.ID)
-			}
-		}
-		m.expireKeys(keys)
-		m.noteExpiry(before)
+	// The command of an earlier leader has no effect, because a new leader first gives the clients time to renew their leases.
+	if term != m.applied.term || m.expirySuspended() {
+		return m.headerResult()
 	}
+	m.lock()
+	before := m.store.Revision()
+	for _, e := range leases {
+		// A renewal can be committed between the leader's list and this command. Without this check, the lease would
+		// expire although its holder has received a confirmation.
+		l, ok := m.shared.leases.Get(e.ID)
+		unchanged := ok && l.Generation == e.Generation
+		if unchanged && l.Deadline <= m.applied.time {
+			m.revoke(e.ID)
+		}
+	}
+	m.expireKeys(keys)
+	m.noteExpiry(before)
 	return m.headerResult()
 }
 
+// expireKeys deletes the listed keys whose TTL has ended. It skips a key that was written again after the leader listed it.
 func (m *Machine) expireKeys(keys []ExpiredKey) {
 	m.keysToDelete = m.keysToDelete[:0]
 	tx := m.store.Begin()
 	for _, k := range keys {
 		r, ok := tx.Get(k.Key)
-		if ok && r.ModRevision == k.ModRevision && r.Expires != 0 && r.Expires <= m.applied.time {
+		unchanged := ok && r.ModRevision == k.ModRevision
+		if unchanged && hasExpired(&r.KeyValue, m.applied.time) {
 			m.keysToDelete = append(m.keysToDelete, k.Key)
 		}
 	}

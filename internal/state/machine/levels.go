@@ -24,14 +24,38 @@ const Level3 = 3
 
 // kindLevels maps each kind of command to the cluster level that it needs. 0 means an unknown kind.
 var kindLevels = [256]uint8{
-	kindPut: 1, kindTxn: 1, kindUploadTxn: 1, kindUploadPiece: 1, kindGrant: 1, kindKeepAlive: 1, kindRevoke: 1,
-	kindCompact: 1, kindExpire: 1, kindSettings: 1, kindMembers: 1,
-	kindAlarm: 1, kindDowngrade: 1, kindAuth: 1, kindLoginToken: 1, kindAccessToken: 1, kindTokenLimits: Level3,
-	kindHistory: HistoryLevel, kindPurge: HistoryLevel,
-	kindQuota: Level3, kindSchema: Level3,
-	kindMachineToken: Level3, kindBackupSchedule: Level3,
-	kindRetireKeys: Level4, kindSecretKeys: Level4, kindAuditNote: Level4,
-	kindTrust: Level4, kindExternalLogin: Level4, kindExternalLogout: Level4,
+	kindPut:         1,
+	kindTxn:         1,
+	kindUploadTxn:   1,
+	kindUploadPiece: 1,
+	kindGrant:       1,
+	kindKeepAlive:   1,
+	kindRevoke:      1,
+	kindCompact:     1,
+	kindExpire:      1,
+	kindSettings:    1,
+	kindMembers:     1,
+	kindAlarm:       1,
+	kindDowngrade:   1,
+	kindAuth:        1,
+	kindLoginToken:  1,
+	kindAccessToken: 1,
+
+	kindHistory: HistoryLevel,
+	kindPurge:   HistoryLevel,
+
+	kindTokenLimits:    Level3,
+	kindQuota:          Level3,
+	kindSchema:         Level3,
+	kindMachineToken:   Level3,
+	kindBackupSchedule: Level3,
+
+	kindRetireKeys:     Level4,
+	kindSecretKeys:     Level4,
+	kindAuditNote:      Level4,
+	kindTrust:          Level4,
+	kindExternalLogin:  Level4,
+	kindExternalLogout: Level4,
 }
 
 // LevelError reports that a program does not support the cluster level.
@@ -69,7 +93,7 @@ func requireLevel(has, level uint32, feature string) error {
 }
 
 // CheckProposable returns an error unless the cluster level guarantees that all members
-// support the command. Call it before each proposal.
+// support the command. Call it before each proposal: a committed command that a member does not support stops that member.
 func (m *Machine) CheckProposable(command []byte) error {
 	needs, level := m.kindLevels[command[0]], m.ClusterLevel()
 	if needs != 0 && uint32(needs) <= level {
@@ -90,7 +114,8 @@ func (s *membership) lowestLevel() uint32 {
 	lowest := uint32(0)
 	for i := range s.members {
 		m := &s.members[i]
-		if m.Level == 0 && m.Name == "" {
+		neverStarted := m.Level == 0 && m.Name == ""
+		if neverStarted {
 			continue
 		}
 		if l := max(m.Level, 1); lowest == 0 || l < lowest {

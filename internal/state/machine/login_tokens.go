@@ -45,7 +45,8 @@ func (m *Machine) runLoginToken(d *decoder) any {
 	copy(token.ID[:], d.take(uint64(len(token.ID))))
 	switch op {
 	case loginTokenAdd:
-		token.User, token.Revision = string(d.bytes()), d.uint()
+		token.User = string(d.bytes())
+		token.Revision = d.uint()
 		token.TTL = kv.Time(d.ttl().Milliseconds())
 	case loginTokenRenew, loginTokenRevoke:
 	default:
@@ -65,7 +66,9 @@ func (m *Machine) changeLoginToken(op byte, token auth.LoginToken) error {
 			return err
 		}
 	case loginTokenRevoke:
-		if old := tokens.ByMark(token.ID.Mark()); old != nil && m.AuthTables().UserIsRoot(old.User) && !m.access.caller.IsRoot() {
+		old := tokens.ByMark(token.ID.Mark())
+		belongsToRoot := old != nil && m.AuthTables().UserIsRoot(old.User)
+		if belongsToRoot && !m.access.caller.IsRoot() {
 			return kv.ErrPermissionDenied
 		}
 	case loginTokenRenew:
@@ -79,7 +82,8 @@ func (m *Machine) changeLoginToken(op byte, token auth.LoginToken) error {
 		tokens.Delete(token.ID)
 		tokens.External.Delete(token.ID)
 	} else {
-		token.Deadline, token.WallDeadline = now+token.TTL, 0
+		token.Deadline = now + token.TTL
+		token.WallDeadline = 0
 		if m.ClusterLevel() >= Level4 && m.recorder.wall != 0 {
 			token.WallDeadline = m.recorder.wall + int64(token.TTL)
 		}

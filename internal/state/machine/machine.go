@@ -26,12 +26,14 @@ type Options struct {
 	ProgramLevel uint32
 	// Prefix is the prefix for [Machine.PrefixWritten]. It can be empty.
 	Prefix string
-	// MemoryLimit is that of the process, or 0. It needs Await, which waits for a condition, but not forever.
+	// MemoryLimit is the memory limit of the process in bytes; 0 means no limit.
 	MemoryLimit int64
-	Await       func(func() bool)
+	// Await waits until its argument returns true, or until a timeout. It is required if MemoryLimit is set.
+	Await func(func() bool)
 }
 
-// limitPerLoader is the part of the memory limit that permits one goroutine of Restore. Each leaves up to 4 MiB unused.
+// limitPerLoader limits the goroutines of Restore to one per 128 MiB of the memory limit, because each goroutine leaves up
+// to 4 MiB of its memory unused.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -78,7 +80,7 @@ type Machine struct {
 
 	// Owned by the goroutine that applies entries.
 	applied  appliedState
-	room     room
+	room     memoryCheck
 	maxLoad  int64 // see LimitRestore
 	requests *requestResults
 	uploads  uploads
@@ -157,13 +159,14 @@ func (m *Machine) ConfigChanged() <-chan struct{} { return m.config.Load().chang
 func New(o Options) *Machine {
 	o.ProgramLevel = cmp.Or(o.ProgramLevel, ProgramLevel)
 	m := &Machine{
-		options:       o,
-		requests:      newRequestResults(),
-		store:         o.newStore(0),
-		storeReplaced: make(chan struct{}),
-		shared:        shared{leases: lease.New()},
-		kindLevels:    &kindLevels,
-		prefixWritten: make(chan struct{}), unwrittenPrefix: o.Prefix,
+		options:         o,
+		requests:        newRequestResults(),
+		store:           o.newStore(0),
+		storeReplaced:   make(chan struct{}),
+		shared:          shared{leases: lease.New()},
+		kindLevels:      &kindLevels,
+		prefixWritten:   make(chan struct{}),
+		unwrittenPrefix: o.Prefix,
 	}
 	m.setConfig(&config{settings: DefaultSettings(), history: defaultHistory()})
 	m.access.set(auth.New(), auth.NewLoginTokens())
@@ -183,9 +186,12 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	c := *m.config.Load()
 	c.membership = newMembership(cluster, members)
 	m.setConfig(&c)
-	m.requests, m.uploads = newRequestResults(), uploads{}
+	m.requests = newRequestResults()
+	m.uploads = uploads{}
 	m.access.set(m.AuthTables(), auth.NewLoginTokens())
-	m.applied.index, m.applied.term, m.applied.hash = 1, 1, 0
+	m.applied.index = 1
+	m.applied.term = 1
+	m.applied.hash = 0
 	c.membership.hash(&m.applied.hash)
 	m.applied.hash.mix(uint64(m.applied.time), uint64(m.store.Revision()))
 	m.applied.hash.bytes(m.AuthTables().AppendProvenances(m.AuthTables().Append(nil)))
@@ -251,17 +257,23 @@ func (m *Machine) prefetch(commands [][]byte) {
 // more, it returns nil.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
-	if len(command) < header || kind(command[0]) != kindPut || command[1]&^kindPut.flags() != 0 ||
-		command[3] >= 0x80 || len(command)-header < int(command[3]) {
+	if len(command) < header {
 		return nil
 	}
-	return command[header:][:command[3]]
+	validPut := kind(command[0]) == kindPut && command[1]&^kindPut.flags() == 0
+	keyLength := int(command[3])
+	if !validPut || keyLength >= 0x80 || len(command)-header < keyLength {
+		return nil
+	}
+	return command[header:][:keyLength]
 }
 
 // advance prepares the machine for the next log entry: it updates index, term and cluster time, and
 // removes expired access tokens, request results and uploads.
 func (m *Machine) advance(at Position) {
-	index, term, now := kv.Index(at.Index), kv.Term(at.Term), kv.Time(at.Now)
+	index := kv.Index(at.Index)
+	term := kv.Term(at.Term)
+	now := kv.Time(at.Now)
 	if now == 0 {
 		now = m.applied.time
 	}
@@ -270,7 +282,9 @@ func (m *Machine) advance(at Position) {
 			index, term, now, m.applied.index, m.applied.term, m.applied.time))
 	}
 	m.advanceWall(at.Wall, now-m.applied.time)
-	m.applied.index, m.applied.term, m.applied.time = index, term, now
+	m.applied.index = index
+	m.applied.term = term
+	m.applied.time = now
 	m.applied.hash.mix(uint64(index)^uint64(term)<<32, uint64(now))
 	if now >= m.access.nextExpiry {
 		m.expireAccessTokens()

@@ -118,7 +118,11 @@ func (m *Machine) alarmError(addsData bool) error {
 func hasPut(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
-			if op := &ops[i]; op.Kind == kv.OpPut || op.Kind == kv.OpTxn && hasPut(op.Txn) {
+			op := &ops[i]
+			if op.Kind == kv.OpPut {
+				return true
+			}
+			if op.Kind == kv.OpTxn && hasPut(op.Txn) {
 				return true
 			}
 		}
@@ -129,8 +133,8 @@ func hasPut(t *kv.Txn) bool {
 // expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do not expire.
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
-// ClearMismatchAlarms clears the alarms about members with different data. A recovery needs it: the operator has chosen this
-// data, and no comparison with other members could end these alarms for the only one.
+// ClearMismatchAlarms clears the alarms about members with different data. A recovery calls it, because the operator has
+// chosen this data. The alarms would otherwise never end: the only remaining member cannot be compared with others.
 func (m *Machine) ClearMismatchAlarms() {
 	c := *m.config.Load()
 	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool {

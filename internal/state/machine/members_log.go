@@ -21,10 +21,10 @@ const (
 	RemovedWhileAbsent
 )
 
-// memberLog contains facts about the member changes since the cluster has reached [Level3]. It is immutable.
+// memberLog records the last promotion and the causes of all removals since the cluster has reached [Level3]. It is immutable.
 type memberLog struct {
 	lastPromoted      kv.MemberID
-	permanent, absent []kv.MemberID // removed members
+	permanent, absent []kv.MemberID // removed by RemoveMember, and by RemoveAbsentMember
 }
 
 func (l *memberLog) record(c *MemberChange) {

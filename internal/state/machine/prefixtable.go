@@ -12,8 +12,10 @@ import (
 type prefixTable[T any] struct {
 	prefixes []string // sorted
 	rules    []*T
-	// filter has a bit for the hash of the first shortest bytes of each prefix. Most other keys then need no search.
-	filter   *[1024]uint64
+	// filter is a Bloom filter that avoids the search for most keys without a rule. For each prefix, one bit is set.
+	// The hash of the first bytes of the prefix selects this bit.
+	filter *[1024]uint64
+	// shortest is the length of the shortest prefix, and the number of bytes that are hashed for filter.
 	shortest int
 }
 
@@ -21,7 +23,7 @@ func newPrefixTable[T any](prefixes []string, rules []*T) prefixTable[T] {
 	if len(prefixes) == 0 {
 		return prefixTable[T]{}
 	}
-	t := prefixTable[T]{prefixes, rules, new([1024]uint64), kv.MaxRulePrefix}
+	t := prefixTable[T]{prefixes: prefixes, rules: rules, filter: new([1024]uint64), shortest: kv.MaxRulePrefix}
 	for _, p := range prefixes {
 		t.shortest = min(t.shortest, len(p))
 	}
@@ -32,7 +34,7 @@ func newPrefixTable[T any](prefixes []string, rules []*T) prefixTable[T] {
 	return t
 }
 
-// of returns the rule whose prefix key has, or nil.
+// of returns the rule that applies to key, or nil.
 func (t *prefixTable[T]) of(key []byte) *T {
 	if t.filter == nil || len(key) < t.shortest {
 		return nil
@@ -45,13 +47,18 @@ func (t *prefixTable[T]) of(key []byte) *T {
 		switch p := t.prefixes[middle]; {
 		case string(key) < p:
 			high = middle
-		case len(key) >= len(p) && string(key[:len(p)]) == p:
+		case hasPrefix(key, p):
 			return t.rules[middle]
 		default:
 			low = middle + 1
 		}
 	}
 	return nil
+}
+
+// hasPrefix is like [strings.HasPrefix] for a key, and does not allocate.
+func hasPrefix(key []byte, prefix string) bool {
+	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
 }
 
 // get returns the rule with exactly this prefix, or nil.
@@ -67,15 +74,18 @@ func (t *prefixTable[T]) with(prefix string, rule *T) prefixTable[T] {
 	prefixes, rules := slices.Clone(t.prefixes), slices.Clone(t.rules)
 	i, found := slices.BinarySearch(prefixes, prefix)
 	if found {
-		prefixes, rules = slices.Delete(prefixes, i, i+1), slices.Delete(rules, i, i+1)
+		prefixes = slices.Delete(prefixes, i, i+1)
+		rules = slices.Delete(rules, i, i+1)
 	}
 	if rule != nil {
-		prefixes, rules = slices.Insert(prefixes, i, prefix), slices.Insert(rules, i, rule)
+		prefixes = slices.Insert(prefixes, i, prefix)
+		rules = slices.Insert(rules, i, rule)
 	}
 	return newPrefixTable(prefixes, rules)
 }
 
-// admit returns an error unless prefix can have a rule. noun names a rule, and limit is their maximum number.
+// admit returns an error if prefix is invalid, if it overlaps another prefix, or if the table already has limit other rules.
+// noun is the word for a rule in error messages.
 func (t *prefixTable[T]) admit(prefix, noun string, limit int) error {
 	if prefix == "" || len(prefix) > kv.MaxRulePrefix || !utf8.ValidString(prefix) {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of a %s must be 1 to %d bytes of UTF-8", noun, kv.MaxRulePrefix)
@@ -107,10 +117,13 @@ func readPrefixTable[T any](s *sectionReader, limit int, rule func(prefix string
 	var t prefixTable[T]
 	s.repeat(uint64(limit), func() {
 		prefix := string(s.bytes(kv.MaxRulePrefix))
-		if n := len(t.prefixes); t.admit(prefix, "rule", limit) != nil || n > 0 && prefix <= t.prefixes[n-1] {
+		n := len(t.prefixes)
+		outOfOrder := n > 0 && prefix <= t.prefixes[n-1]
+		if t.admit(prefix, "rule", limit) != nil || outOfOrder {
 			s.failf("invalid prefix %q", prefix)
 		}
-		t.prefixes, t.rules = append(t.prefixes, prefix), append(t.rules, rule(prefix))
+		t.prefixes = append(t.prefixes, prefix)
+		t.rules = append(t.rules, rule(prefix))
 	})
 	return newPrefixTable(t.prefixes, t.rules)
 }

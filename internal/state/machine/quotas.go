@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Quotas need cluster level 3. A command without limits removes the quota. A member counts the use when it
-// reads a snapshot.
+// Quotas need cluster level 3. A command without limits removes the quota. A snapshot does not contain the current use
+// of a quota; a member counts it from the keys when it restores the snapshot.
 //
 //	command = prefix limit limit                         bytes and keys
 //	limit   = changed (1 byte) [number]
@@ -38,15 +38,19 @@ func (m *Machine) Quotas() (all []kv.Quota) {
 	return all
 }
 
-// QuotaOf returns the prefix of the quota that applies to the largest such put in t, or "".
+// QuotaOf finds the largest value that t puts into a prefix with a quota, and returns this prefix. It returns "" if t has no such put.
 func (m *Machine) QuotaOf(t *kv.Txn) (prefix string) {
-	if quotas, largest := &m.config.Load().quotas, -1; quotas.filter != nil {
-		EachWrite(t, func(op *kv.Op) {
-			if q := quotas.of(op.Key); q != nil && op.Kind == kv.OpPut && len(op.Value) > largest {
-				prefix, largest = q.prefix, len(op.Value)
-			}
-		})
+	quotas := &m.config.Load().quotas
+	if quotas.filter == nil { // there are no quotas
+		return ""
 	}
+	largest := -1
+	EachWrite(t, func(op *kv.Op) {
+		if q := quotas.of(op.Key); q != nil && op.Kind == kv.OpPut && len(op.Value) > largest {
+			prefix = q.prefix
+			largest = len(op.Value)
+		}
+	})
 	return prefix
 }
 
@@ -81,14 +85,18 @@ func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
 var ErrNoQuotaLimit = kv.Errorf(kv.InvalidArgument, "a quota needs a limit above 0 for bytes or for keys; 0 means no limit")
 
 func (m *Machine) runQuota(d *decoder) any {
-	c, next, remove := *m.config.Load(), &quota{prefix: string(d.bytes())}, true
+	c := *m.config.Load()
+	next := &quota{prefix: string(d.bytes())}
+	remove := true
 	old := c.quotas.get(next.prefix)
 	if old != nil {
-		next.maxBytes, next.maxKeys = old.maxBytes, old.maxKeys
+		next.maxBytes = old.maxBytes
+		next.maxKeys = old.maxKeys
 	}
 	for _, limit := range [...]*int64{&next.maxBytes, &next.maxKeys} {
 		if d.byte() == 1 {
-			*limit, remove = d.atMost(math.MaxInt64, errNegative), false
+			*limit = d.atMost(math.MaxInt64, errNegative)
+			remove = false
 		}
 	}
 	if d.end() != nil {
@@ -98,11 +106,13 @@ func (m *Machine) runQuota(d *decoder) any {
 		return err
 	}
 	action := "quota set"
-	switch err := c.quotas.admit(next.prefix, "quota", kv.MaxQuotas); {
+	err := c.quotas.admit(next.prefix, "quota", kv.MaxQuotas)
+	switch {
 	case remove && old == nil:
 		return kv.ErrQuotaNotFound
 	case remove:
-		action, c.quotas = "quota remove", c.quotas.with(next.prefix, nil)
+		action = "quota remove"
+		c.quotas = c.quotas.with(next.prefix, nil)
 	case err != nil:
 		return err
 	case next.maxBytes == 0 && next.maxKeys == 0:

@@ -10,16 +10,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// weight contains the properties of a key that count. size is 0 only for a key that does not exist.
+// weight contains the properties of a key that determine its use of a quota. size is the length of the key and its value.
+// It is 0 only for a key that does not exist.
 type weight struct {
 	size  int64
 	lease kv.LeaseID
 }
 
-func weightOf(r *mvcc.Record) weight { return weight{int64(len(r.Key) + len(r.Value)), r.Lease} }
+func weightOf(r *mvcc.Record) weight {
+	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
+}
 
-// maxIdleBytes limits the keys of idle queue workers in one prefix. They are counted apart from the use of the quota,
-// because they would otherwise take the room of the jobs for which they wait.
+// maxIdleBytes limits the total size of the keys of idle queue workers in one prefix. These keys do not count as use of
+// the quota. Idle workers could otherwise fill the quota, and no client could add the jobs for which they wait.
 const maxIdleBytes = 128 << 10
 
 // isIdleWorker reports whether key belongs to the lock for which the idle workers of a queue wait.
@@ -44,30 +47,32 @@ func (g *growth) add(key []byte, before, after weight) {
 	count(after, 1)
 }
 
-// account adds an executed change to the use of its quota, and reports whether the key has one.
-func (m *Machine) account(key []byte, before, after weight) bool {
+// updateQuotaUse adds an executed change of a key to the use of its quota, and reports whether the key has a quota.
+func (m *Machine) updateQuotaUse(key []byte, before, after weight) (hasQuota bool) {
 	q := m.config.Load().quotas.of(key)
-	if q != nil {
-		var g growth
-		g.add(key, before, after)
-		q.bytes.Add(g.bytes)
-		q.keys.Add(g.keys)
-		q.idleBytes.Add(g.idleBytes)
+	if q == nil {
+		return false
 	}
-	return q != nil
+	var g growth
+	g.add(key, before, after)
+	q.bytes.Add(g.bytes)
+	q.keys.Add(g.keys)
+	q.idleBytes.Add(g.idleBytes)
+	return true
 }
 
-// Allowance states how far a transaction may exceed a quota. A queue can only be emptied with further writes.
+// Allowance states how far a transaction may exceed a quota. Workers must write to finish a job. Without an allowance,
+// they could never empty a queue whose quota is full.
 type Allowance uint8
 
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason permits twice the limit, or twice the use at the time when the quota was set. Workers omit the reason
-	// of a failure that does not fit.
+	// StoresReason is for a worker that stores why a job has failed. It permits twice the limit, or twice the use at the time
+	// when the quota was set, if that is more. If the reason does not fit, the worker omits it.
 	StoresReason
-	// WorksOnJob permits three times that limit or use, because each job can also have an empty claim of its own size during a
-	// delay. claimKeys and claimBytes are added for the running jobs.
+	// WorksOnJob is for the other writes of a worker. It permits three times the same amount, because a delayed job also has
+	// an empty claim, which can be as large as the job. It adds claimKeys and claimBytes for the claims of running jobs.
 	WorksOnJob
 	// AnySize is for the writes of the cluster itself, such as the results of health checks.
 	AnySize
@@ -81,30 +86,61 @@ func (q *quota) admit(g growth, a Allowance) error {
 		return kv.Errorf(kv.ResourceExhausted, "%w: the locks named \"waiting\" in the prefix %q may use %d bytes",
 			kv.ErrQuotaExceeded, q.prefix, maxIdleBytes)
 	}
-	for _, x := range [...]struct {
-		unit                                string
-		used, added, limit, initial, claims int64
-	}{
-		{"keys", q.keys.Load(), g.keys, q.maxKeys, q.initial.keys, claimKeys},
-		{"bytes", q.bytes.Load(), g.bytes, q.maxBytes, q.initial.bytes, claimBytes},
+	for _, u := range [...]quotaUse{
+		{unit: "keys", used: q.keys.Load(), added: g.keys, limit: q.maxKeys, initial: q.initial.keys, claims: claimKeys},
+		{unit: "bytes", used: q.bytes.Load(), added: g.bytes, limit: q.maxBytes, initial: q.initial.bytes, claims: claimBytes},
 	} {
-		full := max(x.limit, x.initial) // its multiples overflow only for a limit that is never reached
-		allowed := [...]int64{WithinQuota: x.limit, StoresReason: 2 * full, WorksOnJob: 3*full + x.claims, AnySize: math.MaxInt64}[a]
-		if x.limit > 0 && x.added > 0 && x.used+x.added > max(x.limit, allowed) {
+		if u.exceeds(a) {
 			return kv.Errorf(kv.ResourceExhausted, "%w: the prefix %q uses %d of %d %s, and this write needs %d more",
-				kv.ErrQuotaExceeded, q.prefix, x.used, x.limit, x.unit, x.added)
+				kv.ErrQuotaExceeded, q.prefix, u.used, u.limit, u.unit, u.added)
 		}
 	}
 	return nil
 }
 
+// quotaUse compares a transaction with one limit of a quota, either for keys or for bytes.
+type quotaUse struct {
+	unit    string
+	used    int64 // before the transaction
+	added   int64 // by the transaction; can be negative
+	limit   int64 // 0 means no limit
+	initial int64 // the use when the quota was set
+	claims  int64 // claimKeys or claimBytes
+}
+
+// exceeds reports whether the transaction increases the use beyond the allowance a.
+func (u *quotaUse) exceeds(a Allowance) bool {
+	if u.limit <= 0 || u.added <= 0 {
+		return false
+	}
+	full := max(u.limit, u.initial) // its multiples overflow only for a limit that is never reached
+	allowed := u.limit
+	switch a {
+	case StoresReason:
+		allowed = 2 * full
+	case WorksOnJob:
+		allowed = 3*full + u.claims
+	case AnySize:
+		allowed = math.MaxInt64
+	}
+	return u.used+u.added > max(u.limit, allowed)
+}
+
 // CheckUpload returns an error if t certainly executes a put whose value can never fit into its quota. Such a
 // value would otherwise take the memory of all members until its upload is complete.
 func (m *Machine) CheckUpload(t *kv.Txn) error {
+	if len(t.Compare) > 0 {
+		return nil
+	}
 	for i := range t.Success {
 		op := &t.Success[i]
-		q, size := m.config.Load().quotas.of(op.Key), int64(len(op.Key)+len(op.Value))
-		if len(t.Compare) == 0 && op.Kind == kv.OpPut && q != nil && q.maxBytes > 0 && size > max(q.maxBytes, q.bytes.Load()) {
+		q := m.config.Load().quotas.of(op.Key)
+		hasByteLimit := q != nil && q.maxBytes > 0
+		if op.Kind != kv.OpPut || !hasByteLimit {
+			continue
+		}
+		size := int64(len(op.Key) + len(op.Value))
+		if size > max(q.maxBytes, q.bytes.Load()) {
 			return q.admit(growth{bytes: size}, WithinQuota)
 		}
 	}
@@ -128,7 +164,7 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 type forecast struct {
 	tx     *mvcc.Tx
 	quotas *prefixTable[quota]
-	keys   map[string]weight // those that have changed
+	keys   map[string]weight // the new weights of the keys that the writes change
 	growth map[*quota]growth
 }
 
@@ -154,7 +190,7 @@ func (f *forecast) check(writes []*kv.Op, a Allowance) error {
 }
 
 func (f *forecast) put(op *kv.Op) {
-	w := weight{int64(len(op.Key) + len(op.Value)), op.Lease}
+	w := weight{size: int64(len(op.Key) + len(op.Value)), lease: op.Lease}
 	if op.IgnoreValue {
 		w.size = max(f.get(op.Key).size, int64(len(op.Key)))
 	}
@@ -188,6 +224,7 @@ func (f *forecast) set(key []byte, w weight) {
 	if q := f.quotas.of(key); q != nil {
 		g := f.growth[q]
 		g.add(key, f.get(key), w)
-		f.growth[q], f.keys[string(key)] = g, w
+		f.growth[q] = g
+		f.keys[string(key)] = w
 	}
 }

@@ -16,7 +16,7 @@ import (
 func (m *Machine) PrefixWritten() <-chan struct{} { return m.prefixWritten }
 
 func (m *Machine) notePut(key []byte) {
-	if n := len(m.unwrittenPrefix); n > 0 && len(key) >= n && string(key[:n]) == m.unwrittenPrefix {
+	if m.unwrittenPrefix != "" && hasPrefix(key, m.unwrittenPrefix) {
 		m.unwrittenPrefix = ""
 		close(m.prefixWritten)
 	}
@@ -39,7 +39,7 @@ func (m *Machine) noteExpiry(before kv.Revision) {
 	if len(m.expiries) == 2*maxExpiries {
 		m.expiries = slices.Delete(m.expiries, 0, maxExpiries)
 	}
-	m.expiries = append(m.expiries, revisionRange{before + 1, last})
+	m.expiries = append(m.expiries, revisionRange{first: before + 1, last: last})
 }
 
 // IsExpiry reports whether an expired lease or TTL caused the changes of a revision. It returns false for a

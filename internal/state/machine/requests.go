@@ -121,7 +121,8 @@ func (r *requestResults) writableWindow(client int32) *window {
 	w := r.windows[client]
 	if w.epoch != r.epoch {
 		own := *w
-		own.slots, own.epoch = slices.Clone(w.slots), r.epoch
+		own.slots = slices.Clone(w.slots)
+		own.epoch = r.epoch
 		w = &own
 		r.windows[client] = w
 	}
@@ -145,7 +146,10 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
-		if oldest := r.ring[0].newer; r.clientCount() >= r.maxClients && now-r.windows[oldest].lastUpdate < resultLifetime {
+		// A new client must not replace one that may still retry. That retry would look new, and run a second time.
+		oldest := r.ring[0].newer
+		full := r.clientCount() >= r.maxClients
+		if full && now-r.windows[oldest].lastUpdate < resultLifetime {
 			return nil, kv.ErrTooManyClients
 		}
 		return nil, nil
@@ -194,7 +198,8 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 	w.put(id.Seq, now, data)
 	r.bytes += w.bytes
 	r.recorded++
-	w.lastUpdate, w.updateNumber = now, r.recorded
+	w.lastUpdate = now
+	w.updateNumber = r.recorded
 	r.moveToNewest(c)
 	for r.bytes > r.maxBytes && r.oldestWithResults != 0 {
 		r.discardOldest()
@@ -203,6 +208,16 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 
 func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots)-1)] }
 
+// needsMoreSlots reports whether the window must grow before it stores the result of the request seq.
+func (w *window) needsMoreSlots(seq uint64) bool {
+	if len(w.slots) == 0 {
+		return true
+	}
+	slotInUse := w.slot(seq).seq > w.floor
+	return slotInUse && len(w.slots) < windowSlots
+}
+
+// put stores the encoded result of the request seq.
 func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	if seq > w.highest {
 		w.highest = seq
@@ -210,17 +225,20 @@ func (w *window) put(seq uint64, now kv.Time, data []byte) {
 			w.floor = max(w.floor, seq-windowSlots)
 		}
 	}
-	for len(w.slots) == 0 || len(w.slots) < windowSlots && w.slot(seq).seq > w.floor {
+	for w.needsMoreSlots(seq) {
 		w.grow()
 	}
 	s := w.slot(seq)
 	w.bytes -= int64(len(s.large))
-	s.seq, s.time = seq, now
+	s.seq = seq
+	s.time = now
 	if len(data) <= maxSmallResultBytes {
-		s.large, s.smallLen = "", uint8(copy(s.small[:], data))
+		s.large = ""
+		s.smallLen = uint8(copy(s.small[:], data))
 		return
 	}
-	s.large, s.smallLen = string(data), 0
+	s.large = string(data)
+	s.smallLen = 0
 	w.bytes += int64(len(data))
 }
 
@@ -250,14 +268,16 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 		r.discardOldest()
 	}
 	delete(r.byID, r.windows[oldest].id)
-	r.windows[oldest], r.byID[id] = w, oldest
+	r.windows[oldest] = w
+	r.byID[id] = oldest
 	return oldest
 }
 
 // appendWindow adds a client and returns its number. The caller must then call moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
-	r.windows, r.ring = append(r.windows, w), append(r.ring, ringLinks{c, c})
+	r.windows = append(r.windows, w)
+	r.ring = append(r.ring, ringLinks{older: c, newer: c})
 	r.byID[w.id] = c
 	return c
 }
@@ -268,10 +288,12 @@ func (r *requestResults) moveToNewest(client int32) {
 	if r.oldestWithResults == client {
 		r.oldestWithResults = l.newer
 	}
-	r.ring[l.older].newer, r.ring[l.newer].older = l.newer, l.older
+	r.ring[l.older].newer = l.newer
+	r.ring[l.newer].older = l.older
 	newest := r.ring[0].older
 	*l = ringLinks{older: newest}
-	r.ring[newest].newer, r.ring[0].older = client, client
+	r.ring[newest].newer = client
+	r.ring[0].older = client
 	if r.oldestWithResults == 0 {
 		r.oldestWithResults = client
 	}
@@ -280,7 +302,11 @@ func (r *requestResults) moveToNewest(client int32) {
 // expire discards the results of clients that were inactive for resultLifetime. limit is the
 // maximum number of clients per call.
 func (r *requestResults) expire(now kv.Time, limit int) {
-	for ; limit > 0 && r.oldestWithResults != 0 && now-r.windows[r.oldestWithResults].lastUpdate >= resultLifetime; limit-- {
+	for ; limit > 0 && r.oldestWithResults != 0; limit-- {
+		inactive := now - r.windows[r.oldestWithResults].lastUpdate
+		if inactive < resultLifetime {
+			return
+		}
 		r.discardOldest()
 	}
 }
@@ -289,7 +315,10 @@ func (r *requestResults) expire(now kv.Time, limit int) {
 func (r *requestResults) discardOldest() {
 	w := *r.windows[r.oldestWithResults]
 	r.bytes -= w.bytes
-	w.floor, w.slots, w.bytes, w.epoch = w.highest, nil, 0, r.epoch
+	w.floor = w.highest // a late retry is rejected, and does not run a second time
+	w.slots = nil
+	w.bytes = 0
+	w.epoch = r.epoch
 	r.windows[r.oldestWithResults] = &w
 	r.oldestWithResults = r.ring[r.oldestWithResults].newer
 }

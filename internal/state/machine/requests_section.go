@@ -58,7 +58,9 @@ func (r *requestResults) read(s *sectionReader) {
 func (r *requestResults) appendRestored(w *window) bool {
 	newest := r.windows[r.ring[0].older]
 	_, duplicate := r.byID[w.id]
-	if duplicate || newest != nil && newest.lastUpdate > w.lastUpdate || r.oldestWithResults != 0 && len(w.slots) == 0 {
+	outOfOrder := newest != nil && newest.lastUpdate > w.lastUpdate
+	emptyAfterResults := r.oldestWithResults != 0 && len(w.slots) == 0 // clients without results come first in the ring
+	if duplicate || outOfOrder || emptyAfterResults {
 		return false
 	}
 	r.recorded++
@@ -74,10 +76,15 @@ func (r *requestResults) appendRestored(w *window) bool {
 // read restores one client's results from a snapshot. maxBytes limits the memory of w.slots.
 func (w *window) read(s *sectionReader, maxBytes int64) {
 	copy(w.id[:], s.take(uint64(len(w.id))))
-	w.floor, w.highest, w.lastUpdate = s.uint(), s.uint(), kv.Time(s.int())
+	w.floor = s.uint()
+	w.highest = s.uint()
+	w.lastUpdate = kv.Time(s.int())
 	n := s.atMost(windowSlots)
 	w.bytes = int64(n) * slotBytes
-	if n&(n-1) != 0 || w.floor > w.highest || w.highest-w.floor > windowSlots || n == 0 && w.floor != w.highest || w.bytes > maxBytes {
+	validSlots := n&(n-1) == 0 && w.bytes <= maxBytes // the number is 0 or a power of two
+	validRange := w.floor <= w.highest && w.highest-w.floor <= windowSlots
+	lacksSlots := n == 0 && w.floor != w.highest
+	if !validSlots || !validRange || lacksSlots {
 		s.failf("client %x has invalid results: %d slots for requests %d to %d", w.id, n, w.floor, w.highest)
 		return
 	}
@@ -85,11 +92,14 @@ func (w *window) read(s *sectionReader, maxBytes int64) {
 		w.slots = make([]slot, n)
 	}
 	s.repeat(n, func() {
-		seq, time, data := s.uint(), kv.Time(s.int()), s.bytes(maxResultBytes)
+		seq := s.uint()
+		time := kv.Time(s.int())
+		data := s.bytes(maxResultBytes)
 		if s.err != nil {
 			return
 		}
-		if seq == 0 || seq > w.highest || time > w.lastUpdate || w.slot(seq).seq != 0 {
+		validSeq := seq != 0 && seq <= w.highest
+		if !validSeq || time > w.lastUpdate || w.slot(seq).seq != 0 {
 			s.failf("client %x has an invalid result for request %d", w.id, seq)
 			return
 		}

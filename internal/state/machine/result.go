@@ -120,7 +120,8 @@ func (d *decoder) result(r *kv.TxnResult, depth int) {
 		d.fail(errRange)
 		return
 	}
-	r.Header, r.Succeeded = d.header(), d.byte() == 1
+	r.Header = d.header()
+	r.Succeeded = d.byte() == 1
 	n := d.count(2)
 	if n > 0 {
 		r.Ops = make([]kv.OpResult, 0, n)
@@ -158,7 +159,9 @@ func (d *decoder) keyValues() []kv.KeyValue {
 		if bits&keyHasValue != 0 {
 			k.Value = d.bytes()
 		}
-		k.CreateRevision, k.ModRevision, k.Version = kv.Revision(d.uint()), kv.Revision(d.uint()), int64(d.uint())
+		k.CreateRevision = kv.Revision(d.uint())
+		k.ModRevision = kv.Revision(d.uint())
+		k.Version = int64(d.uint())
 		if bits&keyHasLease != 0 {
 			k.Lease = kv.LeaseID(d.int())
 		}

@@ -24,6 +24,11 @@ type revisionSample struct {
 	written  int64
 }
 
+// isRecent reports whether less than sampleTime has passed and fewer than sampleBytes were written since x.
+func (x revisionSample) isRecent(now kv.Time, written int64) bool {
+	return written-x.written < sampleBytes && now-x.time < sampleTime
+}
+
 // revisionSamples maps times and written bytes to revisions, so that the leader can compact history
 // by age and by size. It is replicated, so that each leader has the same samples. If there are too
 // many samples, it removes every second sample in the older half.
@@ -40,8 +45,8 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	if n > 0 && rev == s.list[n-1].revision {
 		return
 	}
-	if n > 1 && written-s.list[n-2].written < sampleBytes && now-s.list[n-2].time < sampleTime {
-		s.list[n-1] = revisionSample{now, rev, written}
+	if n > 1 && s.list[n-2].isRecent(now, written) {
+		s.list[n-1] = revisionSample{time: now, revision: rev, written: written}
 		return
 	}
 	if len(s.list) == maxSamples {
@@ -53,7 +58,7 @@ func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 		}
 		s.list = kept
 	}
-	s.list = append(s.list, revisionSample{now, rev, written})
+	s.list = append(s.list, revisionSample{time: now, revision: rev, written: written})
 }
 
 // at returns the newest sampled revision that existed at time t, or 0 if there is none.

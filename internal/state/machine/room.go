@@ -4,13 +4,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roomInterval is the size of the commands after which the machine compares its memory with the limit.
+// roomInterval is the total size of commands, in bytes, after which the machine compares its memory with the limit again.
 const roomInterval = 4 << 20
 
-// room is the state of [Machine.makeRoom].
-type room struct {
-	unchecked int
-	awaited   kv.Revision // the last compaction for whose readers the machine has waited
+// memoryCheck is the state of [Machine.makeRoom].
+type memoryCheck struct {
+	unchecked int         // size of the commands since the last comparison
+	awaited   kv.Revision // the last compacted revision for which the machine has waited until old views are closed
 }
 
 // makeRoom frees compacted versions before a full member applies more data. The leader refuses writes until its own cleanup
@@ -24,7 +24,8 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		return
 	}
 	m.room.unchecked = 0
-	cleaned := func() bool {
+	// cleanUp frees compacted versions until there is room. It returns false if open views prevent further progress.
+	cleanUp := func() bool {
 		for m.store.Stats().MemoryBytes > limit-limit/8 {
 			if !m.Maintain() {
 				return !m.store.AwaitsViews()
@@ -32,11 +33,16 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		}
 		return true
 	}
-	if compacted := m.store.CompactRevision(); !cleaned() && m.room.awaited != compacted {
-		m.room.awaited = compacted
-		if m.feed != nil {
-			m.feed.Shed(0)
-		}
-		m.options.Await(cleaned)
+	compacted := m.store.CompactRevision()
+	if cleanUp() {
+		return
 	}
+	if m.room.awaited == compacted { // wait only once per compaction
+		return
+	}
+	m.room.awaited = compacted
+	if m.feed != nil {
+		m.feed.Shed(0) // closes the views that the journal's waiting events hold
+	}
+	m.options.Await(cleanUp)
 }

@@ -20,11 +20,11 @@ import (
 // Schema is a stored schema.
 type Schema struct {
 	kv.Schema
-	revision uint64 // of the [Schemas] in which it was set
-	// since is the revision of the keys from which the prefix has had a schema, or 0 if that was before level 4.
+	revision uint64 // the value of [Schemas.Revision] after this schema was set
+	// since is the revision of the key space at which the prefix got its first schema, or 0 if that was before level 4.
 	since uint64
 
-	// The result of Compiled, which is no part of the replicated state.
+	// The result of Compiled, which is not part of the replicated state.
 	once  sync.Once
 	check func(*kv.Op) *kv.Violation
 	err   error
@@ -52,15 +52,21 @@ func (s *Schemas) All() []*Schema { return s.table.rules }
 // Get returns the schema of exactly this prefix, or nil.
 func (s *Schemas) Get(prefix string) *Schema { return s.table.get(prefix) }
 
-// For returns the schema against which op must be checked by itself, or nil.
+// For returns the schema against which the single write op must be checked, or nil. It returns no strict schema,
+// because such a schema is checked against its whole prefix.
 func (s *Schemas) For(op *kv.Op) *Schema {
-	if op.Kind == kv.OpPut && !op.IgnoreValue || op.Kind == kv.OpDelete && len(op.End) == 0 {
-		if one := s.table.of(op.Key); one != nil && !one.Strict {
-			return one
-		}
+	deletesOneKey := op.Kind == kv.OpDelete && len(op.End) == 0
+	if !setsValue(op) && !deletesOneKey {
+		return nil
+	}
+	if one := s.table.of(op.Key); one != nil && !one.Strict {
+		return one
 	}
 	return nil
 }
+
+// setsValue reports whether op gives its key a new value.
+func setsValue(op *kv.Op) bool { return op.Kind == kv.OpPut && !op.IgnoreValue }
 
 // Admit returns an error if the prefix or the size of a new schema is invalid.
 func (s *Schemas) Admit(next *kv.Schema) error {
@@ -73,7 +79,7 @@ func (s *Schemas) Admit(next *kv.Schema) error {
 	switch {
 	case !strings.HasSuffix(next.Prefix, "/"):
 		return kv.Errorf(kv.InvalidArgument, "the prefix of a schema must end with a slash, as in app/")
-	case reserved([]byte(next.Prefix)):
+	case isReservedKey([]byte(next.Prefix)):
 		return kv.Errorf(kv.InvalidArgument, "keys below %s cannot have a schema", kv.ReservedPrefix)
 	case len(next.Document) == 0 || len(next.Document) > kv.MaxSchemaBytes:
 		return kv.Errorf(kv.InvalidArgument, "the schema has %d bytes, but must have 1 to %d", len(next.Document), kv.MaxSchemaBytes)
@@ -116,7 +122,7 @@ func (s *Schemas) with(change *kv.Schema, now kv.Revision) (*Schemas, error) {
 			rule.since = old.since
 		}
 	}
-	return &Schemas{s.Revision + 1, s.table.with(change.Prefix, rule)}, nil
+	return &Schemas{Revision: s.Revision + 1, table: s.table.with(change.Prefix, rule)}, nil
 }
 
 func (m *Machine) setSchemas(next *Schemas, changes []kv.Schema, note string) {
@@ -134,11 +140,18 @@ func (m *Machine) setSchemas(next *Schemas, changes []kv.Schema, note string) {
 	m.setConfig(&c)
 }
 
+// The bits of the mode of a schema in a snapshot.
+const (
+	schemaWarns = 1 << iota
+	schemaIsStrict
+	schemaHasSince
+)
+
 func (s *Schemas) write(w *sectionWriter) {
 	w.uint(s.Revision)
 	s.table.write(w, func(one *Schema) {
 		w.string(one.Document)
-		w.byte(boolByte(one.Warn) + 2*boolByte(one.Strict) + 4*boolByte(one.since != 0))
+		w.byte(schemaWarns*boolByte(one.Warn) | schemaIsStrict*boolByte(one.Strict) | schemaHasSince*boolByte(one.since != 0))
 		w.uint(one.revision)
 		if one.since != 0 {
 			w.uint(one.since)
@@ -151,9 +164,10 @@ func (s *Schemas) read(r *sectionReader) {
 	s.table = readPrefixTable(r, kv.MaxSchemas, func(prefix string) *Schema {
 		stored := kv.Schema{Prefix: prefix, Document: string(r.bytes(kv.MaxSchemaBytes))}
 		mode := r.byte()
-		stored.Warn, stored.Strict = mode&1 != 0, mode&2 != 0
+		stored.Warn = mode&schemaWarns != 0
+		stored.Strict = mode&schemaIsStrict != 0
 		one := &Schema{Schema: stored, revision: r.atMost(s.Revision)}
-		if mode&4 != 0 {
+		if mode&schemaHasSince != 0 {
 			one.since = r.uint()
 		}
 		return one

@@ -19,7 +19,7 @@ const maxSchemaChanges = 100
 // Effect describes what a transaction does to schemas, and to prefixes with a strict schema. The proposing member computes it
 // from a view and validates it. The state machine computes it again, and follows the [Verdict] only if the Basis is the same.
 type Effect struct {
-	// Schemas are the schemas afterwards, and Changes the differences.
+	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
 	Changes []kv.Schema
 	// Strict contains the strict schemas that are new, or whose keys the transaction writes.
@@ -31,17 +31,17 @@ type Effect struct {
 
 // SetsValue reports whether the selected branches give a key a new value.
 func (e *Effect) SetsValue(key string) bool {
-	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return op.Kind == kv.OpPut && !op.IgnoreValue && string(op.Key) == key })
+	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
 
-// strictFor appends the strict schemas in whose prefixes op writes.
+// strictFor appends the strict schema of each prefix in which op can change a key.
 func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	if one := s.table.of(op.Key); one != nil && one.Strict {
 		all = append(all, one)
 	}
 	if len(op.End) > 0 {
 		i, _ := slices.BinarySearch(s.table.prefixes, string(op.Key))
-		for ; i < len(s.All()) && deletes(op, s.table.prefixes[i]); i++ {
+		for ; i < len(s.All()) && rangeContains(op, s.table.prefixes[i]); i++ {
 			if s.All()[i].Strict {
 				all = append(all, s.All()[i])
 			}
@@ -50,12 +50,13 @@ func (s *Schemas) strictFor(all []*Schema, op *kv.Op) []*Schema {
 	return all
 }
 
-// deletes reports whether the range of op contains key.
-func deletes(op *kv.Op, key string) bool {
-	return key >= string(op.Key) && (key < string(op.End) || string(op.End) == "\x00")
+// rangeContains reports whether key is in the range that op deletes.
+func rangeContains(op *kv.Op, key string) bool {
+	beforeEnd := key < string(op.End) || string(op.End) == "\x00"
+	return key >= string(op.Key) && beforeEnd
 }
 
-// Concern reports whether a member must check op.
+// Concern reports whether op changes a schema or a key that has a schema. The member must check such a write before it proposes it.
 func (s *Schemas) Concern(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
 }
@@ -64,18 +65,26 @@ func (s *Schemas) Concern(op *kv.Op) bool {
 // because it did not include this right before level 4.
 func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	err := caller.CheckRight(kv.ManageCluster)
-	writes := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
-	if err == nil || writes(schemakey.Prefix+prefix) && !writes(schemakey.Prefix[:len(schemakey.Prefix)-1]) {
+	if err == nil {
+		return nil
+	}
+	mayWrite := func(key string) bool { return caller.CheckKeys(kv.WriteAccess, []byte(key), nil) == nil }
+	outsideSchemas := schemakey.Prefix[:len(schemakey.Prefix)-1] // only a wider permission includes this key
+	if mayWrite(schemakey.Prefix+prefix) && !mayWrite(outsideSchemas) {
 		return nil
 	}
 	return fmt.Errorf("%w: a change of the schema needs the role %s, or a write permission for the prefix %q",
 		err, kv.ClusterRole, schemakey.Prefix+prefix)
 }
 
-// managesSchema reports whether t only changes a schema for an administrator, who needs no permission for its key.
+// managesSchema reports whether t only changes one schema, and the caller is an administrator. Such a caller needs no
+// permission for the key of the schema.
 func (m *Machine) managesSchema(caller *auth.Subject, t *kv.Txn) bool {
-	return len(t.Success) == 1 && schemakey.Changes(&t.Success[0]) && len(t.Compare)+len(t.Failure) == 0 &&
-		m.Settings().Level >= Level4 && caller.CheckRight(kv.ManageCluster) == nil
+	singleOp := len(t.Success) == 1 && len(t.Compare)+len(t.Failure) == 0
+	if !singleOp || !schemakey.Changes(&t.Success[0]) {
+		return false
+	}
+	return m.Settings().Level >= Level4 && caller.CheckRight(kv.ManageCluster) == nil
 }
 
 // Effect returns the effect that t would have now.
@@ -122,19 +131,29 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
+// change adds op, which writes the key of a schema, to the effect.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
-	old := e.Schemas.Get(s.Prefix)
-	switch {
-	case err != nil, old == nil && s.Document == "", old != nil && old.Schema == s:
+	if err != nil {
 		return err
-	case len(e.Changes) == maxSchemaChanges:
+	}
+	old := e.Schemas.Get(s.Prefix)
+	removes := s.Document == ""
+	alreadyRemoved := old == nil && removes
+	alreadySet := old != nil && old.Schema == s
+	if alreadyRemoved || alreadySet {
+		return nil
+	}
+	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// An undo deletes a key that was absent. This says nothing about a schema that is older than its key.
-	if s.Document == "" && len(t.Compare) > 0 {
-		switch key, _ := p.Get(op.Key); {
-		case uint64(key.CreateRevision) == old.since && key.Version > 0:
+	// A deletion with comparisons can be an undo to a revision at which the key of the schema did not exist. A schema from
+	// before level 4 is older than its key, so it did exist at that revision. The undo must not remove such a schema.
+	if removes && len(t.Compare) > 0 {
+		key, _ := p.Get(op.Key)
+		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
+		switch {
+		case createdTogether: // remove the schema
 		case key.Version <= 1:
 			return nil
 		default:
@@ -146,22 +165,25 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if err = cmp.Or(CheckSchemaOwner(caller, s.Prefix), err); err != nil {
 		return err
 	}
-	e.Schemas, e.Changes = next, append(e.Changes, s)
+	e.Schemas = next
+	e.Changes = append(e.Changes, s)
 	if s.Strict {
 		e.Strict = append(e.Strict, next.Get(s.Prefix))
 	}
 	return nil
 }
 
-// After returns a sorted put for each key that a prefix has after e. For a prefix above the limits of a strict schema, it
-// returns only enough keys to exceed them.
+// After returns the contents that a prefix will have after e, as one put per key, sorted by key. If the contents exceed the
+// limits of a strict schema, After stops as soon as its result exceeds these limits.
 func (v View) After(e *Effect, prefix string) []kv.Op {
-	keys, gone, size := map[string]kv.Op{}, map[string]bool{}, 0
+	keys := map[string]kv.Op{}
+	gone := map[string]bool{}
+	size := 0
 	var ranges []*kv.Op
 	removed := func(key string) bool {
-		return gone[key] || slices.ContainsFunc(ranges, func(op *kv.Op) bool { return deletes(op, key) })
+		return gone[key] || slices.ContainsFunc(ranges, func(op *kv.Op) bool { return rangeContains(op, key) })
 	}
-	for _, op := range slices.Backward(e.writes) { // a nested transaction can delete what an earlier one has put
+	for _, op := range slices.Backward(e.writes) { // the last write of a key counts; nested transactions can write it twice
 		key := string(op.Key)
 		if len(op.End) > 0 {
 			ranges = append(ranges, op)
@@ -183,8 +205,10 @@ func (v View) After(e *Effect, prefix string) []kv.Op {
 			if !written {
 				op = kv.Op{Kind: kv.OpPut, Key: r.Key, Value: r.Value}
 			}
-			op.Lease, op.TTL = r.Lease, r.Expires.Sub(0)
-			keys[key], size = op, size+len(op.Value)
+			op.Lease = r.Lease
+			op.TTL = r.Expires.Sub(0)
+			keys[key] = op
+			size = size + len(op.Value)
 		}
 		return len(keys) <= kv.MaxStrictKeys && size <= kv.MaxStrictBytes
 	})

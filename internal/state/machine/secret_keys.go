@@ -64,8 +64,11 @@ func (m *Machine) runSecretKeys(d *decoder) any {
 func changeSecretList(list *[]string, texts []string, remove bool) error {
 	*list = slices.Clone(*list)
 	for _, text := range texts {
-		switch at, exists := slices.BinarySearch(*list, text); {
-		case text == "" || len(text) > secretkey.MaxBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl):
+		at, exists := slices.BinarySearch(*list, text)
+		validLength := text != "" && len(text) <= secretkey.MaxBytes
+		printable := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+		switch {
+		case !validLength || !printable:
 			return kv.Errorf(kv.InvalidArgument, "invalid prefix or pattern %.80q: must be 1 to %d bytes of UTF-8 without control characters",
 				text, secretkey.MaxBytes)
 		case remove && !exists:

@@ -134,8 +134,11 @@ func (a *appliedState) write(s *sectionWriter) {
 }
 
 func (a *appliedState) read(s *sectionReader) {
-	a.index, a.term, a.time = kv.Index(s.uint()), kv.Term(s.uint()), kv.Time(s.int())
-	a.hash, a.writtenBytes = runningHash(s.uint()), s.int()
+	a.index = kv.Index(s.uint())
+	a.term = kv.Term(s.uint())
+	a.time = kv.Time(s.int())
+	a.hash = runningHash(s.uint())
+	a.writtenBytes = s.int()
 }
 
 func (h *revisionSamples) write(s *sectionWriter) {
@@ -149,7 +152,7 @@ func (h *revisionSamples) write(s *sectionWriter) {
 
 func (h *revisionSamples) read(s *sectionReader) {
 	s.repeat(maxSamples, func() {
-		h.list = append(h.list, revisionSample{kv.Time(s.int()), kv.Revision(s.int()), s.int()})
+		h.list = append(h.list, revisionSample{time: kv.Time(s.int()), revision: kv.Revision(s.int()), written: s.int()})
 	})
 }
 
@@ -208,7 +211,8 @@ func (c *config) read(s *sectionReader) {
 		c.settings.Level = uint32(s.atMost(math.MaxUint32))
 	}
 	if s.version > level2Snapshot {
-		c.settings.RemoveAfter, c.settings.LeaderZone = s.duration(), string(s.bytes(kv.MaxZoneBytes))
+		c.settings.RemoveAfter = s.duration()
+		c.settings.LeaderZone = string(s.bytes(kv.MaxZoneBytes))
 		c.membership.log.read(s)
 	}
 	if !slices.IsSortedFunc(c.members, compareMembers) || !slices.IsSorted(c.removed) {

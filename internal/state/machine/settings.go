@@ -72,7 +72,7 @@ const (
 	settingLeaderReads = 1 << iota
 	settingRetention
 	settingHistoryBytes
-	_ // a removed setting
+	settingRemoved // a setting that no longer exists
 	settingAutopilot
 	settingVoters
 	settingDeadAfter
@@ -135,7 +135,7 @@ func EncodeSettings(dst []byte, c SettingsChange) []byte {
 // settings decodes a change and applies it to s.
 func (d *decoder) settings(s *Settings) {
 	bits := d.uint()
-	if bits&(settingHistoryBytes<<1) != 0 || bits >= settingNewer {
+	if bits&settingRemoved != 0 || bits >= settingNewer {
 		d.fail(errUnknown)
 	}
 	if bits&(settingRemoveAfter|settingLeaderZone|settingProtectLeases) != 0 && s.Level < Level3 {
@@ -186,6 +186,7 @@ func (m *Machine) runSettings(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
+	// The level never decreases. It also never exceeds the level of a member, which would otherwise have to stop.
 	c.settings.Level = max(level, min(c.settings.Level, c.membership.lowestLevel()))
 	if c.settings.Level > m.options.ProgramLevel {
 		panic(&LevelError{Cluster: c.settings.Level, Program: m.options.ProgramLevel})
@@ -205,7 +206,10 @@ func (s *Settings) hash(h *runningHash) {
 	h.mix(uint64(boolByte(s.LeaderReads)), 0)
 	h.bytes(nil) // a removed setting
 	h.mix(uint64(s.Retention), uint64(s.HistoryBytes))
-	if d := DefaultSettings(); s.Autopilot != d.Autopilot || s.Voters != d.Voters || s.DeadAfter != d.DeadAfter || s.Level != d.Level {
+	// Newer settings are hashed only if they differ from their defaults, so that the hash equals that of older programs.
+	d := DefaultSettings()
+	defaultAutopilot := s.Autopilot == d.Autopilot && s.Voters == d.Voters && s.DeadAfter == d.DeadAfter
+	if !defaultAutopilot || s.Level != d.Level {
 		h.mix(uint64(s.Voters)<<1|uint64(boolByte(s.Autopilot)), uint64(s.DeadAfter))
 		h.mix(uint64(s.Level), uint64(kindSettings))
 	}
@@ -227,8 +231,9 @@ func (m *Machine) VoterTarget() int {
 	switch {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
-	case c.initialSize >= 7 && c.settings.Level >= Level3: // the autopilot would demote the other voters
-		return (c.initialSize - 1) | 1
+	case c.initialSize >= 7 && c.settings.Level >= Level3:
+		// From this level, the autopilot demotes surplus voters. A lower target would shrink the cluster that the operator chose.
+		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5
 	}

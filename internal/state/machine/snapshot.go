@@ -2,14 +2,11 @@ package machine
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"io"
 
-	"github.com/concord-kv/concord/internal/state/auth"
 	"github.com/concord-kv/concord/internal/state/lease"
 	"github.com/concord-kv/concord/internal/state/mvcc"
-	"github.com/concord-kv/concord/kv"
 )
 
 // The format of a snapshot. It has no checksum; the storage layer adds one. Numbers are
@@ -35,7 +32,7 @@ import (
 //	           with access tokens since format version 5;
 //	           a second string with their provenances since format version 7
 //	callers  = token limits and creators of leases         optional since format version 7; see caller_limits.go
-//	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history.go
+//	journal  = history wall 3 × (seq revision wall time)   since format version 6; see history_section.go
 //	backups  = the backup schedule                         since format version 7; see backup_schedule.go
 //	quotas, schemas                                        optional since format version 7; see quotas.go and schemas.go
 //	ended    = deadlines of tokens, retired keys           optional since format version 8; see ended_access.go
@@ -183,144 +180,4 @@ func (c *stateSnapshot) write(w io.Writer) error {
 		return fmt.Errorf("write snapshot at index %d: %w", c.applied.index, s.err)
 	}
 	return nil
-}
-
-// Restore replaces the state by a snapshot. Readers see the old state until Restore returns. Views
-// of the old state remain valid until they are closed. After an error, the state is unchanged.
-//
-// If both states may not fit into the memory, Restore first frees the old keys. Their readers then wait, and after an error the
-// machine is closed.
-//
-// Even for a damaged snapshot, Restore allocates at most the size of the snapshot data plus
-// MaxUploadBytes plus maxTotalResultBytes.
-func (m *Machine) Restore(r io.Reader) error {
-	buffered := bufio.NewReaderSize(r, 64<<10)
-	c, err := m.readSnapshot(buffered)
-	if err != nil {
-		return fmt.Errorf("restore snapshot: %w", err)
-	}
-	if limit := m.options.MemoryLimit; limit > 0 && m.MemoryBytes() > limit/4 {
-		defer m.dropKeys()()
-	}
-	store := m.options.newStore(m.maxLoad)
-	if err := store.Load(buffered, m.options.loadGoroutines()); err != nil {
-		store.Close()
-		return fmt.Errorf("restore keys: %w", err)
-	}
-	for _, q := range c.config.quotas.rules {
-		q.count(store)
-	}
-	m.retainChanges()
-	old, replaced := m.store, m.storeReplaced
-	m.storeMu.Lock()
-	m.mu.Lock()
-	m.store, m.storeReplaced = store, make(chan struct{})
-	m.shared = shared{leases: c.leases, history: c.history, published: c.applied}
-	c.access.tables.CopyLastUsed(m.AuthTables())
-	m.shared.hashes.record(c.applied.index, c.applied.hash)
-	m.access.set(c.access.tables, c.access.tokens)
-	m.mu.Unlock()
-	m.clusterTime.Store(int64(c.applied.time))
-	close(replaced) // while storeMu is locked, so that readers of the new channel see the old one closed
-	m.storeMu.Unlock()
-	m.applied, m.requests = c.applied, c.requests
-	m.uploads = uploads{}
-	for i := range c.uploads {
-		m.uploads.list = append(m.uploads.list, &c.uploads[i])
-		m.uploads.reserved += uint64(len(c.uploads[i].buf))
-	}
-	m.uploadBytes.Store(int64(m.uploads.reserved))
-	m.setConfig(c.config)
-	m.recorder.wall, m.recorder.last = c.wall, c.last
-	m.resetEvents()
-	old.Close()
-	return nil
-}
-
-// LimitRestore lets later calls of Restore fail if the keys exceed Options.MemoryLimit by more than an eighth. This margin
-// is for a state that just fitted into the limit on the member that wrote the snapshot. It must not run during a Restore.
-func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
-
-// dropKeys frees the keys, and blocks their readers until resume is called.
-func (m *Machine) dropKeys() (resume func()) {
-	m.retainChanges()
-	m.storeMu.Lock()
-	m.loading = make(chan struct{})
-	m.storeMu.Unlock()
-	m.store.Close()
-	m.options.Await(m.store.Freed)
-	return func() {
-		m.storeMu.Lock()
-		defer m.storeMu.Unlock()
-		close(m.loading)
-		m.loading = nil
-	}
-}
-
-// lockKeys locks storeMu for a reader of keys. The statistics of a closed store remain readable.
-func (m *Machine) lockKeys() {
-	for m.storeMu.RLock(); m.loading != nil; m.storeMu.RLock() {
-		loaded := m.loading
-		m.storeMu.RUnlock()
-		<-loaded
-	}
-}
-
-func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
-	s := sectionReader{r: r}
-	magic := s.take(uint64(len(snapshotMagic)))
-	tooShort := errors.Is(s.err, io.EOF) || errors.Is(s.err, io.ErrUnexpectedEOF)
-	if s.err != nil && !tooShort { // the operator needs the cause, such as an error of the disk
-		return nil, kv.Errorf(kv.DataLoss, "%w", fmt.Errorf("%w: %w", s.err, kv.ErrCorrupt))
-	}
-	if string(magic) != snapshotMagic {
-		return nil, kv.Errorf(kv.DataLoss, "the data is not a Concord snapshot: %w", kv.ErrCorrupt)
-	}
-	s.version = s.byte()
-	if s.err == nil && (s.version < oldestSnapshot || s.version > snapshotVersion) {
-		return nil, kv.Errorf(kv.Unsupported, "unsupported snapshot format version %d: this program supports versions %d to %d; "+
-			"use a newer version of concord: %w", s.version, oldestSnapshot, snapshotVersion, kv.ErrUnsupported)
-	}
-	c := &stateSnapshot{
-		config: &config{history: defaultHistory()}, requests: newRequestResults(),
-		access: &publishedAccess{tables: auth.New(), tokens: auth.NewLoginTokens()},
-	}
-	for _, section := range [...]struct {
-		tag  byte
-		read func(*sectionReader)
-	}{
-		{tagPosition, c.applied.read},
-		{tagConfig, c.config.read},
-		{tagHistory, c.history.read},
-		{tagLeases, c.readLeases},
-		{tagRequests, c.requests.read},
-		{tagUploads, c.readUploads},
-		{tagAuth, c.readAuth},
-		{tagCallers, c.readCallers},
-		{tagJournal, c.readJournal},
-		{tagBackups, c.config.readBackupSchedule},
-		{tagQuotas, c.readQuotas},
-		{tagSchemas, c.config.schemas.read},
-		{tagEnded, c.readEnded},
-		{tagCredentials, c.readCredentials},
-		{tagSecretKeys, c.readSecretKeys},
-		{tagTrust, c.readTrust},
-		{tagKeys, func(*sectionReader) {}},
-	} {
-		if section.tag == tagAuth && s.version < 3 || section.tag == tagJournal && s.version <= level1Snapshot ||
-			section.tag >= tagBackups && s.version <= level2Snapshot || section.tag > tagBackups && !s.startsWith(section.tag) {
-			continue
-		}
-		if tag := s.byte(); s.err == nil && tag != section.tag {
-			s.failf("found section %d instead", tag)
-		}
-		section.read(&s)
-		if s.err != nil {
-			return nil, kv.Errorf(kv.DataLoss, "invalid snapshot section %d: %v: %w", section.tag, s.err, kv.ErrCorrupt)
-		}
-	}
-	if level := c.config.settings.Level; level > m.options.ProgramLevel {
-		return nil, &LevelError{Cluster: level, Program: m.options.ProgramLevel}
-	}
-	return c, nil
 }

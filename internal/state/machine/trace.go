@@ -33,11 +33,16 @@ func (d *decoder) trace() []byte {
 		return nil
 	}
 	end := len(d.data) - 1
-	if end < 0 || d.data[end] == 0 || d.data[end] > MaxTrace || int(d.data[end]) > end {
+	if end < 0 {
 		d.fail(errTruncated)
 		return nil
 	}
-	begin := end - int(d.data[end])
+	length := int(d.data[end])
+	if length == 0 || length > MaxTrace || length > end {
+		d.fail(errTruncated)
+		return nil
+	}
+	begin := end - length
 	trace := d.data[begin:end:end]
 	d.data = d.data[:begin:begin]
 	return trace

@@ -32,9 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		if used := m.requests.highest(t.ID); used == 1 { // the first copy is older than the level
+		// A client with a fingerprint sends only one request, which it may repeat; see package requestid.
+		switch used := m.requests.highest(t.ID); {
+		case used == 1:
+			// The first attempt ran before level 4, without a fingerprint. Use its number, so that the retry does not run again.
 			t.ID.Seq = 1
-		} else if used != 0 && used != t.ID.Seq {
+		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused
 		}
 	}
@@ -93,7 +96,8 @@ func (m *Machine) runNewTxn(t *kv.Txn, uploadIncomplete bool) any {
 		err = m.checkQuotas(tx, p.writes)
 	}
 	clear(p.writes)
-	m.outcomes, m.writes = p.outcomes, p.writes
+	m.outcomes = p.outcomes
+	m.writes = p.writes
 	if err != nil {
 		tx.Discard()
 		return err
@@ -156,7 +160,8 @@ func (p *plan) check(t *kv.Txn) error {
 	ops, succeeded := t.Success, true
 	for i := range t.Compare {
 		if !p.holds(&t.Compare[i]) {
-			ops, succeeded = t.Failure, false
+			ops = t.Failure
+			succeeded = false
 			break
 		}
 	}
@@ -209,7 +214,10 @@ func (p *plan) holds(c *kv.Compare) bool {
 		holds = compare(c, &r, true)
 		return holds
 	})
-	return found && holds || !found && compare(c, &mvcc.Record{}, false)
+	if !found {
+		return compare(c, &mvcc.Record{}, false)
+	}
+	return holds
 }
 
 // compare evaluates a comparison with one record. As in etcd
@@ -289,31 +297,46 @@ func (x *execution) op(op *kv.Op, out *kv.OpResult) {
 	}
 }
 
+// delete deletes one key or a range of keys.
 func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
+	if len(op.End) == 0 {
+		x.deleteKey(op.Key, op.PrevKV, out)
+		return
+	}
+	for from, more := op.Key, true; more; {
+		from, more = x.listKeys(from, op.End)
+		for _, key := range x.m.keysToDelete {
+			x.deleteKey(key, op.PrevKV, out)
+		}
+		clear(x.m.keysToDelete)
+	}
+}
+
+// listKeys sets Machine.keysToDelete to the first keys of a range. If the range has more keys, it returns the next one.
+func (x *execution) listKeys(from, end []byte) (next []byte, more bool) {
 	const batch = 1024 // a list of all keys could exceed the memory of a full member
 	m := x.m
-	for from, more := op.Key, true; more; {
-		m.keysToDelete, more = append(m.keysToDelete[:0], op.Key), false
-		if len(op.End) > 0 {
-			m.keysToDelete = m.keysToDelete[:0]
-			x.tx.Ascend(from, op.End, func(r mvcc.Record) bool {
-				from, more = r.Key, len(m.keysToDelete) == batch
-				if !more {
-					m.keysToDelete = append(m.keysToDelete, r.Key)
-				}
-				return !more
-			})
+	m.keysToDelete = m.keysToDelete[:0]
+	x.tx.Ascend(from, end, func(r mvcc.Record) bool {
+		if len(m.keysToDelete) == batch {
+			next = r.Key
+			more = true
+			return false
 		}
-		for _, key := range m.keysToDelete {
-			prev, existed := m.delete(x.tx, key)
-			if !existed {
-				continue
-			}
-			out.Deleted++
-			if op.PrevKV {
-				out.Prev = append(out.Prev, prev.Clone())
-			}
-		}
-		clear(m.keysToDelete)
+		m.keysToDelete = append(m.keysToDelete, r.Key)
+		return true
+	})
+	return next, more
+}
+
+// deleteKey deletes a key if it exists, and adds it to the result out.
+func (x *execution) deleteKey(key []byte, wantPrev bool, out *kv.OpResult) {
+	prev, existed := x.m.delete(x.tx, key)
+	if !existed {
+		return
+	}
+	out.Deleted++
+	if wantPrev {
+		out.Prev = append(out.Prev, prev.Clone())
 	}
 }

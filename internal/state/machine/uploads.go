@@ -90,11 +90,13 @@ type uploadedValues struct {
 }
 
 func (m *Machine) runUploadPiece(d *decoder) any {
-	id, offset, total := d.uploadID(), d.uint(), d.uint()
+	id := d.uploadID()
+	offset := d.uint()
+	total := d.uint()
 	if d.err != nil {
 		return nil
 	}
-	if err := m.uploads.add(id, span{offset, d.data}, total, m.applied.time); err != nil {
+	if err := m.uploads.add(id, span{offset: offset, data: d.data}, total, m.applied.time); err != nil {
 		return err
 	}
 	m.applied.hash.bytes(id[:])
@@ -136,7 +138,8 @@ func (s *uploads) find(id UploadID) int {
 
 // add adds a piece to an upload. A repeated piece only restarts the timeout of the upload.
 func (s *uploads) add(id UploadID, piece span, total uint64, now kv.Time) error {
-	if len(piece.data) == 0 || total > MaxUploadBytes || piece.offset > total || uint64(len(piece.data)) > total-piece.offset {
+	insideUpload := piece.offset <= total && uint64(len(piece.data)) <= total-piece.offset
+	if len(piece.data) == 0 || total > MaxUploadBytes || !insideUpload {
 		return kv.Errorf(kv.InvalidArgument, "invalid upload piece of %d bytes at offset %d (upload size %d): "+
 			"a piece must be non-empty and inside the upload, and an upload can have at most %d bytes",
 			len(piece.data), piece.offset, total, MaxUploadBytes)
@@ -166,14 +169,17 @@ func (u *upload) add(piece span) error {
 		return 1
 	}) // the first span that ends at or after the start of the piece
 	// Merge the piece and its adjacent spans, u.spans[first:last], into one span [begin, end).
-	begin, end, last := piece.offset, piece.end(), first
+	begin := piece.offset
+	end := piece.end()
+	last := first
 	if first < len(u.spans) {
 		s := u.spans[first]
 		if s.offset <= begin && s.end() >= end {
 			return nil // added before
 		}
 		if s.end() == begin {
-			begin, last = s.offset, first+1
+			begin = s.offset
+			last = first + 1
 		}
 	}
 	if last < len(u.spans) {
@@ -182,11 +188,12 @@ func (u *upload) add(piece span) error {
 			return kv.Errorf(kv.InvalidArgument, "invalid upload piece at offset %d: it overlaps another piece", piece.offset)
 		}
 		if s.offset == end {
-			end, last = s.end(), last+1
+			end = s.end()
+			last = last + 1
 		}
 	}
 	copy(u.buf[piece.offset:], piece.data)
-	u.spans = slices.Replace(slices.Clone(u.spans), first, last, span{begin, u.buf[begin:end]})
+	u.spans = slices.Replace(slices.Clone(u.spans), first, last, span{offset: begin, data: u.buf[begin:end]})
 	return nil
 }
 

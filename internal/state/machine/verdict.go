@@ -15,8 +15,15 @@ import (
 //
 //	verdict = bits allowance (1 byte each) schemas n position… [basis]
 //
-// The bits are 1 for Override, and from level 4 also 2 for Rejected and 4 for a basis.
+// The constants below define the bits.
 const flagVerdict = 1 << 6
+
+// The bits of an encoded verdict. Those after verdictOverride need level 4.
+const (
+	verdictOverride = 1 << iota
+	verdictRejected
+	verdictHasBasis
+)
 
 // Verdict is the result of the checks by the member that proposes a transaction. All members follow it, so their
 // states stay equal even if their validators differ.
@@ -28,16 +35,18 @@ type Verdict struct {
 	// Override accepts all writes. It needs the right [kv.ManageCluster], and is audited.
 	Override  bool
 	Allowance Allowance
-	// Basis is that of the [Effect] that the member has validated. Rejected means that this effect is invalid.
-	Basis    uint64
+	// Basis is the [Effect.Basis] of the effect that the member has validated.
+	Basis uint64
+	// Rejected is true if the member has found this effect invalid.
 	Rejected bool
 }
 
-// ErrSchemasChanged is the result of a write whose schema or strict prefix is newer than its [Verdict]. The member must check it again.
+// ErrSchemasChanged is the result of a write if its schema, or a key in its strict prefix, has changed after the member
+// computed the [Verdict]. The member must check the write again.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the result of a transaction that would execute the write [Verdict.Invalid][i].
-// The length of that list stands for [Verdict.Rejected].
+// InvalidWrite is the result of a transaction that would execute an invalid write. Its value is the index of this write
+// in [Verdict.Invalid]. If the cause is [Verdict.Rejected], the value is the length of that list.
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -49,9 +58,11 @@ func (InvalidWrite) Unwrap() error { return kv.ErrSchemaViolation }
 func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
-			if op := &ops[i]; op.Kind == kv.OpTxn {
+			switch op := &ops[i]; op.Kind {
+			case kv.OpTxn:
 				EachWrite(op.Txn, f)
-			} else if op.Kind != kv.OpRange {
+			case kv.OpRange:
+			default:
 				f(op)
 			}
 		}
@@ -64,7 +75,8 @@ func (v *Verdict) Append(cmd []byte) []byte {
 		return cmd
 	}
 	cmd[1] |= flagVerdict
-	cmd = append(cmd, boolByte(v.Override)+2*boolByte(v.Rejected)+4*boolByte(v.Basis != 0), byte(v.Allowance))
+	bits := verdictOverride*boolByte(v.Override) | verdictRejected*boolByte(v.Rejected) | verdictHasBasis*boolByte(v.Basis != 0)
+	cmd = append(cmd, bits, byte(v.Allowance))
 	cmd = binary.AppendUvarint(binary.AppendUvarint(cmd, v.Schemas), uint64(len(v.Invalid)))
 	for _, position := range v.Invalid {
 		cmd = binary.AppendUvarint(cmd, position)
@@ -80,14 +92,17 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 		return v
 	}
 	bits := d.byte()
-	v.Override, v.Rejected, v.Allowance, v.Schemas = bits&1 != 0, bits&2 != 0, Allowance(d.byte()), d.uint()
+	v.Override = bits&verdictOverride != 0
+	v.Rejected = bits&verdictRejected != 0
+	v.Allowance = Allowance(d.byte())
+	v.Schemas = d.uint()
 	if v.Allowance > AnySize {
 		d.fail(errUnknown)
 	}
 	for n := d.count(1); n > 0; n-- {
 		v.Invalid = append(v.Invalid, d.uint())
 	}
-	if bits&4 != 0 {
+	if bits&verdictHasBasis != 0 {
 		v.Basis = d.uint()
 	}
 	return v
@@ -122,12 +137,13 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []
 		return nil, InvalidWrite(len(m.verdict.Invalid))
 	}
 	invalid := m.verdict.invalidWrites(t)
+	overridesStrict := m.verdict.Override && len(e.Strict) > 0
 	for _, op := range e.writes {
 		switch s := e.Schemas.For(op); {
-		case m.verdict.Override && len(e.Strict) > 0 && (schemakey.Changes(op) || e.Schemas.strictFor(nil, op) != nil):
+		case overridesStrict && e.Schemas.affectsStrict(op):
 			overriding = append(overriding, op)
 		case s == nil || s.Warn:
-		case s.revision > m.verdict.Schemas:
+		case s.revision > m.verdict.Schemas: // the member has not checked op against this schema
 			return nil, ErrSchemasChanged
 		case m.verdict.Override:
 			overriding = append(overriding, op)
@@ -143,6 +159,11 @@ func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []
 		}
 	}
 	return overriding, nil
+}
+
+// affectsStrict reports whether op changes a schema, or can change a key in a prefix with a strict schema.
+func (s *Schemas) affectsStrict(op *kv.Op) bool {
+	return schemakey.Changes(op) || s.strictFor(nil, op) != nil
 }
 
 // auditOverride records writes that were not checked.
