@@ -35,7 +35,8 @@ type accessTokens struct {
 	marks []uint64
 	// nextExpiry is the earliest expiry time, or math.MaxInt64 if no token expires.
 	nextExpiry kv.Time
-	undated    bool // a token expires, but has no deadline
+	// undated is true if a token has a TTL, but no wall-clock deadline yet; see [Tables.WithDeadlines].
+	undated bool
 }
 
 func newAccessTokens(list []*accessToken) *accessTokens {
@@ -44,7 +45,9 @@ func newAccessTokens(list []*accessToken) *accessTokens {
 		t.marks[i] = a.id.Mark()
 		if a.expires != 0 {
 			t.nextExpiry = min(t.nextExpiry, a.expires)
-			t.undated = t.undated || a.deadline == 0
+			if a.deadline == 0 {
+				t.undated = true
+			}
 		}
 	}
 	return t
@@ -80,7 +83,10 @@ func (t *Tables) UseAccessToken(id kv.TokenID, hour int64) (c kv.Caller, ok bool
 func (t *Tables) accessTokenSubject(name []byte, mark uint64) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
 	if a := t.accessTokenByMark(mark); a != nil && a.name == string(name) {
-		s.user, s.accessToken, s.revision, s.invalidToken = a.user, a, t.revision, false
+		s.user = a.user
+		s.accessToken = a
+		s.revision = t.revision
+		s.invalidToken = false
 	}
 	return s
 }
@@ -104,7 +110,9 @@ func (t *Tables) CreateAccessToken(n *kv.AccessToken) (*Tables, error) {
 	if err := checkTokenID(n.ID); err != nil {
 		return nil, err
 	}
-	if t.accessTokenByMark(n.ID.Mark()) != nil || n.Name != "" && t.labelExists(n.Name) {
+	idInUse := t.accessTokenByMark(n.ID.Mark()) != nil
+	nameInUse := n.Name != "" && t.labelExists(n.Name)
+	if idInUse || nameInUse {
 		return nil, kv.ErrTokenExists
 	}
 	if len(t.accessTokens.list) >= kv.MaxAccessTokens {
@@ -150,7 +158,7 @@ func newAccessToken(n *kv.AccessToken, roles []string, permissions []kv.Permissi
 	return &accessToken{
 		id: n.ID, created: n.Created, expires: n.Expires, label: n.Name, permissions: permissions,
 		user: &user{name: kv.TokenUser(n.ID, n.Name), roles: roles}, lastUsedHour: new(atomic.Int64),
-		provenance: provenance{n.Machine, n.Creator, n.Origin},
+		provenance: provenance{machine: n.Machine, creator: n.Creator, origin: n.Origin},
 	}
 }
 
@@ -205,13 +213,17 @@ func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
 }
 
-// LeavesUsableRoot reports whether somebody can still log in as root without the access token id, if the caller by ends it.
-// The rule of the state machine also counts the user root without a password, which needs a client certificate. No member
-// knows whether the servers accept one, unless the caller has just used it.
+// LeavesUsableRoot reports whether a login as root remains possible after the caller by has revoked or suspended the access
+// token id.
+//
+// It is stricter than hasPermanentRoot, the rule of the state machine. That rule also counts a user root without a password,
+// who can log in only with a client certificate. If the servers accept no certificates, the operator would lose root access.
+// A member cannot know whether they do, unless the caller has just authenticated as a user.
 func (t *Tables) LeavesUsableRoot(id kv.TokenID, by *Subject) bool {
 	ended := t.findAccessToken(id)
 	embedded := by.tables == nil
-	if ended == nil || !ended.isPermanentRoot() || embedded || by.IsUser() {
+	endsPermanentRoot := ended != nil && ended.isPermanentRoot()
+	if !endsPermanentRoot || embedded || by.IsUser() {
 		return true
 	}
 	return slices.ContainsFunc(t.users, func(u *user) bool { return u.grants.root && u.hash != "" }) ||
@@ -236,7 +248,7 @@ func (t *Tables) ExpireAccessTokens(now kv.Time) (*Tables, []kv.TokenID) {
 		}
 		expired = append(expired, a.id)
 		if token := a.export(); a.deadline != 0 && !token.IsJoinToken() {
-			remembered = append(remembered, ExpiredToken{a.id.String(), a.label, a.creator, a.deadline})
+			remembered = append(remembered, ExpiredToken{ID: a.id.String(), Name: a.label, Creator: a.creator, Deadline: a.deadline})
 		}
 		return true
 	})
@@ -263,7 +275,8 @@ const rootTokenLabel = "root"
 // an access token that has this role. If t is not in its initial state, Bootstrap returns
 // [kv.ErrAuthSetUp].
 func (t *Tables) Bootstrap(id kv.TokenID, now kv.Time) (*Tables, error) {
-	if t.revision != 1 || t.enabled || len(t.users)+len(t.roles)+len(t.accessTokens.list) > 0 {
+	empty := len(t.users)+len(t.roles)+len(t.accessTokens.list) == 0
+	if t.revision != 1 || t.enabled || !empty {
 		return nil, kv.ErrAuthSetUp
 	}
 	next, err := t.With(&Change{Op: AddRole, Role: kv.RootName})
@@ -281,13 +294,13 @@ func (t *Tables) Bootstrap(id kv.TokenID, now kv.Time) (*Tables, error) {
 // role root, does not expire and is not suspended. If this is already true for t, it returns t itself.
 func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	n := kv.AccessToken{ID: id, Name: rootTokenLabel, Roles: []string{kv.RootName}, Created: now}
-	if a := t.findAccessToken(id); a != nil {
-		if a.isPermanentRoot() {
-			return t, nil
-		}
+	switch a := t.findAccessToken(id); {
+	case a != nil && a.isPermanentRoot():
+		return t, nil
+	case a != nil:
 		n.Name = a.label
 		t = t.withoutAccessTokens(func(other *accessToken) bool { return other == a })
-	} else if t.labelExists(n.Name) {
+	case t.labelExists(n.Name):
 		n.Name = ""
 	}
 	return t.CreateAccessToken(&n)
@@ -319,7 +332,10 @@ func (t *Tables) AccessTokenIsRoot(id kv.TokenID) bool {
 
 func (a *accessToken) export() kv.AccessToken {
 	out := kv.AccessToken{ID: a.id, Name: a.label, Roles: slices.Clone(a.roles), Created: a.created, Expires: a.expires}
-	out.Machine, out.Creator, out.Origin, out.Limits = a.machine, a.creator, a.origin, a.limits
+	out.Machine = a.machine
+	out.Creator = a.creator
+	out.Origin = a.origin
+	out.Limits = a.limits
 	for _, p := range a.permissions {
 		out.Permissions = append(out.Permissions, clonePermission(p))
 	}

@@ -43,13 +43,20 @@ func (s *Subject) TokenCreated() kv.Time {
 func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool, err error) {
 	roles, permissions, err := s.Permissions()
 	return func(prefix string) bool {
-		return slices.Contains(roles, kv.RootName) || slices.ContainsFunc(permissions, func(p kv.Permission) bool {
-			return (!onlyWrites || p.Access != kv.ReadAccess) && kv.OverlapsPrefix(p.Key, p.End, prefix)
+		if slices.Contains(roles, kv.RootName) {
+			return true
+		}
+		return slices.ContainsFunc(permissions, func(p kv.Permission) bool {
+			if onlyWrites && p.Access == kv.ReadAccess {
+				return false
+			}
+			return kv.OverlapsPrefix(p.Key, p.End, prefix)
 		})
 	}, err
 }
 
-// HiddenPrefixes returns a function that reports whether the caller must not see the settings of a prefix, or its name.
+// HiddenPrefixes returns a function that reports whether a prefix and its settings must be hidden from the caller. A prefix
+// is visible with the right [kv.ManageCluster], or with a permission for some key in it.
 func (s *Subject) HiddenPrefixes() (hidden func(prefix string) bool, err error) {
 	permitted, err := s.Prefixes(false)
 	manages := s.CheckRight(kv.ManageCluster) == nil

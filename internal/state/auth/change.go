@@ -113,7 +113,9 @@ func (t *Tables) addUser(c *Change) (*Tables, error) {
 
 // changeUser changes or deletes a user.
 func (t *Tables) changeUser(old *Tables, c *Change) (*Tables, error) {
-	if t.enabled && c.Name == kv.RootName && (c.Op == DeleteUser || c.Op == RevokeRole && c.Role == kv.RootName) {
+	revokesRoot := c.Op == RevokeRole && c.Role == kv.RootName
+	endsRootAccess := c.Op == DeleteUser || revokesRoot
+	if t.enabled && c.Name == kv.RootName && endsRootAccess {
 		return nil, kv.ErrInvalidAuthManagement
 	}
 	at, ok := search(t.users, c.Name, userName)
@@ -237,8 +239,8 @@ func (u *user) copyForRoleChange(role string, deleted bool) *user {
 
 // validRange reports whether a permission has a known access type and contains at least one key.
 func validRange(p *kv.Permission) bool {
-	return p.Access <= kv.ReadWriteAccess && len(p.Key) > 0 &&
-		(len(p.End) == 0 || kv.FromKey(p.End) || bytes.Compare(p.Key, p.End) < 0)
+	containsKey := len(p.End) == 0 || kv.FromKey(p.End) || bytes.Compare(p.Key, p.End) < 0
+	return p.Access <= kv.ReadWriteAccess && len(p.Key) > 0 && containsKey
 }
 
 // grant adds the permission p to a list that is sorted by key, or updates the permission with the

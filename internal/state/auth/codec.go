@@ -151,7 +151,8 @@ type reader struct {
 
 func (r *reader) fail(err error) {
 	if r.err == nil {
-		r.err, r.data = err, nil
+		r.err = err
+		r.data = nil
 	}
 }
 
@@ -194,7 +195,11 @@ func (r *reader) names() (names []string) {
 func (r *reader) tables() *Tables {
 	t := &Tables{enabled: r.bool(), revision: r.atMost(math.MaxUint64)}
 	r.repeat(func() {
-		u := &user{name: r.string(kv.MaxAuthName), hash: r.string(maxHashBytes), noPassword: r.bool(), credentialsRevision: r.atMost(t.revision)}
+		u := new(user)
+		u.name = r.string(kv.MaxAuthName)
+		u.hash = r.string(maxHashBytes)
+		u.noPassword = r.bool()
+		u.credentialsRevision = r.atMost(t.revision)
 		u.roles = r.names()
 		t.users = append(t.users, u)
 	})
@@ -225,7 +230,8 @@ func (r *reader) tables() *Tables {
 func (r *reader) permissions() (list []kv.Permission) {
 	r.repeat(func() {
 		p := kv.Permission{Access: kv.Access(r.atMost(uint64(kv.ReadWriteAccess)))}
-		p.Key, p.End = []byte(r.string(math.MaxInt32)), []byte(r.string(math.MaxInt32))
+		p.Key = []byte(r.string(math.MaxInt32))
+		p.End = []byte(r.string(math.MaxInt32))
 		if !validRange(&p) {
 			r.fail(errInvalidTables)
 		}
@@ -236,7 +242,8 @@ func (r *reader) permissions() (list []kv.Permission) {
 
 func (r *reader) accessToken() *accessToken {
 	n := kv.AccessToken{ID: r.tokenID(), Name: r.string(kv.MaxTokenName)}
-	n.Created, n.Expires = kv.Time(r.atMost(math.MaxInt64)), kv.Time(r.atMost(math.MaxInt64))
+	n.Created = kv.Time(r.atMost(math.MaxInt64))
+	n.Expires = kv.Time(r.atMost(math.MaxInt64))
 	roles := r.names()
 	return newAccessToken(&n, roles, r.permissions())
 }
@@ -314,8 +321,10 @@ func (r *reader) loginTokens(t *LoginTokens) {
 	r.repeat(func() {
 		var token LoginToken
 		token.ID = r.tokenID()
-		token.User, token.Revision = r.string(kv.MaxAuthName), r.atMost(math.MaxUint64)
-		token.TTL, token.Deadline = kv.Time(r.atMost(math.MaxInt64)), kv.Time(r.atMost(math.MaxInt64))
+		token.User = r.string(kv.MaxAuthName)
+		token.Revision = r.atMost(math.MaxUint64)
+		token.TTL = kv.Time(r.atMost(math.MaxInt64))
+		token.Deadline = kv.Time(r.atMost(math.MaxInt64))
 		if r.err == nil && last >= token.ID.Mark() && t.Len() > 0 {
 			r.fail(errInvalidTables)
 			return

@@ -48,7 +48,7 @@ func (t *Tables) editAccessTokens(edit func(*accessToken) bool) *Tables {
 	return &next
 }
 
-// AppendDeadlines appends one number for each token with a TTL.
+// AppendDeadlines appends the [Tables.Deadline] of each token with a TTL.
 func (t *Tables) AppendDeadlines(dst []byte) []byte {
 	for _, a := range t.accessTokens.list {
 		if a.expires != 0 {
@@ -58,7 +58,7 @@ func (t *Tables) AppendDeadlines(dst []byte) []byte {
 	return dst
 }
 
-// DecodeDeadlines completes tables that [Decode] has just returned.
+// DecodeDeadlines reads the result of [Tables.AppendDeadlines] into t. It modifies t, so call it only directly after [Decode].
 func (t *Tables) DecodeDeadlines(data []byte) error {
 	r := reader{data: data}
 	for _, a := range t.accessTokens.list {
@@ -73,7 +73,8 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 	return r.err
 }
 
-// ExpiredToken is what remains of an access token, from feature level 4. ID is the result of [kv.TokenID.String].
+// ExpiredToken is the record that the tables keep of an expired access token, from feature level 4. ID is the result
+// of [kv.TokenID.String].
 type ExpiredToken = struct {
 	ID, Name, Creator string
 	Deadline          int64
@@ -81,10 +82,11 @@ type ExpiredToken = struct {
 
 const maxExpired = 1000
 
-// ExpiredTokens returns the tokens that have expired last, oldest first. The caller must not modify the result.
+// ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
-// Expiring returns the remaining milliseconds of the tokens that [kv.AuthStats.ExpiringTokens] counts, by their names.
+// Expiring maps the name of each token that expires soon to its remaining milliseconds; see [kv.AuthStats.ExpiringTokens].
+// now and wall describe the same moment.
 func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000
@@ -94,7 +96,9 @@ func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 			left = a.deadline - wall
 		}
 		forJoin := strings.HasPrefix(a.label, kv.JoinTokenPrefix) || strings.HasPrefix(a.label, kv.JoiningTokenPrefix)
-		if a.expires != 0 && left > 0 && left < min(int64(a.expires-a.created)/10, maxNotice) && !forJoin {
+		notice := min(int64(a.expires-a.created)/10, maxNotice)
+		expiresSoon := a.expires != 0 && left > 0 && left < notice
+		if expiresSoon && !forJoin {
 			all[cmp.Or(a.label, a.id.String())] = left
 		}
 	}

@@ -15,7 +15,8 @@ func (t *Tables) Explain(q *kv.AccessQuery) kv.AccessDecision {
 	if q.User == "" {
 		u = nil
 		if a := t.findAccessToken(q.Token); a != nil {
-			u, own = a.user, a.permissions
+			u = a.user
+			own = a.permissions
 		}
 	}
 	return t.explain(u, own, q)
@@ -74,7 +75,7 @@ func (t *Tables) matchingRules(u *user, own []kv.Permission, access kv.Access) (
 // coveringRules selects permissions that together cover the range from key to end, using a greedy
 // algorithm. If the permissions do not cover the range, it returns the first uncovered key.
 func coveringRules(rules []kv.Rule, key, end []byte) (selected []kv.Rule, missing []byte, allowed bool) {
-	wanted := interval{string(key), string(end)}
+	wanted := interval{begin: string(key), end: string(end)}
 	switch {
 	case kv.FromKey(end):
 		wanted.end = ""
@@ -85,8 +86,10 @@ func coveringRules(rules []kv.Rule, key, end []byte) (selected []kv.Rule, missin
 		best, reach := -1, at
 		for i := range rules {
 			r := intervalOf(&rules[i].Permission)
-			if r.begin <= at && (r.end == "" || r.end > reach) {
-				best, reach = i, r.end
+			reachesFurther := r.end == "" || r.end > reach
+			if r.begin <= at && reachesFurther {
+				best = i
+				reach = r.end
 				if reach == "" {
 					break
 				}
@@ -96,7 +99,8 @@ func coveringRules(rules []kv.Rule, key, end []byte) (selected []kv.Rule, missin
 			return nil, []byte(at), false
 		}
 		selected = append(selected, rules[best])
-		if reach == "" || wanted.end != "" && reach >= wanted.end {
+		reachesEnd := wanted.end != "" && reach >= wanted.end
+		if reach == "" || reachesEnd {
 			return selected, nil, true
 		}
 		at = reach

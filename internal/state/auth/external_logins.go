@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ruleSet contains the serials of rules, eight bytes each. As a string, it can be the key of a map.
+// ruleSet contains the serial numbers of the rules that a login has matched, in eight bytes each. It is a string, so that
+// it can be the key of a map.
 type ruleSet string
 
 func ruleSetOf(serials []uint64) ruleSet {
@@ -21,7 +22,7 @@ func ruleSetOf(serials []uint64) ruleSet {
 	return ruleSet(b)
 }
 
-// resolve returns the rules of a set, or nil if one of them has ended.
+// resolve returns the rules of a set. It returns nil if a rule has ended: it was deleted, or has a new serial number.
 func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	for ; len(set) >= 8; set = set[8:] {
 		at, ok := slices.BinarySearchFunc(t.rules, binary.BigEndian.Uint64([]byte(set[:8])), func(r *rule, serial uint64) int {
@@ -57,11 +58,15 @@ func (t *Tables) userOfRules(set ruleSet) *user {
 	return u
 }
 
-// ExternalSubject returns the [Subject] of an external login. Like that of an access token, it loses its watches when it ends.
+// ExternalSubject returns the [Subject] of an external login. When the login ends, its watches end too, as for an access token.
 func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
-	if u := t.userOfRules(token.rules); u != nil && now < token.Deadline && token.User == string(name) {
-		s.user, s.external, s.revision, s.invalidToken = u, token, t.revision, false
+	u := t.userOfRules(token.rules)
+	if u != nil && now < token.Deadline && token.User == string(name) {
+		s.user = u
+		s.external = token
+		s.revision = t.revision
+		s.invalidToken = false
 	}
 	return s
 }
@@ -78,7 +83,8 @@ func (t *Tables) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDeci
 func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall int64) error {
 	token := LoginToken{ID: l.Token, User: l.Name, rules: ruleSetOf(l.Rules), TTL: math.MaxInt64}
 	rules := t.resolve(token.rules)
-	switch old, valid := logins.Find(l.Token, now); {
+	old, valid := logins.Find(l.Token, now)
+	switch {
 	case !t.enabled:
 		return kv.ErrAuthNotEnabled
 	case len(l.Name) > kv.MaxAuthName:
@@ -87,21 +93,30 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 		return trust.ErrOffboarded
 	case rules == nil:
 		return trust.ErrChanged
-	case l.Renews && (!valid || old.User != l.Name || t.userOfRules(old.rules) == nil || wall >= old.WallDeadline):
+	case l.Renews && !valid:
 		return kv.ErrInvalidAuthToken
-	case old == nil && logins.Len() >= MaxLoginTokens: // Put would examine all names, and each pod has its own
+	case l.Renews && !t.canRenew(old, l.Name, wall):
+		return kv.ErrInvalidAuthToken
+	case old == nil && logins.Len() >= MaxLoginTokens:
+		// Make room here. Put would search all names for the one with the most tokens, and each pod has its own name.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}
 	for _, r := range rules {
 		token.TTL = min(token.TTL, kv.Time(r.TTL.Milliseconds()))
 	}
-	token.Deadline, token.WallDeadline = now+token.TTL, wall+int64(token.TTL)
+	token.Deadline = now + token.TTL
+	token.WallDeadline = wall + int64(token.TTL)
 	logins.Put(token, now)
 	return nil
 }
 
-// CountLogins returns the number of external logins for the name of each rule.
+// canRenew reports whether the caller with this name may renew the external login old at the wall-clock time wall.
+func (t *Tables) canRenew(old *LoginToken, name string, wall int64) bool {
+	return old.User == name && t.userOfRules(old.rules) != nil && wall < old.WallDeadline
+}
+
+// CountLogins maps the name of each rule to the number of external logins that have matched it.
 func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	counts := map[string]int{}
 	for _, token := range logins.byMark.Values() {
@@ -112,8 +127,8 @@ func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	return counts
 }
 
-// CurrentLogins returns the external logins that are valid at the wall-clock time wall, sorted by name and deadline. If who
-// is not empty, it returns only those with this ID, or with a name that who selects.
+// CurrentLogins returns the external logins that are valid at the wall-clock time wall, sorted by name and deadline. The
+// argument who is empty for all logins, or is the ID of a login, or selects logins by name as in [trust.Selects].
 func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all []trust.CurrentLogin) {
 	for _, token := range logins.byMark.Values() {
 		selected := who == "" || who == token.ID.String() || trust.Selects(who, token.User)

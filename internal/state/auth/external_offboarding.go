@@ -10,26 +10,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cutoff refuses the JWTs of a [trust.Identity] that were issued up to a time, in milliseconds since 1970.
+// cutoff makes the cluster refuse the JWTs of a [trust.Identity] that were issued at or before a time. The time is in
+// milliseconds since 1970.
 type cutoff struct {
 	identity string
 	time     int64
 }
 
 const (
-	// maxCutoffs is so high that the JWTs of a dropped cutoff have long expired.
+	// maxCutoffs limits the list of cutoffs. It is so high that the JWTs of the oldest cutoff have long expired when it is dropped.
 	maxCutoffs = 1000
 	// issuerClockLead is the time in milliseconds by which the clock of an issuer may be ahead.
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether a JWT of the caller with this name can be older than its offboarding.
+// Offboarded reports whether the caller with this name was offboarded, and its JWT may have been issued before that.
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 
-// LogOut deletes the logins of a [trust.Identity], and returns tables that refuse its present JWTs.
+// LogOut deletes the logins of a [trust.Identity], and returns tables that refuse the JWTs that were issued for it so far.
 func (t *Tables) LogOut(logins *LoginTokens, identity string, by *Subject, wall int64) (*Tables, error) {
 	own := logins.of(identity)
 	if !by.IsRoot() && slices.ContainsFunc(own, t.loginIsRoot) {
@@ -40,10 +41,11 @@ func (t *Tables) LogOut(logins *LoginTokens, identity string, by *Subject, wall 
 	}
 	next := *t
 	others := slices.DeleteFunc(slices.Clone(t.cutoffs), func(c cutoff) bool { return c.identity == identity })
-	next.cutoffs = append(others[max(0, len(others)+1-maxCutoffs):], cutoff{identity, wall + issuerClockLead})
+	next.cutoffs = append(others[max(0, len(others)+1-maxCutoffs):], cutoff{identity: identity, time: wall + issuerClockLead})
 	return &next, nil
 }
 
+// of returns the logins of a [trust.Identity].
 func (t *LoginTokens) of(identity string) []*LoginToken {
 	return slices.DeleteFunc(t.byMark.Values(), func(token *LoginToken) bool { return trust.Identity(token.User) != identity })
 }
@@ -63,8 +65,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns each [trust.Identity] that a name selects. It returns only known ones, so that a mistyped name
-// does not look like a success.
+// Identities returns each [trust.Identity] that the name who selects. It returns only identities that occur in the tables or
+// in logins, so that the offboarding of a mistyped name does not appear to succeed.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -94,7 +96,8 @@ func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 // trustSteps returns the steps of an offboarding for issuers, rules and external identities.
 func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	for _, i := range t.issuers {
-		if s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential}); s.Action == KeepCredential {
+		s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential})
+		if s.Action == KeepCredential {
 			s.Reason += "; check its addresses"
 			steps = append(steps, s)
 		}
@@ -102,9 +105,11 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	counts, people := t.CountLogins(o.Logins), o.externalNames()
 	for _, r := range t.rules {
 		s := o.step(who, r.lineage.with(rulePrefix+r.Name), Step{Action: Remove, Rule: r.Name, Root: r.grantsRoot()})
-		if s.Ends() {
+		condition := conditionFor(r, people)
+		switch {
+		case s.Ends():
 			s.Reason += fmt.Sprintf("; unless you keep it, all its users lose access (logins: %d)", counts[r.Name])
-		} else if condition := conditionFor(r, people); condition != "" {
+		case condition != "":
 			s.Action = cmp.Or(s.Action, UnknownOrigin)
 			s.Reason = "its condition " + condition + " still names this person; change or delete the rule"
 		}
@@ -120,7 +125,8 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	return steps
 }
 
-// externalNames returns the known names of the identities, and o.Who as an email address of any issuer.
+// externalNames returns the external names under which the offboarded person is known. If o.Who is an email address, the
+// result also contains a name with this address and without an issuer.
 func (o *Offboarding) externalNames() []string {
 	names := slices.Clone(o.Identities)
 	if strings.Contains(o.Who, "@") {
@@ -134,7 +140,7 @@ func (o *Offboarding) externalNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// conditionFor returns a condition of r that has the subject or the email address in one of these names, or "".
+// conditionFor returns a condition of r whose value is the subject or the email address in one of these names, or "".
 func conditionFor(r *rule, names []string) string {
 	for _, condition := range r.Claims {
 		_, value, _ := strings.Cut(condition, "=")

@@ -18,15 +18,18 @@ type grants struct {
 // means all keys from begin on.
 type interval struct{ begin, end string }
 
+// endsBefore reports whether the interval has an end, and this end is less than key.
+func (i interval) endsBefore(key string) bool { return i.end != "" && i.end < key }
+
 // intervalOf returns the keys of a permission.
 func intervalOf(p *kv.Permission) interval {
 	switch begin := string(p.Key); {
 	case len(p.End) == 0:
-		return interval{begin, begin + "\x00"}
+		return interval{begin: begin, end: begin + "\x00"}
 	case kv.FromKey(p.End):
-		return interval{begin, ""}
+		return interval{begin: begin, end: ""}
 	default:
-		return interval{begin, string(p.End)}
+		return interval{begin: begin, end: string(p.End)}
 	}
 }
 
@@ -46,7 +49,8 @@ func (t *Tables) computeGrants(roles []string, own []kv.Permission) *grants {
 			g.add(r.permissions)
 		}
 	}
-	g.read, g.write = mergeIntervals(g.read), mergeIntervals(g.write)
+	g.read = mergeIntervals(g.read)
+	g.write = mergeIntervals(g.write)
 	return g
 }
 
@@ -82,12 +86,12 @@ func mergeIntervals(list []interval) []interval {
 	merged := list[:0]
 	for _, next := range list {
 		last := len(merged) - 1
-		if last < 0 || merged[last].end != "" && merged[last].end < next.begin {
+		if last < 0 || merged[last].endsBefore(next.begin) {
 			merged = append(merged, next)
 			continue
 		}
-		if end := &merged[last].end; next.end == "" || *end != "" && *end < next.end {
-			*end = next.end
+		if next.end == "" || merged[last].endsBefore(next.end) {
+			merged[last].end = next.end
 		}
 	}
 	return slices.Clip(merged)

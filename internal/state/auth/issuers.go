@@ -16,7 +16,7 @@ type trusted struct {
 	issuers []*issuer // sorted by name
 	rules   []*rule   // sorted by serial
 	cutoffs []cutoff  // oldest first
-	counter uint64    // the last version of an issuer, or serial of a rule
+	counter uint64    // the last number that an issuer has received as its version, or a rule as its serial number
 	// byRules caches the result of [Tables.userOfRules], so that many logins share their permissions.
 	byRules *sync.Map
 }
@@ -83,16 +83,18 @@ func (t *trusted) findRule(name string) *rule {
 	return nil
 }
 
-// putIssuer replaces the issuer with a name. nil deletes it.
+// putIssuer sets the issuer with this name to next, and gives it a new version. If next is nil, it deletes the issuer.
 func (t *trusted) putIssuer(name string, next *issuer) {
 	t.issuers = slices.DeleteFunc(slices.Clone(t.issuers), func(i *issuer) bool { return i.Name == name })
 	if next != nil {
-		next.Version, t.issuers = t.nextNumber(), append(t.issuers, next)
+		next.Version = t.nextNumber()
+		t.issuers = append(t.issuers, next)
 		slices.SortFunc(t.issuers, func(a, b *issuer) int { return strings.Compare(a.Name, b.Name) })
 	}
 }
 
-// editRules keeps the rules for which edit returns true, and adds more. edit receives a shallow copy.
+// editRules keeps the rules for which edit returns true, and adds the rules in more. edit receives a shallow copy, which it
+// may change.
 func (t *trusted) editRules(edit func(*rule) bool, more ...*rule) {
 	for _, old := range t.rules {
 		if r := *old; edit(&r) {
@@ -100,7 +102,8 @@ func (t *trusted) editRules(edit func(*rule) bool, more ...*rule) {
 		}
 	}
 	slices.SortFunc(more, func(a, b *rule) int { return cmp.Compare(a.Serial, b.Serial) })
-	t.rules, t.byRules = more, new(sync.Map)
+	t.rules = more
+	t.byRules = new(sync.Map)
 }
 
 func (t *trusted) nextNumber() uint64 {
@@ -110,14 +113,20 @@ func (t *trusted) nextNumber() uint64 {
 
 // WithTrust returns new tables with a change that the caller by has made.
 func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
-	next, oldIssuer, oldRule := *t, t.findIssuer(c.Issuer.Name), t.findRule(c.Rule.Name)
+	next := *t
+	oldIssuer := t.findIssuer(c.Issuer.Name)
+	oldRule := t.findRule(c.Rule.Name)
+	// Only root may change an issuer, or a rule with the role root. A caller with [kv.ManageAuth] could otherwise gain root rights.
+	changesIssuer := c.Op < SetRule
+	affectsRoot := oldRule.grantsRoot() || slices.Contains(c.Rule.Roles, kv.RootName)
+	requiresRoot := changesIssuer || affectsRoot
 	switch {
-	case !by.IsRoot() && (c.Op < SetRule || oldRule.grantsRoot() || slices.Contains(c.Rule.Roles, kv.RootName)):
+	case requiresRoot && !by.IsRoot():
 		err = trust.ErrOnlyRoot
 	case c.Op == SetIssuer:
-		err = next.setIssuer(oldIssuer, &issuer{c.Issuer, by.lineage()})
+		err = next.setIssuer(oldIssuer, &issuer{Issuer: c.Issuer, lineage: by.lineage()})
 	case c.Op == SetRule:
-		err = next.setRule(oldRule, &rule{c.Rule, by.lineage()}, c.Issuer.URL)
+		err = next.setRule(oldRule, &rule{Rule: c.Rule, lineage: by.lineage()}, c.Issuer.URL)
 	case c.Op == DeleteRule && oldRule == nil:
 		err = kv.Errorf(kv.NotFound, "no rule has the name %.80q", c.Rule.Name)
 	case c.Op == DeleteRule:
@@ -129,7 +138,7 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 		next.editRules(func(r *rule) bool { return r.Issuer != oldIssuer.Name })
 	case c.Issuer.Version != oldIssuer.Version:
 		err = trust.ErrChanged
-	default:
+	default: // SetKeys
 		changed := *oldIssuer
 		changed.Keys = c.Issuer.Keys
 		next.putIssuer(changed.Name, &changed)
@@ -138,11 +147,16 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	return &next, err
 }
 
+// acceptsSameJWTs reports whether two issuers differ in no setting that selects their JWTs.
+func (i *issuer) acceptsSameJWTs(other *issuer) bool {
+	sameClaims := i.URL == other.URL && i.Audience == other.Audience
+	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
+	return sameClaims && sameKeys && i.Browser == other.Browser
+}
+
+// setIssuer adds the issuer next, or replaces old by it. old is nil for a new name.
 func (t *Tables) setIssuer(old, next *issuer) error {
-	twin := slices.IndexFunc(t.issuers, func(i *issuer) bool {
-		return i != old && i.URL == next.URL && i.Audience == next.Audience && i.Browser == next.Browser &&
-			(i.KeysURL == next.KeysURL || i.Keys == next.Keys)
-	})
+	twin := slices.IndexFunc(t.issuers, func(i *issuer) bool { return i != old && i.acceptsSameJWTs(next) })
 	switch {
 	case twin >= 0:
 		return kv.Errorf(kv.Exists, "the issuer %s already accepts these JWTs; add a rule to it", t.issuers[twin].Name)
@@ -155,6 +169,7 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	case old.SameAs(next.Issuer):
 		next.lineage = old.lineage
 	default:
+		// The settings have changed. New serial numbers end all logins that the old settings have admitted.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
 				r.Serial = t.nextNumber()
@@ -166,11 +181,13 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	return next.Check()
 }
 
+// setRule adds the rule next, or replaces old by it. old is nil for a new name.
 func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 	for _, list := range [...]*[]string{&next.Roles, &next.Claims} {
 		*list = slices.Compact(slices.Sorted(slices.Values(*list)))
 	}
 	missing := slices.IndexFunc(next.Roles, func(role string) bool { return !t.accessTokenRoleExists(role) })
+	sameCallers := old != nil && old.selectsLike(next)
 	switch i := t.findIssuer(next.Issuer); {
 	case i == nil || i.URL != issuerURL:
 		return trust.NoIssuer(next.Issuer)
@@ -178,13 +195,15 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		return fmt.Errorf("role %.80q: %w", next.Roles[missing], kv.ErrRoleNotFound)
 	case old == nil && len(t.rules) >= trust.MaxRules:
 		return kv.Errorf(kv.InvalidArgument, "too many rules: the limit is %d", trust.MaxRules)
-	case old != nil && old.selectsLike(next) && next.TTL >= old.TTL:
-		next.Serial = old.Serial
+	case sameCallers && next.TTL >= old.TTL:
+		next.Serial = old.Serial // the logins of the rule remain valid
 	default:
 		next.Serial = t.nextNumber()
 	}
-	if old != nil && old.selectsLike(next) { // the lineage names all callers that have granted a part of this access
-		if slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles) {
+	if sameCallers {
+		// The lineage names all callers that have granted a part of this access. A caller that adds no role is not one of them.
+		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
+		if !addsRole {
 			next.lineage = nil
 		}
 		next.lineage = old.lineage.with(next.lineage...)
@@ -193,6 +212,7 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 	return next.Check()
 }
 
+// selectsLike reports whether both rules match the same callers.
 func (r *rule) selectsLike(other *rule) bool {
 	return r.Issuer == other.Issuer && slices.Equal(r.Claims, other.Claims)
 }

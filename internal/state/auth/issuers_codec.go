@@ -32,7 +32,9 @@ func (r *reader) issuer() (i trust.Issuer) {
 	for _, text := range issuerTexts(&i) {
 		*text = r.string(math.MaxInt32)
 	}
-	i.Browser, i.Kubernetes, i.Version = r.bool(), r.bool(), r.atMost(math.MaxUint64)
+	i.Browser = r.bool()
+	i.Kubernetes = r.bool()
+	i.Version = r.atMost(math.MaxUint64)
 	return i
 }
 
@@ -61,7 +63,7 @@ func (c *TrustChange) Append(dst []byte) []byte {
 // DecodeTrustChange decodes a result of [TrustChange.Append].
 func DecodeTrustChange(data []byte) (_ TrustChange, ok bool) {
 	r := reader{data: data}
-	c := TrustChange{TrustOp(r.atMost(uint64(DeleteRule))), r.issuer(), r.rule()}
+	c := TrustChange{Op: TrustOp(r.atMost(uint64(DeleteRule))), Issuer: r.issuer(), Rule: r.rule()}
 	return c, r.err == nil && len(r.data) == 0 && c.Op != 0
 }
 
@@ -86,16 +88,24 @@ func (t *Tables) AppendTrust(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeTrust completes tables and login tokens that were just decoded.
+// DecodeTrust reads the result of [Tables.AppendTrust] into t and logins. It modifies both, so call it only directly
+// after [Decode].
 func (t *Tables) DecodeTrust(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
-	t.counter, t.byRules = r.atMost(math.MaxUint64), new(sync.Map)
-	r.repeat(func() { t.issuers = append(t.issuers, &issuer{r.issuer(), r.texts()}) })
-	r.repeat(func() { t.rules = append(t.rules, &rule{r.rule(), r.texts()}) })
-	r.repeat(func() { t.cutoffs = append(t.cutoffs, cutoff{r.string(math.MaxInt32), int64(r.atMost(math.MaxInt64))}) })
+	t.counter = r.atMost(math.MaxUint64)
+	t.byRules = new(sync.Map)
+	r.repeat(func() { t.issuers = append(t.issuers, &issuer{Issuer: r.issuer(), lineage: r.texts()}) })
+	r.repeat(func() { t.rules = append(t.rules, &rule{Rule: r.rule(), lineage: r.texts()}) })
+	r.repeat(func() {
+		t.cutoffs = append(t.cutoffs, cutoff{
+			identity: r.string(math.MaxInt32),
+			time:     int64(r.atMost(math.MaxInt64)),
+		})
+	})
 	r.loginTokens(logins.External)
 	for _, token := range logins.External.byMark.Values() {
-		token.rules, token.WallDeadline = ruleSet(r.string(math.MaxInt32)), int64(r.atMost(math.MaxInt64))
+		token.rules = ruleSet(r.string(math.MaxInt32))
+		token.WallDeadline = int64(r.atMost(math.MaxInt64))
 	}
 	if len(r.data) > 0 {
 		return errInvalidTables

@@ -10,9 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// lineage names the callers that have led to a token, or to the password of a user, oldest first: "user:NAME", "token:NAME",
-// "machine:NAME", and a [trust.Account] after its "issuer:NAME" and "rule:NAME". It is recorded from feature level 4,
-// outlives these callers, and is immutable.
+// lineage is the chain of callers that have created a credential, oldest first. For example, if the user alice creates the
+// token ci, and ci creates another token, that token has the lineage "user:alice", "token:ci". For a user, the chain ends
+// with the caller that has set the password.
+//
+// An entry is "user:NAME", "token:NAME", "machine:NAME", or a [trust.Account] that follows its "issuer:NAME" and "rule:NAME".
+// A lineage is recorded from feature level 4. It is immutable, and remains when its callers are deleted.
 type lineage []string
 
 const (
@@ -20,10 +23,12 @@ const (
 	issuerPrefix, rulePrefix               = "issuer:", "rule:"
 	// unknownCaller stands for callers that are not recorded.
 	unknownCaller = "?"
-	// maxLineage limits the lineage of a token that replaces itself again and again. The middle is dropped.
+	// maxLineage limits the length of a lineage, which grows each time a token creates its own successor. Entries in the
+	// middle of a longer chain are replaced by unknownCaller.
 	maxLineage = 32
 )
 
+// with returns a lineage that ends with names. It removes earlier occurrences of these names.
 func (l lineage) with(names ...string) lineage {
 	l = slices.Concat(slices.DeleteFunc(slices.Clone(l), func(name string) bool { return slices.Contains(names, name) }), names)
 	if len(l) > maxLineage {
@@ -32,7 +37,7 @@ func (l lineage) with(names ...string) lineage {
 	return l
 }
 
-// ownLineage includes the user itself.
+// ownLineage returns the lineage of u, followed by u itself.
 func (u *user) ownLineage() lineage {
 	if u.lineage == nil {
 		return lineage{unknownCaller, userPrefix + u.name}
@@ -40,19 +45,11 @@ func (u *user) ownLineage() lineage {
 	return u.lineage.with(userPrefix + u.name)
 }
 
-// tokenLineage includes the token itself. For a token from feature level 3, it follows the creators that still exist.
+// tokenLineage returns the lineage of a, followed by a itself. find looks up a token by name, and depth counts recursive calls.
 func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
 	token, l := a.export(), a.lineage
 	if l == nil && a.creator != "" {
-		if creator := find(a.creator); creator != nil && creator != a && creator.created <= a.created && depth < maxLineage {
-			l = tokenLineage(creator, find, depth+1)
-		} else {
-			l = (lineage{unknownCaller})
-			if a.origin != "" {
-				l = l.with(machinePrefix + a.origin)
-			}
-			l = l.with(qualified(a.creator))
-		}
+		l = creatorLineage(a, find, depth)
 	}
 	if machine := token.MachineName(); machine != "" {
 		return l.with(machinePrefix+machine, a.name)
@@ -63,7 +60,21 @@ func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int
 	return l.with(a.name)
 }
 
-// qualified converts a [CallerName].
+// creatorLineage reconstructs the lineage of a token from feature level 3, which records only the name of its creator.
+func creatorLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
+	creator := find(a.creator)
+	stillExists := creator != nil && creator != a && creator.created <= a.created // a newer token only has the same name
+	if stillExists && depth < maxLineage {
+		return tokenLineage(creator, find, depth+1)
+	}
+	l := lineage{unknownCaller}
+	if a.origin != "" {
+		l = l.with(machinePrefix + a.origin)
+	}
+	return l.with(qualified(a.creator))
+}
+
+// qualified converts a [CallerName] to an entry of a lineage.
 func qualified(name string) string {
 	if strings.Contains(name, ":") {
 		return name
@@ -85,6 +96,7 @@ func (t *Tables) tokenFinder() func(string) *accessToken {
 	}
 }
 
+// lineage returns the lineage of a credential that this caller creates, or nil if the caller has no name.
 func (s *Subject) lineage() lineage {
 	switch {
 	case s.accessToken != nil:
@@ -97,14 +109,15 @@ func (s *Subject) lineage() lineage {
 	return nil
 }
 
-// RecordTokenCreator completes tables to which this token has just been added.
+// RecordTokenCreator stores the lineage of the new token id. It modifies t, so call it before other goroutines can read t.
 func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	a := t.findAccessToken(id)
 	a.lineage = caller.lineage()
 	if a.lineage != nil {
 		return
 	}
-	// A machine gets its token after its invitation is gone. That invitation has created the reservation of its name.
+	// The invitation of a machine no longer exists when the machine gets its token. But that invitation has created the
+	// token that reserves the name of the machine, so the reservation has the right lineage.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -112,9 +125,12 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	}
 }
 
-// RecordPasswordSetter completes tables that [Tables.With] has just returned for c.
+// RecordPasswordSetter stores the lineage of a user if the change c has added the user or set its password. It modifies t,
+// so call it only directly after [Tables.With].
 func (t *Tables) RecordPasswordSetter(c *Change, caller *Subject) {
-	if u := t.findUser([]byte(c.Name)); c.Op == AddUser || c.Op == SetPassword && !u.noPassword {
+	u := t.findUser([]byte(c.Name))
+	setsPassword := c.Op == SetPassword && !u.noPassword
+	if c.Op == AddUser || setsPassword {
 		u.lineage = caller.lineage()
 	}
 }
@@ -147,7 +163,8 @@ func (t *Tables) AppendRecords(dst []byte, logins *LoginTokens) []byte {
 	return dst
 }
 
-// DecodeRecords completes tables and login tokens that were just decoded.
+// DecodeRecords reads the result of [Tables.AppendRecords] into t and logins. It modifies both, so call it only directly
+// after [Decode].
 func (t *Tables) DecodeRecords(data []byte, logins *LoginTokens) error {
 	r := reader{data: data}
 	text := func() string { return r.string(math.MaxInt32) }
@@ -160,7 +177,12 @@ func (t *Tables) DecodeRecords(data []byte, logins *LoginTokens) error {
 		login.WallDeadline = int64(r.atMost(math.MaxInt64))
 	}
 	for n := r.atMost(maxExpired); n > 0 && r.err == nil; n-- {
-		t.expired = append(t.expired, ExpiredToken{text(), text(), text(), int64(r.atMost(math.MaxInt64))})
+		t.expired = append(t.expired, ExpiredToken{
+			ID:       text(),
+			Name:     text(),
+			Creator:  text(),
+			Deadline: int64(r.atMost(math.MaxInt64)),
+		})
 	}
 	if len(r.data) > 0 {
 		return errInvalidTables

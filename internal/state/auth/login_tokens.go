@@ -32,7 +32,7 @@ type LoginToken struct {
 	// TTL is the lifetime of the token after each renewal, in milliseconds of cluster time.
 	// The token is valid before Deadline.
 	TTL, Deadline kv.Time
-	// WallDeadline is like [Tables.Deadline].
+	// WallDeadline is the wall-clock time at which the token expires, or 0; see [Tables.Deadline].
 	WallDeadline int64
 
 	rules ruleSet // of an external login
@@ -41,7 +41,8 @@ type LoginToken struct {
 // LoginTokens is the set of login tokens. Only one goroutine may change it. Any
 // goroutine may read the result of [LoginTokens.Copy].
 type LoginTokens struct {
-	// External contains the logins with external identities. They have their own set, so that they displace no login of a user.
+	// External contains the logins with external identities. They have their own set with its own limits, so that they cannot
+	// displace the login of a user.
 	External *LoginTokens
 
 	// byMark contains all tokens, sorted by the first eight bytes of their IDs. IDs are
@@ -131,8 +132,8 @@ func (t *LoginTokens) Expire(now kv.Time, limit int) {
 	}
 }
 
-// NextExpiry returns the full second after the first deadline, so that one log entry deletes many tokens. It is
-// math.MaxInt64 without tokens.
+// NextExpiry returns the earliest deadline, rounded up to the next full second, so that one log entry deletes many tokens.
+// It returns math.MaxInt64 if there are no tokens.
 func (t *LoginTokens) NextExpiry() kv.Time {
 	if first, ok := t.byDeadline.Min(); ok {
 		return first.Deadline - first.Deadline%1000 + 1000
@@ -162,8 +163,10 @@ func (t *LoginTokens) deleteEarliest(user string) {
 func (t *LoginTokens) userWithMostTokens() (name string) {
 	most := 0
 	for user, n := range t.countByUser { // the result does not depend on the order
-		if n > most || n == most && user < name {
-			name, most = user, n
+		winsTie := n == most && user < name
+		if n > most || winsTie {
+			name = user
+			most = n
 		}
 	}
 	return name

@@ -17,39 +17,53 @@ const (
 	UnknownOrigin   = "unknown"
 )
 
-// Step says what an offboarding does with one credential.
+// Step describes what an offboarding does with one credential.
 type Step struct {
-	// Credential is an entry of a lineage. One of User, Rule, Identity and Token is set.
-	Credential, Action, Reason string
-	User, Rule, Identity       string
-	Token                      kv.TokenID
-	Root                       bool
+	// Credential is the name of the credential in the form of a lineage, such as "token:ci".
+	Credential string
+	// Action is one of the constants above, and Reason explains it to the operator.
+	Action, Reason string
+	// At most one of User, Rule, Identity and Token is set. None is set for an issuer.
+	User, Rule, Identity string
+	Token                kv.TokenID
+	// Root is true if the credential has the role root.
+	Root bool
 	// Old is true if the credential remains because it, or one of its creators, is not in [Offboarding.Changed].
 	Old bool
 }
 
-// Offboarding selects credentials. A name without the prefix "user:", "token:" or "machine:" stands for all three.
+// Offboarding selects the credentials of a person or machine whose access must end. A name without a prefix such as "user:"
+// selects the user, the token and the machine with this name.
 type Offboarding struct {
-	Who  string
+	// Who is the name of the person or machine.
+	Who string
+	// Keep contains the names of credentials that must remain.
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
-	Caller  Subject
-	Logins  *LoginTokens // the external ones
+	// Caller requests the offboarding. Its own credential remains.
+	Caller Subject
+	// Logins contains the external logins.
+	Logins *LoginTokens
 	// Identities is the result of [Tables.Identities] for Who.
 	Identities []string
-	// Changed contains the credentials and issuers that were created or changed since a time. If it is not nil, the others remain.
+	// Changed contains the credentials and issuers that were created or changed since a time that the operator has given.
+	// If it is not nil, all other credentials remain.
 	Changed map[string]bool
 
-	// Set by [Tables.PlanOffboarding]. The credentials that come from one in these sets remain, too.
+	// Set by [Tables.PlanOffboarding].
+
+	// old contains the credentials that are not in Changed, and kept those that Keep selects. They remain, and so do the
+	// credentials that they have created.
 	old, kept map[string]bool
 	// redirected contains the changed issuers and their rules.
 	redirected map[string]bool
 }
 
-// forms returns the entries of a lineage that a name or the ID of a token selects.
-func (t *Tables) forms(name string) []string {
-	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, name[:strings.Index(name, ":")+1]) {
+// lineageEntries returns the entries of a lineage that a name or the ID of a token selects.
+func (t *Tables) lineageEntries(name string) []string {
+	prefix := name[:strings.Index(name, ":")+1] // empty if name has no colon
+	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, prefix) {
 		return []string{name}
 	}
 	label, isToken := strings.CutPrefix(name, tokenPrefix)
@@ -64,36 +78,45 @@ func (t *Tables) forms(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding returns the credentials of o.Who, those that it has created directly or indirectly, and those of unknown origin.
+// PlanOffboarding returns a step for each credential of o.Who, for each credential that o.Who has created directly or
+// indirectly, and for each credential of unknown origin. It changes nothing.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
-	who, find := t.forms(o.Who), t.tokenFinder()
+	who, find := t.lineageEntries(o.Who), t.tokenFinder()
 	o.redirected = t.redirected(o.Changed)
-	o.old, o.kept = t.oldCredentials(o.Changed), t.keptCredentials(&o)
+	o.old = t.oldCredentials(o.Changed)
+	o.kept = t.keptCredentials(&o)
 	for _, a := range t.accessTokens.list {
 		token := a.export()
 		s := o.step(who, tokenLineage(a, find, 0), Step{Action: RevokeToken, Token: a.id, Root: a.grants.root})
-		if machine := token.MachineName(); s.Action == RevokeToken && machine != "" && slices.Contains(o.Members, machine) {
-			s.Action, s.Reason = KeepCredential, "the current member "+machine+" needs it"
+		machine := token.MachineName()
+		ofCurrentMember := machine != "" && slices.Contains(o.Members, machine)
+		if s.Action == RevokeToken && ofCurrentMember {
+			s.Action = KeepCredential
+			s.Reason = "the current member " + machine + " needs it"
 		}
 		steps = append(steps, s)
 	}
 	for _, u := range t.users {
 		s := Step{Action: DisablePassword, User: u.name, Root: u.grants.root}
-		if u.name != kv.RootName && (u.noPassword || slices.Contains(who, userPrefix+u.name)) {
+		selected := slices.Contains(who, userPrefix+u.name)
+		needsRemoval := selected || u.noPassword // for any other user, it is enough to disable the password
+		switch {
+		case needsRemoval && u.name != kv.RootName:
 			s.Action = Remove
-		} else if u.hash == "" {
+		case u.hash == "":
 			continue
 		}
 		steps = append(steps, o.step(who, u.ownLineage(), s))
 	}
 	steps = append(steps, t.trustSteps(&o, who)...)
 	for _, name := range o.Keep {
-		if !keep(steps, t.forms(name), "you asked to keep it") {
+		if !keep(steps, t.lineageEntries(name), "you asked to keep it") {
 			return nil, kv.Errorf(kv.InvalidArgument, "cannot keep %q: no user, token or rule has this name; nothing was changed", name)
 		}
 	}
 	if own := o.Caller.lineage(); own != nil {
-		keep(steps, []string{own[len(own)-1], trust.Identity(own[len(own)-1])}, "this request uses it")
+		credential := own[len(own)-1]
+		keep(steps, []string{credential, trust.Identity(credential)}, "this request uses it")
 	}
 	keep(steps, o.Caller.ruleNames(), "this request uses it")
 	t.keepLastRoot(steps)
@@ -110,13 +133,14 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		forMachine := token.MachineName() != "" || token.IsJoinToken() // a machine stores this secret, and not only its hash
+		// The token of a machine never counts as old: a machine stores the secret itself, and not only its hash.
+		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
 	for _, u := range t.users {
 		old[userPrefix+u.name] = !changed[userPrefix+u.name]
 	}
-	for _, r := range t.rules { // other settings of its issuer let other people meet a rule
+	for _, r := range t.rules { // a rule also changes with its issuer, because other people can then match it
 		old[rulePrefix+r.Name] = !changed[rulePrefix+r.Name] && !changed[issuerPrefix+r.Issuer]
 	}
 	return old
@@ -134,16 +158,19 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether a thief can have passed this entry of a lineage with JWTs of its own, whoever has created the rule.
+// isRedirected reports whether an entry of a lineage is a changed issuer, or a rule of such an issuer. An attacker who has
+// changed the issuer can have logged in with its own JWTs, even if the rule itself is trustworthy.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
 // keptCredentials returns the existing credentials that o.Keep selects, and the rules of the caller.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
 	for _, name := range slices.Concat(o.Keep, o.Caller.ruleNames()) {
-		for _, form := range t.forms(name) {
-			user, isUser := strings.CutPrefix(form, userPrefix)
-			kept[form] = strings.HasPrefix(form, rulePrefix) || find(form) != nil || isUser && t.findUser([]byte(user)) != nil
+		for _, entry := range t.lineageEntries(name) {
+			user, isUser := strings.CutPrefix(entry, userPrefix)
+			userExists := isUser && t.findUser([]byte(user)) != nil
+			tokenExists := find(entry) != nil
+			kept[entry] = strings.HasPrefix(entry, rulePrefix) || tokenExists || userExists
 		}
 	}
 	return kept
@@ -154,7 +181,8 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step completes s. The action is empty for a credential of somebody else.
+// step decides about the credential with the lineage l. who contains the lineage entries of o.Who, and s.Action is the
+// action that would end the credential. The action of the result is empty if the credential is not related to o.Who.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -170,44 +198,55 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			later := l[k]
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
-			case isMachine && slices.Contains(o.Members, machine): // whoever has invited a machine does not own all that is done there
-				s.Action, s.Reason = KeepCredential, "from the current member "+machine+", which it has invited"
+			case isMachine && slices.Contains(o.Members, machine):
+				// The person who has invited a machine does not own the credentials that were later created on that machine.
+				s.Action = KeepCredential
+				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:
-				s.Action, s.Reason = KeepCredential, "from "+later+", which remains"
+				s.Action = KeepCredential
+				s.Reason = "from " + later + ", which remains"
 			case o.old[later] && s.Ends() && !slices.ContainsFunc(l[k+1:], o.isRedirected):
-				s.Action, s.Reason, s.Old = KeepCredential, "from "+later+", which remains", true
+				s.Action = KeepCredential
+				s.Reason = "from " + later + ", which remains"
+				s.Old = true
 			}
 		}
 		if s.Ends() && o.old[s.Credential] {
-			s.Action, s.Reason, s.Old = KeepCredential, "unchanged since the given time", true
+			s.Action = KeepCredential
+			s.Reason = "unchanged since the given time"
+			s.Old = true
 		}
 		return s
 	}
 	s.Action = ""
 	if slices.Contains(l, unknownCaller) {
-		s.Action, s.Reason = UnknownOrigin, "its origin is not recorded"
+		s.Action = UnknownOrigin
+		s.Reason = "its origin is not recorded"
 	}
 	return s
 }
 
+// keep changes the steps of the named credentials so that they remain. It reports whether one of them has a step.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {
 			found = true
 			if s.Ends() {
-				s.Action, s.Reason = KeepCredential, reason
+				s.Action = KeepCredential
+				s.Reason = reason
 			}
 		}
 	}
 	return found
 }
 
-// keepLastRoot needs a step for each credential.
+// keepLastRoot keeps one permanent root credential if the steps would end all of them, because nobody could then administer
+// the cluster. steps must contain a step for each credential.
 func (t *Tables) keepLastRoot(steps []Step) {
 	var last *Step
 	for i := range steps {
 		s := &steps[i]
-		if s.Root && (s.User == kv.RootName || s.Token != kv.TokenID{} && t.findAccessToken(s.Token).isPermanentRoot()) {
+		if t.isPermanentRoot(s) {
 			last = s
 			if !s.Ends() {
 				return
@@ -215,6 +254,18 @@ func (t *Tables) keepLastRoot(steps []Step) {
 		}
 	}
 	if last != nil {
-		last.Action, last.Reason = KeepCredential, "it is the last permanent root credential"
+		last.Action = KeepCredential
+		last.Reason = "it is the last permanent root credential"
 	}
+}
+
+// isPermanentRoot reports whether s is the step of the user root, or of a root token that neither expires nor is suspended.
+func (t *Tables) isPermanentRoot(s *Step) bool {
+	switch {
+	case !s.Root:
+		return false
+	case s.User == kv.RootName:
+		return true
+	}
+	return s.Token != kv.TokenID{} && t.findAccessToken(s.Token).isPermanentRoot()
 }

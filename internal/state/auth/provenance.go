@@ -32,16 +32,17 @@ func (t *Tables) AppendProvenances(dst []byte) []byte {
 	return dst
 }
 
-// DecodeProvenances completes tables that [Decode] has just returned.
+// DecodeProvenances reads the result of [Tables.AppendProvenances] into t. It modifies t, so call it only directly after [Decode].
 func (t *Tables) DecodeProvenances(data []byte) error {
 	r, list := reader{data: data}, t.accessTokens.list
 	for next := uint64(0); len(r.data) > 0; next++ {
 		at := r.atMost(math.MaxInt32)
-		p := provenance{r.string(kv.MaxTokenName), r.string(math.MaxInt32), r.string(kv.MaxTokenName)}
+		p := provenance{machine: r.string(kv.MaxTokenName), creator: r.string(math.MaxInt32), origin: r.string(kv.MaxTokenName)}
 		if at < next || at >= uint64(len(list)) || p == (provenance{}) {
 			return cmp.Or(r.err, errInvalidTables)
 		}
-		list[at].provenance, next = p, at
+		list[at].provenance = p
+		next = at
 	}
 	return r.err
 }
@@ -58,11 +59,14 @@ func (s *Subject) Origin() string {
 // CreateMachineToken is like [Tables.CreateAccessToken] for the root token of a machine. If the token exists
 // without a machine, it only records the machine.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
-	if n.Machine == "" || checkLabel(n.Machine) != nil || n.Expires != 0 || !slices.Contains(n.Roles, kv.RootName) {
+	validName := n.Machine != "" && checkLabel(n.Machine) == nil
+	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)
+	if !validName || !permanentRoot {
 		return nil, kv.Errorf(kv.InvalidArgument, "the token of a machine needs a valid machine name, the role root, and no TTL")
 	}
 	old := t.findAccessToken(n.ID)
-	if old == nil || old.machine != "" || old.expires != 0 || !old.grants.root {
+	existsAsRoot := old != nil && old.expires == 0 && old.grants.root
+	if !existsAsRoot || old.machine != "" {
 		return t.CreateAccessToken(n)
 	}
 	changed := *old

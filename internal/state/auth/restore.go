@@ -13,14 +13,16 @@ import (
 
 // Ending describes the access that has ended since a backup.
 type Ending struct {
-	// Later contains a later state of the same cluster, or nil. Only the access that both states grant remains.
+	// Later contains the tables of a later state of the same cluster, or is nil.
+	// Only the access that both states grant remains.
 	Later *Tables
 	// Time is the cluster time of the backup, and Now the wall-clock time of the restore in milliseconds.
 	Time kv.Time
 	Now  int64
-	// Machines ends the root tokens of machines and the join tokens, except those that exist in Except, which can be nil.
+	// Machines is true if the root tokens of machines and the join tokens must end.
 	Machines bool
-	Except   *Tables
+	// Except can be nil. The tokens that exist in it are exempt from Machines.
+	Except *Tables
 }
 
 // Ended is the result of [Tables.End].
@@ -32,7 +34,10 @@ type Ended struct {
 }
 
 func (e *Ended) add(root bool, format string, args ...any) {
-	e.Changes, e.Root = append(e.Changes, fmt.Sprintf(format, args...)), e.Root || root
+	e.Changes = append(e.Changes, fmt.Sprintf(format, args...))
+	if root {
+		e.Root = true
+	}
 }
 
 // End returns tables without the access that has ended. It never adds access, and can remove the last root credential.
@@ -40,7 +45,8 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
 	if e.Later != nil {
-		next.revision = max(t.revision, e.Later.revision) + 1 // a JWT of the old cluster contains a revision
+		// A JWT of the old cluster contains an auth revision. The new revision is above all of these, so such a JWT is outdated.
+		next.revision = max(t.revision, e.Later.revision) + 1
 		next.limitRoles(e.Later, &ended)
 		next.limitUsers(e.Later, &ended)
 		next.limitTrust(e.Later, &ended)
@@ -58,11 +64,12 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 		return keep
 	})
 	if len(ended.Changes) == 0 {
-		result.revision = t.revision // see Bootstrap
+		result.revision = t.revision // Bootstrap recognizes unused tables by their revision
 	}
 	return result, ended
 }
 
+// limitToken removes the ended access from a. It returns a description of the change, and whether the token remains.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
 	if a.deadline != 0 {
 		if a.deadline <= e.Now {
@@ -70,8 +77,9 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 		}
 		a.expires = min(a.expires, e.Time+kv.Time(a.deadline-e.Now))
 	}
-	former := e.Machines && (e.Except == nil || e.Except.findAccessToken(a.id) == nil)
-	if token := a.export(); former && belongsToMachine(&token) {
+	token := a.export()
+	exempt := e.Except != nil && e.Except.findAccessToken(a.id) != nil
+	if e.Machines && !exempt && belongsToMachine(&token) {
 		return "belongs to the former machines", false
 	}
 	if e.Later == nil {
@@ -86,12 +94,14 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 		change = "lost a role"
 	}
 	if later.limits.Suspended && !a.limits.Suspended {
-		change, a.limits.Suspended = "suspended", true
+		change = "suspended"
+		a.limits.Suspended = true
 	}
 	a.user = &user{name: a.name, lineage: a.lineage, roles: roles, grants: t.computeGrants(roles, a.permissions)}
 	return change, true
 }
 
+// limitUsers keeps only the users, passwords and roles of users that a later state also has.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -101,8 +111,11 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 			ended.add(old.grants.root, "user %q: removed", u.name)
 			continue
 		}
-		if (l.credentialsRevision != u.credentialsRevision || l.hash != u.hash) && u.hash != "" { // a thief may have set the new password
-			u.hash, u.credentialsRevision = "", t.revision
+		// Neither password is safe: the old one was withdrawn, and an attacker may have set the new one.
+		passwordChanged := l.credentialsRevision != u.credentialsRevision || l.hash != u.hash
+		if passwordChanged && u.hash != "" {
+			u.hash = ""
+			u.credentialsRevision = t.revision
 			ended.add(old.grants.root, "user %q: password changed; it is disabled until you set a new one", u.name)
 		}
 		u.roles = commonRoles(u.roles, l.roles)
@@ -140,13 +153,15 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 		if len(roles) < len(r.Roles) {
 			ended.add(r.grantsRoot(), "rule %q: lost a role", r.Name)
 		}
-		r.Roles, r.TTL = roles, min(r.TTL, l.TTL)
+		r.Roles = roles
+		r.TTL = min(r.TTL, l.TTL)
 		return true
 	})
 }
 
-// commonWith returns the issuer that admits the callers that both i and later admit, or nil. A scope only adds claims. Any other
-// setting decides whose JWTs count: a thief may have set the later one, and the old one may be withdrawn.
+// commonWith returns an issuer that admits only the callers that both i and later admit. Only their keys and scopes may
+// differ, because a scope only adds claims. If another setting differs, the result is nil. Such a setting decides whose JWTs
+// are accepted, and neither value is safe: the old one may be withdrawn, and an attacker may have set the later one.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
@@ -162,8 +177,8 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks returns one line of text for each credential and role with which a later state grants more than t. It omits the
-// tokens of machines, which a join creates again, and those that have expired at the wall-clock time now.
+// Lacks returns one line of text for each credential and role that grants more in a later state than in t. It omits the
+// tokens of machines, because a join creates them again. It also omits tokens that have expired at the wall-clock time now.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -213,8 +228,8 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns t with the roles, users, tokens, issuers and rules of former that neither t nor one of seen has, and their
-// names. It omits revoked tokens and those of machines.
+// WithUnseen returns t with additional roles, users, tokens, issuers and rules from former: those that exist neither in t nor
+// in any of the tables in seen. It also returns their names. It adds no revoked tokens, and no tokens of machines.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
@@ -224,7 +239,8 @@ func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, se
 	existing := func(roles []string) []string {
 		return slices.DeleteFunc(slices.Clone(roles), func(role string) bool { return !next.accessTokenRoleExists(role) })
 	}
-	next.roles, next.users = slices.Clone(t.roles), slices.Clone(t.users)
+	next.roles = slices.Clone(t.roles)
+	next.users = slices.Clone(t.users)
 	for _, r := range former.roles {
 		if unseen(func(o *Tables) bool { return o.findRole(r.name) != nil }) {
 			at, _ := search(next.roles, r.name, roleName)
@@ -266,10 +282,11 @@ func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, se
 	var rules []*rule
 	for _, old := range former.rules {
 		r, i := *old, next.findIssuer(old.Issuer)
-		sameIssuer := i != nil && i.SameAs(former.findIssuer(r.Issuer).Issuer) // other settings let other people meet the rule
+		sameIssuer := i != nil && i.SameAs(former.findIssuer(r.Issuer).Issuer) // with other settings, other people could match the rule
 		hasRoom := len(t.rules)+len(rules) < trust.MaxRules
 		if sameIssuer && hasRoom && unseen(func(o *Tables) bool { return o.findRule(r.Name) != nil }) {
-			r.Roles, r.Serial = existing(r.Roles), next.nextNumber()
+			r.Roles = existing(r.Roles)
+			r.Serial = next.nextNumber()
 			rules = append(rules, &r)
 			note("rule", r.Name)
 		}
@@ -303,9 +320,10 @@ func belongsToMachine(token *kv.AccessToken) bool {
 	return token.MachineName() != "" || token.OfFirstMachine() || token.IsJoinToken()
 }
 
-// containsAll reports whether the sorted list has all the parts.
+// containsAll reports whether the sorted list contains all elements of parts.
 func containsAll(list, parts []string) bool { return len(commonRoles(parts, list)) == len(parts) }
 
+// commonRoles returns the elements of a that the sorted list b also contains.
 func commonRoles(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(name string) bool {
 		_, found := slices.BinarySearch(b, name)
@@ -313,6 +331,7 @@ func commonRoles(a, b []string) []string {
 	})
 }
 
+// limitRoles keeps only the roles and permissions that a later state also has.
 func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	var roles []*role
 	for _, r := range t.roles {
@@ -333,7 +352,10 @@ func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool) {
 	for _, p := range list {
 		reads, writes := p.Access != kv.WriteAccess, p.Access != kv.ReadAccess
-		if g.root || (!reads || covers(g.read, p.Key, p.End)) && (!writes || covers(g.write, p.Key, p.End)) {
+		keepsRead := !reads || covers(g.read, p.Key, p.End)
+		keepsWrite := !writes || covers(g.write, p.Key, p.End)
+		keepsAll := keepsRead && keepsWrite
+		if g.root || keepsAll {
 			kept = append(kept, p)
 			continue
 		}
@@ -349,6 +371,7 @@ func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool
 	return kept, changed
 }
 
+// appendOverlaps appends a permission for each intersection of a with an interval in list.
 func appendOverlaps(dst []kv.Permission, access kv.Access, a interval, list []interval) []kv.Permission {
 	for _, b := range list {
 		begin, end := max(a.begin, b.begin), min(cmp.Or(a.end, b.end), cmp.Or(b.end, a.end))

@@ -73,7 +73,13 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 
 // Restricted reports whether any operation is forbidden for s.
 func (s *Subject) Restricted() bool {
-	return s.tables != nil && (s.user == nil || !s.user.grants.root || s.invalidToken || s.outdated() || s.Limits().Suspended)
+	if s.tables == nil {
+		return false
+	}
+	if s.user == nil || !s.user.grants.root {
+		return true
+	}
+	return s.invalidToken || s.outdated() || s.Limits().Suspended
 }
 
 // IsUser reports whether the caller has authenticated as a user, and not with an access token or an external identity.
@@ -174,18 +180,26 @@ func (s *Subject) CheckRight(r kv.Right) error {
 // IsRoot reports whether the caller has the role root, even with an outdated auth revision. As in
 // etcd, root needs no permission for the keys of a lease.
 func (s *Subject) IsRoot() bool {
-	return s.tables == nil || s.user != nil && s.user.grants.root && s.CheckRight(kv.AnyUser) == nil
+	if s.tables == nil {
+		return true
+	}
+	return s.user != nil && s.user.grants.root && s.CheckRight(kv.AnyUser) == nil
 }
 
 // CheckReadUser returns nil if the caller may read the roles of a user. Every user may read
 // its own roles. Other users require [kv.ManageAuth].
 func (s *Subject) CheckReadUser(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
-	if err != nil && s.user != nil && s.accessToken == nil && s.external == nil && s.user.name == name &&
-		!s.invalidToken && !s.credentialsChanged() {
+	isUser := s.accessToken == nil && s.external == nil
+	if isUser && s.hasValidCredentials() && s.user.name == name {
 		return nil
 	}
 	return err
+}
+
+// hasValidCredentials reports whether the caller exists, and its token or password is still valid.
+func (s *Subject) hasValidCredentials() bool {
+	return s.user != nil && !s.invalidToken && !s.credentialsChanged()
 }
 
 // CheckReadAccessTokens returns nil if the caller may read access tokens. A non-nil result own is
@@ -211,7 +225,7 @@ func (s *Subject) CheckExplain(q *kv.AccessQuery) error {
 // that it has. Other roles require [kv.ManageAuth].
 func (s *Subject) CheckReadRole(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
-	if err != nil && s.user != nil && !s.invalidToken && !s.credentialsChanged() && slices.Contains(s.user.roles, name) {
+	if s.hasValidCredentials() && slices.Contains(s.user.roles, name) {
 		return nil
 	}
 	return err
@@ -220,5 +234,8 @@ func (s *Subject) CheckReadRole(name string) error {
 // IsCurrent reports whether users, roles and permissions are still the same in t as in the
 // tables from which s was created.
 func (s *Subject) IsCurrent(t *Tables) bool {
-	return s.tables == t || s.tables != nil && s.tables.enabled == t.enabled && s.tables.revision == t.revision
+	if s.tables == t {
+		return true
+	}
+	return s.tables != nil && s.tables.enabled == t.enabled && s.tables.revision == t.revision
 }

@@ -161,6 +161,7 @@ func (t *Tables) View() kv.AuthView {
 }
 
 func clonePermission(p kv.Permission) kv.Permission {
-	p.Key, p.End = slices.Clone(p.Key), slices.Clone(p.End)
+	p.Key = slices.Clone(p.Key)
+	p.End = slices.Clone(p.End)
 	return p
 }

@@ -42,14 +42,16 @@ var errSuspendsItself = kv.Errorf(kv.FailedPrecondition, "an access token cannot
 // LimitAccessToken returns new tables in which the caller by has set the limits of an access token.
 func (t *Tables) LimitAccessToken(by *Subject, id kv.TokenID, limits kv.TokenLimits) (*Tables, error) {
 	old := t.findAccessToken(id)
-	switch {
-	case old == nil:
+	if old == nil {
 		return nil, kv.ErrTokenNotFound
+	}
+	suspendsRoot := limits.Suspended && old.grants.root
+	switch {
 	case old.grants.root && !by.IsRoot():
 		return nil, kv.ErrPermissionDenied
 	case limits.Suspended && by.accessToken == old:
 		return nil, errSuspendsItself
-	case limits.Suspended && t.enabled && old.grants.root && !t.hasPermanentRoot(old):
+	case suspendsRoot && t.enabled && !t.hasPermanentRoot(old):
 		return nil, kv.ErrLastRoot
 	}
 	changed := *old
@@ -73,7 +75,7 @@ func (t *Tables) AppendTokenLimits(dst []byte) []byte {
 	return dst
 }
 
-// DecodeTokenLimits completes tables that [Decode] has just returned.
+// DecodeTokenLimits reads the result of [Tables.AppendTokenLimits] into t. It modifies t, so call it only directly after [Decode].
 func (t *Tables) DecodeTokenLimits(data []byte) error {
 	r, list := reader{data: data}, t.accessTokens.list
 	limit := func() int64 { return int64(r.atMost(kv.MaxTokenLimit)) }
@@ -83,7 +85,8 @@ func (t *Tables) DecodeTokenLimits(data []byte) error {
 		if at < next || at >= uint64(len(list)) || l == (kv.TokenLimits{}) {
 			return cmp.Or(r.err, errInvalidTables)
 		}
-		list[at].limits, next = l, at
+		list[at].limits = l
+		next = at
 	}
 	return r.err
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// creator is a caller that has created leases.
 type creator struct {
 	name   string // all leases of the creator share this string
 	leases int64
@@ -29,7 +30,8 @@ func (t *Table) countLeases(name string, n int64) string {
 		return ""
 	}
 	c, _ := t.creators.Get(name)
-	c = (creator{cmp.Or(c.name, name), c.leases + n})
+	c.name = cmp.Or(c.name, name)
+	c.leases += n
 	if c.leases == 0 {
 		t.creators.Delete(name)
 	} else {

@@ -211,7 +211,7 @@ func (t *Table) Expired(leases []Lease, now kv.Time, max int) (_ []Lease, more b
 			break
 		}
 		if r, _ := t.leases.Get(id); r.deadline > now {
-			renewed = append(renewed, indexEntry{id, deadline})
+			renewed = append(renewed, indexEntry{id: id, deadline: deadline})
 		} else {
 			leases = append(leases, r.lease(id))
 		}

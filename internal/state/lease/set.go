@@ -44,7 +44,8 @@ func (s *set) copy() *set {
 // of this page in s.pages. It returns nil if the set is empty.
 func (s *set) findPage(e string) (bound string, p *page) {
 	s.pages.Descend(e, func(k string, v *page) bool {
-		bound, p = k, v
+		bound = k
+		p = v
 		return false
 	})
 	return bound, p
@@ -116,7 +117,8 @@ func (s *set) split(p *page) {
 	at, before := 0, 0
 	for at < len(p.data)/2 {
 		n, w := entrySize(p.data[at:])
-		at, before = at+w+n, at
+		before = at
+		at += w + n
 	}
 	if at == len(p.data) {
 		at = before // the last entry is longer than all others together

@@ -93,19 +93,22 @@ func Read(r *bufio.Reader) (*Table, error) {
 
 func readLease(r *bufio.Reader) (Lease, error) {
 	id, err := binary.ReadVarint(r)
-	var n [3]uint64 // TTL, deadline, generation
-	for i := range n {
+	var ttl, deadline, generation uint64
+	for _, n := range [...]*uint64{&ttl, &deadline, &generation} {
 		if err == nil {
-			n[i], err = binary.ReadUvarint(r)
+			*n, err = binary.ReadUvarint(r)
 		}
 	}
 	if err != nil {
 		return Lease{}, fmt.Errorf("%w: read lease: %w", errMalformed, err)
 	}
-	if id == 0 || n[0] == 0 || n[0] > math.MaxInt64/4 || n[1] > math.MaxInt64/4 {
-		return Lease{}, fmt.Errorf("%w: a lease has an invalid ID, TTL or deadline: ID %d, TTL %d, deadline %d", errMalformed, id, n[0], n[1])
+	const maxTime = math.MaxInt64 / 4
+	validTTL := ttl != 0 && ttl <= maxTime
+	if id == 0 || !validTTL || deadline > maxTime {
+		return Lease{}, fmt.Errorf("%w: a lease has an invalid ID, TTL or deadline: ID %d, TTL %d, deadline %d",
+			errMalformed, id, ttl, deadline)
 	}
-	return Lease{ID: kv.LeaseID(id), TTL: int64(n[0]), Deadline: kv.Time(n[1]), Generation: n[2]}, nil
+	return Lease{ID: kv.LeaseID(id), TTL: int64(ttl), Deadline: kv.Time(deadline), Generation: generation}, nil
 }
 
 func readSet(r *bufio.Reader) (*set, error) {
@@ -139,6 +142,7 @@ func readSet(r *bufio.Reader) (*set, error) {
 	return s, nil
 }
 
+// appendLast adds an entry that is greater than all others. It leaves a quarter of each page free for later inserts.
 func (s *set) appendLast(e []byte) {
 	s.count++
 	_, p, ok := s.pages.Max()
