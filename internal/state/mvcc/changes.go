@@ -69,7 +69,7 @@ func (v View) changes(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, 
 	}
 	from = max(from, 1)
 	s := v.store
-	if len(w.End) == 0 && (from != to || s.index.get(from)&entryIsList != 0) {
+	if len(w.End) == 0 && !s.hasAtMostOneChange(from, to) {
 		v.keyChanges(from, to, w, yield)
 		return nil
 	}
@@ -84,6 +84,11 @@ func (v View) changes(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, 
 		}
 	}
 	return nil
+}
+
+// hasAtMostOneChange reports whether from and to are the same revision, and this revision has no list of changes.
+func (s *Store) hasAtMostOneChange(from, to kv.Revision) bool {
+	return from == to && s.index.get(from)&entryIsList == 0
 }
 
 func matchesFilter(w *kv.WatchRequest, c version) bool {

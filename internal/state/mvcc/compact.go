@@ -21,7 +21,8 @@ const (
 	// are moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
-	// tightDeadShare replaces deadShare above Options.TightBytes, where dead records would keep a full member from accepting writes.
+	// tightDeadShare replaces deadShare if the store uses more than Options.TightBytes. Dead records would otherwise keep a
+	// full member from accepting writes.
 	tightDeadShare = 40
 )
 
@@ -83,7 +84,8 @@ func (s *Store) advanceTarget() {
 			if c.queued == 0 {
 				return
 			}
-			c.pending, c.queued = c.queued, 0
+			c.pending = c.queued
+			c.queued = 0
 			c.pendingEpoch = s.epochs.current.Load()
 		}
 		// Views that were opened in epoch c.pendingEpoch can still read revisions below c.pending.
@@ -93,7 +95,8 @@ func (s *Store) advanceTarget() {
 				return
 			}
 		}
-		c.target, c.pending = c.pending, 0
+		c.target = c.pending
+		c.pending = 0
 	}
 }
 
@@ -104,17 +107,18 @@ func (s *Store) CompactStep(budget int) (more bool) {
 	if s.tx.open {
 		panic("mvcc: CompactStep during a transaction")
 	}
-	more = s.reclaim(budget)
+	moreBefore := s.reclaim(budget)
 	s.advanceTarget()
-	more = s.removeHistory(&budget) || more
-	more = s.hash.shrink() || more
+	moreHistory := s.removeHistory(&budget)
+	moreHash := s.hash.shrink()
 	for budget > 0 && s.chooseSparsePage() {
 		s.evacuatePage(&budget)
 	}
-	more = more || s.compact.evacuating != 0
-	more = s.reclaim(retireBatch) || more
+	evacuating := s.compact.evacuating != 0
+	moreAfter := s.reclaim(retireBatch)
 	s.counts.pinned.Store(s.retired.pages)
-	return more
+	moreToCompact := moreHistory || moreHash || evacuating
+	return moreToCompact || moreBefore || moreAfter
 }
 
 // removeHistory frees the history before the revision compaction.target. It frees the versions that
@@ -130,7 +134,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 			return false
 		}
 		if final != c.withTombstones {
-			c.nextVersion, c.withTombstones = 0, final
+			c.nextVersion = 0
+			c.withTombstones = final
 		}
 		entry := s.index.get(c.next)
 		refs := s.entryRefs(entry, &buf)
@@ -148,7 +153,7 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 		}
 		if entry&entryIsList != 0 {
 			list := ref(entry & refMask)
-			size := version{(*[8]uint64)(s.mem.at(list))}.size()
+			size := version{words: (*[8]uint64)(s.mem.at(list))}.size()
 			s.mem.words(list)[0] |= flagDead
 			s.freeBytes(list, size)
 		}
@@ -169,9 +174,13 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 // its key, r and the key are freed too.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
-	if p := v.prev(); p != 0 && (final || s.version(p).mod() != v.mod()) {
-		v.setPrev(0)
-		s.discardVersion(p)
+	if p := v.prev(); p != 0 {
+		// If a transaction at the compacted revision wrote the key twice, watchers can still read both versions as events.
+		stillReadable := !final && s.version(p).mod() == v.mod()
+		if !stillReadable {
+			v.setPrev(0)
+			s.discardVersion(p)
+		}
 	}
 	if !final || !v.tombstone() {
 		return
@@ -202,43 +211,57 @@ func (s *Store) chooseSparsePage() bool {
 		return true
 	}
 	total := s.mem.kindBytes[pageKeys].Load() + s.mem.kindBytes[pageVersions].Load()
-	best, share, tolerated := uint32(0), 0.9, total/deadShare
+	const maxLiveShare = 0.9 // a fuller page is not evacuated, unless it contains records and memory is tight
+	best := uint32(0)
+	share := maxLiveShare // the share of live data that a page must stay below to become the best one
+	tolerated := total / deadShare
 	if s.mem.isTight() {
-		share, tolerated = 1-1.0/tightDeadShare, total/tightDeadShare
+		share = 1 - 1.0/tightDeadShare
+		tolerated = total / tightDeadShare
 	}
-	records := c.dead > max(minDeadBytes, tolerated) && (c.dead >= c.retryAtDead || c.next >= c.retryAtRevision)
+	searchIsDue := c.dead >= c.retryAtDead || c.next >= c.retryAtRevision
+	records := c.dead > max(minDeadBytes, tolerated) && searchIsDue
 	leaves, inners := s.tree.leaves.hasSparsePages(), s.tree.inners.hasSparsePages()
 	if !records && !leaves && !inners {
 		return false
 	}
 	for slot := uint32(1); slot < s.mem.slots; slot++ {
 		p := s.mem.info(slot)
-		switch {
-		case p.open || p.evacuating || p.retired || p.maxRev >= int64(c.next):
+		unavailable := p.open || p.evacuating || p.retired
+		if unavailable || p.maxRev >= int64(c.next) {
 			continue
-		case p.kind == pageKeys || p.kind == pageVersions:
-			if !records {
-				continue
-			}
+		}
+		hasRecords := p.kind == pageKeys || p.kind == pageVersions
+		switch {
+		case hasRecords && records:
 			if p.live == 0 {
 				s.retireIfEmpty(slot)
 				continue
 			}
-		case !(p.kind == pageLeaves && leaves || p.kind == pageInners && inners):
+		case p.kind == pageLeaves && leaves:
+		case p.kind == pageInners && inners:
+		default:
 			continue
 		}
-		if f := float64(p.live) / float64(p.used); f < share && (f < 0.9 || p.kind == pageKeys || p.kind == pageVersions) {
-			best, share = slot, f
+		live := float64(p.live) / float64(p.used)
+		worthMoving := hasRecords || live < maxLiveShare
+		if worthMoving && live < share {
+			best = slot
+			share = live
 		}
 	}
 	if best == 0 {
-		c.retryAtDead, c.retryAtRevision = c.dead+pageSize, c.next+stuckRevisions
+		c.retryAtDead = c.dead + pageSize
+		c.retryAtRevision = c.next + stuckRevisions
 		s.tree.leaves.postponeSearch()
 		s.tree.inners.postponeSearch()
 		return false
 	}
-	c.evacuating, c.offset, c.stuck = best, 0, false
-	c.retryAtDead, c.retryAtRevision = 0, 0
+	c.evacuating = best
+	c.offset = 0
+	c.stuck = false
+	c.retryAtDead = 0
+	c.retryAtRevision = 0
 	p := s.mem.info(best)
 	p.evacuating = true
 	switch p.kind {
@@ -285,7 +308,9 @@ func (s *Store) evacuatePage(budget *int) {
 			size = innerSize
 			moved = s.tree.inner(r).head&nodeLive == 0 || s.tree.moveInner(r)
 		}
-		c.stuck = c.stuck || !moved
+		if !moved {
+			c.stuck = true
+		}
 		c.offset += uint32(size)
 	}
 	if c.stuck {

@@ -131,6 +131,14 @@ type oldCount struct {
 	n        int64
 }
 
+// contains reports whether c was counted at rev for a range that has the same end and contains key. c can be nil.
+func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
+	if c == nil || c.rev != rev {
+		return false
+	}
+	return bytes.Equal(c.end, end) && kv.InRange(key, c.key, end)
+}
+
 // oldCounts caches recent results of countOld. The array index is a hash of the end of the range
 // and the revision.
 type oldCounts [64]atomic.Pointer[oldCount]
@@ -152,7 +160,7 @@ func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 	}
 	slot := &s.oldCounts[(s.hash.sum(end)+uint64(rev))%uint64(len(s.oldCounts))]
 	switch last := slot.Load(); {
-	case last == nil || last.rev != rev || !bytes.Equal(last.end, end) || !kv.InRange(key, last.key, end):
+	case !last.contains(key, end, rev):
 		n = visit(key, end)
 	case bytes.Equal(key, last.key):
 		return last.n
@@ -162,7 +170,7 @@ func (s *Store) countOld(key, end []byte, rev kv.Revision) (n int64) {
 		n = last.n - visit(last.key, key)
 	}
 	if len(key)+len(end) <= maxOldCountBytes {
-		slot.Store(&oldCount{bytes.Clone(key), bytes.Clone(end), rev, n})
+		slot.Store(&oldCount{key: bytes.Clone(key), end: bytes.Clone(end), rev: rev, n: n})
 	}
 	return n
 }
@@ -182,13 +190,15 @@ func (s *Store) createdAfter(from, to kv.Revision, key, end []byte) (n int64) {
 		for _, r := range s.entryRefs(s.index.get(rev), &buf) {
 			v := s.version(ref(r))
 			prev := v.prev()
-			was, is := prev != 0 && !s.version(prev).tombstone(), !v.tombstone()
-			if was == is || !kv.InRange(s.key(v.key()).bytes(), key, end) {
+			existed := prev != 0 && !s.version(prev).tombstone()
+			exists := !v.tombstone()
+			if existed == exists || !kv.InRange(s.key(v.key()).bytes(), key, end) {
 				continue
 			}
-			n++
-			if was {
-				n -= 2
+			if exists {
+				n++
+			} else {
+				n--
 			}
 		}
 	}

@@ -62,7 +62,11 @@ func (d *decoder) bytes(n uint64, what string) []byte {
 }
 
 func (d *decoder) decodeChunk(job *loadChunk) {
-	d.job, d.rest, d.key, d.largeUsed, d.err = job, job.payload, d.key[:0], 0, nil
+	d.job = job
+	d.rest = job.payload
+	d.key = d.key[:0]
+	d.largeUsed = 0
+	d.err = nil
 	for first := true; len(d.rest) > 0 && d.err == nil; first = false {
 		shared := d.uvarint("the length of a shared prefix")
 		if shared == entryContinued {
@@ -158,7 +162,8 @@ func (d *decoder) decodeVersions(r ref) (newest ref) {
 		} else {
 			above.words[0] |= uint64(v)
 		}
-		above, before = w, mod
+		above = w
+		before = mod
 		d.job.oldest = v
 	}
 	return newest
@@ -167,7 +172,9 @@ func (d *decoder) decodeVersions(r ref) (newest ref) {
 func (d *decoder) decodeVersion(flags byte, mod kv.Revision) ref {
 	f := fields{create: mod, version: 1}
 	tombstone := flags&wireTombstone != 0
-	if tombstone && flags&^(wireTombstone|wireSub|wireMore) != 0 || flags&0x40 != 0 {
+	const unusedFlag = 1 << 6
+	invalidTombstone := tombstone && flags&^(wireTombstone|wireSub|wireMore) != 0
+	if invalidTombstone || flags&unusedFlag != 0 {
 		d.fail("a version of key %.64q has invalid flags %#x", d.key, flags)
 		return 0
 	}
@@ -237,7 +244,8 @@ func (d *decoder) writeVersion(head uint64, mod kv.Revision, f *fields, large *l
 		r = ref(large.slot)<<offBits | ref(at>>unitShift)
 		p = mem.at(r)
 		page := mem.info(large.slot)
-		page.live, page.maxRev = size, int64(mod)
+		page.live = size
+		page.maxRev = int64(mod)
 	} else {
 		r, p = d.versions.alloc(size)
 		d.versions.maxRev = max(d.versions.maxRev, int64(mod))
@@ -251,7 +259,7 @@ func (d *decoder) writeVersion(head uint64, mod kv.Revision, f *fields, large *l
 // the changes of revision mod.
 func (d *decoder) addToIndex(mod kv.Revision, sub int64, r ref) {
 	if sub > 0 {
-		d.job.subs = append(d.job.subs, subChange{mod, sub, r})
+		d.job.subs = append(d.job.subs, subChange{rev: mod, sub: sub, ref: r})
 		return
 	}
 	x := &d.loader.s.index

@@ -52,9 +52,9 @@ func newTable(slots uint64) table {
 	slots = (max(slots, minSlots) + minSlots - 1) &^ (minSlots - 1)
 	n := int64(slots * 8)
 	if n < pageSize {
-		return table{mapMemory(n), slots}
+		return table{mem: mapMemory(n), slots: slots}
 	}
-	return table{mapAligned(n), slots}
+	return table{mem: mapAligned(n), slots: slots}
 }
 
 // adviseHuge requests huge pages for the table. Call it when most of the table has been written.
@@ -85,7 +85,8 @@ func (t table) nextSlot(i uint64) uint64 {
 }
 
 func (h *hashIndex) init(s *Store, keys int) {
-	h.store, h.seed = s, maphash.MakeSeed()
+	h.store = s
+	h.seed = maphash.MakeSeed()
 	t := newTable(slotsFor(int64(keys)))
 	s.mem.mapped.Add(int64(t.slots * 8))
 	h.tables.Store(&tables{current: t})
@@ -200,7 +201,8 @@ func (h *hashIndex) resize() {
 	both := h.tables.Load()
 	t := newTable(slotsFor(h.keys.Load()))
 	h.store.mem.mapped.Add(int64(t.slots * 8))
-	h.usedSlots, h.migrated = 0, 0
+	h.usedSlots = 0
+	h.migrated = 0
 	h.tables.Store(&tables{current: t, old: both.current})
 }
 

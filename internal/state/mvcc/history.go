@@ -73,7 +73,8 @@ func (v View) baseVersions(yield func(sub int64, ev kv.Event) bool) bool {
 		c := s.version(r)
 		sub++
 		if c.mod() != last {
-			last, sub = c.mod(), 0
+			last = c.mod()
+			sub = 0
 		}
 		if !yield(sub, sharedEvent(s.key(c.key()), c)) {
 			return false

@@ -119,7 +119,10 @@ func (s *Store) writeList(refs []ref, rev kv.Revision) uint64 {
 		s.versions.maxRev = max(s.versions.maxRev, int64(rev))
 	}
 	w := (*[4]uint64)(p)
-	w[0], w[1], w[2], w[3] = flagList, 0, uint64(rev), uint64(len(refs))
+	w[0] = flagList
+	w[1] = 0
+	w[2] = uint64(rev)
+	w[3] = uint64(len(refs))
 	dst := unsafe.Slice((*uint64)(unsafe.Add(p, 32)), len(refs))
 	for i, v := range refs {
 		dst[i] = uint64(v)

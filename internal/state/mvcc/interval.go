@@ -15,16 +15,20 @@ type intervalNode struct {
 	watchers    *Watcher // first watcher of this range
 	priority    uint64
 	left, right *intervalNode
-	unbounded   bool // this node or one in its subtree has no end
-	max         string
+	unbounded   bool   // this node or one in its subtree has no end
+	max         string // the highest end in the subtree
 }
 
 func (n *intervalNode) less(key, end string) bool {
-	return n.key < key || n.key == key && n.end < end
+	if n.key != key {
+		return n.key < key
+	}
+	return n.end < end
 }
 
 func (n *intervalNode) update() {
-	n.max, n.unbounded = n.end, n.end == ""
+	n.max = n.end
+	n.unbounded = n.end == ""
 	for _, c := range [...]*intervalNode{n.left, n.right} {
 		if c != nil {
 			n.unbounded = n.unbounded || c.unbounded
@@ -104,7 +108,10 @@ func (t *intervalTree) visitContaining(key []byte, yield func(*Watcher)) {
 }
 
 func (n *intervalNode) visitContaining(key []byte, yield func(*Watcher)) {
-	for n != nil && (n.unbounded || n.max > string(key)) {
+	for n != nil {
+		if !n.unbounded && n.max <= string(key) { // all ranges in this subtree end before key
+			return
+		}
 		n.left.visitContaining(key, yield)
 		if n.key > string(key) {
 			return

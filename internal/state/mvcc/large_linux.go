@@ -56,7 +56,8 @@ func (l *largeMemory) alloc(n int64) unsafe.Pointer {
 
 func (l *largeMemory) addMapping(size int64) {
 	if l.shared == nil {
-		l.shared, l.free = map[uintptr]*sharedMapping{}, map[int64][]*sharedMapping{}
+		l.shared = map[uintptr]*sharedMapping{}
+		l.free = map[int64][]*sharedMapping{}
 	}
 	m := &sharedMapping{base: mapAligned(sharedSize), blocks: int(sharedSize / size)}
 	// Disable huge pages: they would use physical memory for the unused parts of blocks.

@@ -97,8 +97,10 @@ func (s *Store) Load(r io.Reader, parallel int) error {
 	}
 	s.hash.presize(l.keyBound)
 	l.builder.s = s
-	l.jobs, l.ordered = make(chan *loadChunk, parallel), make(chan *loadChunk, 2*parallel)
-	l.buffers, l.stop = make(chan []byte, 4*parallel), make(chan struct{})
+	l.jobs = make(chan *loadChunk, parallel)
+	l.ordered = make(chan *loadChunk, 2*parallel)
+	l.buffers = make(chan []byte, 4*parallel)
+	l.stop = make(chan struct{})
 	l.wait.Go(l.read)
 	for range parallel {
 		l.wait.Go(l.decode)
@@ -185,10 +187,13 @@ func (l *loader) readHeader() (kind, large uint32, size int64, err error) {
 
 func (l *loader) readChunk() (*loadChunk, error) {
 	kind, large, size, err := l.readHeader()
+	recordsFit := size > 0 && size <= maxChunk
+	wrongRecordsSize := kind == chunkRecords && !recordsFit
+	wrongEndSize := kind == chunkEnd && size != 16
 	switch {
 	case err != nil:
 		return nil, err
-	case kind == chunkEnd && size != 16 || kind == chunkRecords && (size <= 0 || size > maxChunk):
+	case wrongEndSize || wrongRecordsSize:
 		return nil, corrupt("a chunk of kind %d has an invalid length of %d bytes", kind, size)
 	case kind != chunkEnd && kind != chunkRecords:
 		return nil, corrupt("found a chunk of kind %d instead of records or the end", kind)
@@ -232,7 +237,7 @@ func (l *loader) readLarge() (v largeValue, err error) {
 	}
 	unmapMemory(p, room)
 	r, p := l.s.mem.allocLarge(room, 0)
-	v = largeValue{r.slot(), unsafe.Slice((*byte)(unsafe.Add(p, maxVersionHeader)), size)}
+	v = largeValue{slot: r.slot(), bytes: unsafe.Slice((*byte)(unsafe.Add(p, maxVersionHeader)), size)}
 	if _, err := io.ReadFull(l.r, v.bytes); err != nil {
 		return v, truncatedError(err)
 	}
@@ -297,9 +302,11 @@ func (l *loader) addChunk(job *loadChunk) error {
 	}
 	l.oldest = job.oldest
 	l.subs = append(l.subs, job.subs...)
-	a, b := &l.totals, &job.totals
-	a.keys, a.live, a.versions = a.keys+b.keys, a.live+b.live, a.versions+b.versions
-	a.bytes, a.history = a.bytes+b.bytes, a.history+b.history
+	l.totals.keys += job.totals.keys
+	l.totals.live += job.totals.live
+	l.totals.versions += job.totals.versions
+	l.totals.bytes += job.totals.bytes
+	l.totals.history += job.totals.history
 	return nil
 }
 
@@ -354,78 +361,4 @@ func (l *loader) finish() error {
 	s.rev.Store(int64(l.rev))
 	s.hub.notified.Store(int64(l.rev))
 	return nil
-}
-
-type treeBuilder struct {
-	s     *Store
-	items []uint64 // keys of the next leaves
-	kids  []ref
-	live  []uint32 // number of live keys below each element of kids
-	seps  []ref
-}
-
-func (b *treeBuilder) add(r ref) {
-	b.items = append(b.items, uint64(r))
-	if len(b.items) > loadLeafItems {
-		s := b.s
-		sep := separator(s.key(ref(b.items[loadLeafItems-1])).bytes(), s.key(r).bytes())
-		sepRef, _ := writeKey(&s.keys, sep, 0, keySeparator)
-		b.leaf(loadLeafItems, sepRef)
-		b.seps = append(b.seps, sepRef)
-	}
-}
-
-func (b *treeBuilder) leaf(n int, hi ref) {
-	var lo ref
-	if len(b.seps) > 0 {
-		lo = b.seps[len(b.seps)-1]
-	}
-	b.kids = append(b.kids, b.s.tree.buildLeaf(b.items[:n], lo, hi))
-	b.live = append(b.live, b.s.tree.countLive(b.items[:n], 0))
-	b.items = append(b.items[:0], b.items[n:]...)
-}
-
-func (b *treeBuilder) finish() {
-	if len(b.items) == 0 {
-		return
-	}
-	b.leaf(len(b.items), 0)
-	t := &b.s.tree
-	height := 0
-	for ; len(b.kids) > 1; height++ {
-		b.level(height + 1)
-	}
-	old, _ := t.rootAndHeight()
-	t.setRoot(b.kids[0], height)
-	t.store.retire(retired{kind: retiredLeaf, ref: old})
-}
-
-// level builds one level of the tree: the parents of the nodes in b.kids. The argument is the
-// height of this level.
-func (b *treeBuilder) level(level int) {
-	var kids, seps []ref
-	var live []uint32
-	fence := func(i int) ref {
-		if i < 0 || i >= len(b.seps) {
-			return 0
-		}
-		return b.seps[i]
-	}
-	for from := 0; from < len(b.kids); {
-		to := min(from+loadInnerChildren, len(b.kids))
-		if left := len(b.kids) - to; left > 0 && left < minChildren {
-			to = from + (len(b.kids)-from+1)/2 // avoid a very small last node
-		}
-		k := childList{n: to - from, level: uint64(level)}
-		copy(k.children[:], b.kids[from:to])
-		copy(k.seps[:], b.seps[from:min(to, len(b.seps))])
-		copy(k.live[:], b.live[from:to])
-		live = append(live, k.countLive(0, k.n))
-		kids = append(kids, b.s.tree.buildInner(&k, 0, k.n, fences{fence(from - 1), fence(to - 1)}))
-		if to < len(b.kids) {
-			seps = append(seps, b.seps[to-1])
-		}
-		from = to
-	}
-	b.kids, b.live, b.seps = kids, live, seps
 }

@@ -206,7 +206,9 @@ func (a *arena) close() {
 	}
 	unmapMemory(a.table, maxSlots*8)
 	unmapMemory(a.infos, maxSlots*pageInfoSize)
-	a.spare, a.table, a.infos = nil, nil, nil
+	a.spare = nil
+	a.table = nil
+	a.infos = nil
 }
 
 // bumpAllocator allocates records one after another from pages of one kind. It must not be
@@ -249,7 +251,8 @@ func (b *bumpAllocator) closePage() {
 		return
 	}
 	p := b.arena.info(b.openSlot)
-	p.open, p.used = false, b.used
+	p.open = false
+	p.used = b.used
 	p.live += b.live
 	p.maxRev = max(p.maxRev, b.maxRev)
 	b.arena.pageFull(b.openSlot)
@@ -259,7 +262,8 @@ func (b *bumpAllocator) closePage() {
 func (a *arena) allocLarge(n int64, maxRev int64) (ref, unsafe.Pointer) {
 	slot := a.newPage(pageLarge, (n+4095)&^4095)
 	p := a.info(slot)
-	p.live, p.maxRev = n, maxRev
+	p.live = n
+	p.maxRev = maxRev
 	r := ref(slot) << offBits
 	return r, a.at(r)
 }

@@ -37,7 +37,7 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	}
 	s := v.store
 	counted := r.NoCount
-	if !counted && len(r.End) > 0 && (r.CountOnly || r.Limit > 0 && !isFiltered(r) && !isSorted(r)) {
+	if !counted && countsFromTree(r) {
 		result.Count, counted = s.count(r.Key, r.End, rev)
 		if counted && r.CountOnly {
 			return result, nil
@@ -69,7 +69,16 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return result, err
 }
 
-// maxUnreservedKeys limits the list of keys that each read can build before it has reserved memory.
+// countsFromTree reports whether r needs no scan of its whole range, if [Store.count] provides the number of keys.
+func countsFromTree(r *kv.Range) bool {
+	if len(r.End) == 0 {
+		return false
+	}
+	endsAtLimit := r.Limit > 0 && !isFiltered(r) && !isSorted(r)
+	return r.CountOnly || endsAtLimit
+}
+
+// maxUnreservedKeys is the maximum number of keys that a read can list before it has reserved memory for its result.
 const maxUnreservedKeys = 1 << 15
 
 func isFiltered(r *kv.Range) bool { return r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0 }
@@ -82,10 +91,12 @@ type selection struct {
 	scanned int64
 }
 
-// find appends the keys of the result to buffer. It gives up as soon as it has more than most. With countAll, it scans the
-// whole range although the limit is reached.
+// find appends the keys of the result to buffer. It stops as soon as the number of keys exceeds the argument most. If countAll
+// is true, it scans the whole range even after r.Limit is reached.
 func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVersion, most int) selection {
-	out, filtered, sorted := selection{keys: buffer}, isFiltered(r), isSorted(r)
+	out := selection{keys: buffer}
+	filtered := isFiltered(r)
+	sorted := isSorted(r)
 	s.scan(r.Key, r.End, rev, func(found []keyVersion) bool {
 		out.scanned += int64(len(found))
 		switch {
@@ -102,7 +113,8 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 		if !sorted || int64(len(out.keys)/2) > r.Limit {
 			s.applyLimit(&out, r)
 		}
-		return len(out.keys) <= most && (countAll || sorted || !out.more)
+		needsRest := countAll || sorted || !out.more
+		return len(out.keys) <= most && needsRest
 	})
 	if len(out.keys) <= most {
 		s.applyLimit(&out, r)
@@ -110,7 +122,7 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 	return out
 }
 
-// applyLimit drops the keys that cannot be in the result, whichever keys follow.
+// applyLimit keeps the r.Limit keys that come first in the sort order. The others cannot be in the result, even if the scan continues.
 func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	excess := int64(len(found.keys)) - r.Limit
 	switch {
@@ -121,31 +133,38 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	case r.Sort.Order == kv.Descending:
 		copy(found.keys, found.keys[excess:])
 	}
-	found.keys, found.more = found.keys[:r.Limit], true
+	found.keys = found.keys[:r.Limit]
+	found.more = true
 }
 
-// findMany is like find, and reserves the memory for the result. Only one read at a time can hold a long list without a reservation.
+// findMany is like find without a maximum, and then reserves the memory for the result. Its lock ensures that only one read
+// at a time holds a long list for which no memory is reserved.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
 	s.longList.Lock()
 	defer s.longList.Unlock()
 	var size int64
 	if r.Limit <= 0 && !isFiltered(r) {
-		size, _ = s.count(r.Key, r.End, rev) // without it, the list grows
+		size, _ = s.count(r.Key, r.End, rev) // if the count fails, the list grows as needed
 	}
 	found := s.find(r, rev, countAll, make([]keyVersion, 0, size), math.MaxInt)
 	return found, r.Reserve(s.resultSize(found.keys, r.KeysOnly))
 }
 
 func matchesBounds(r *kv.Range, v version) bool {
-	mod := v.mod()
-	if r.MinMod != 0 && mod < r.MinMod || r.MaxMod != 0 && mod > r.MaxMod {
+	if !inBounds(v.mod(), r.MinMod, r.MaxMod) {
 		return false
 	}
 	if r.MinCreate|r.MaxCreate == 0 {
 		return true
 	}
-	create := v.fields().create
-	return (r.MinCreate == 0 || create >= r.MinCreate) && (r.MaxCreate == 0 || create <= r.MaxCreate)
+	return inBounds(v.fields().create, r.MinCreate, r.MaxCreate)
+}
+
+// inBounds reports whether lowest <= rev <= highest. A bound of 0 does not apply.
+func inBounds(rev, lowest, highest kv.Revision) bool {
+	tooLow := lowest != 0 && rev < lowest
+	tooHigh := highest != 0 && rev > highest
+	return !tooLow && !tooHigh
 }
 
 // sort sorts the keys of a selection. Keys with equal sort values remain in key order.
@@ -204,7 +223,7 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 	kvs := make([]kv.KeyValue, len(all))
 	for from := 0; from < len(all); {
 		to, size := from, 0
-		for ; to < len(all) && (to == from || size < copyBlockSize); to++ {
+		for ; to < len(all) && size < copyBlockSize; to++ {
 			rec := newRecord(s.key(all[to].key), s.version(all[to].version))
 			if keysOnly {
 				rec.Value = nil
@@ -212,7 +231,8 @@ func (s *Store) copyRecords(all []keyVersion, keysOnly bool, reserve func(int64)
 			kvs[to] = rec.KeyValue
 			size += len(rec.Key) + len(rec.Value)
 		}
-		if reserve != nil && (size > minReserve || to < len(all)) {
+		large := size > minReserve || to < len(all)
+		if reserve != nil && large {
 			if err := reserve(s.resultSize(all, keysOnly)); err != nil {
 				return nil, err
 			}

@@ -77,7 +77,8 @@ func (s *Store) reclaim(n int) (more bool) {
 
 func (l *retireList) compact() {
 	if l.first == len(l.items) {
-		l.items, l.first = l.items[:0], 0
+		l.items = l.items[:0]
+		l.first = 0
 		if cap(l.items) > 1<<16 {
 			l.items = nil
 		}

@@ -38,7 +38,7 @@ func roundUp8(n int64) int64 { return (n + 7) &^ 7 }
 // version refers to the words of a version record. The package comment describes the format.
 type version struct{ words *[8]uint64 }
 
-func (s *Store) version(r ref) version { return version{(*[8]uint64)(s.mem.at(r))} }
+func (s *Store) version(r ref) version { return version{words: (*[8]uint64)(s.mem.at(r))} }
 
 // head returns the first word of the version record: the flags and the reference to the previous
 // version. Compaction removes this reference when no reader needs it.
@@ -72,11 +72,15 @@ func fixedSize(head uint64) int64 {
 
 func (v version) fields() (f fields) {
 	head, at := v.head(), 3
-	next := func() uint64 { at++; return *v.word(at - 1) }
+	next := func() uint64 {
+		at++
+		return *v.word(at - 1)
+	}
 	switch {
 	case head&flagTombstone != 0:
 	case head&flagFirst != 0:
-		f.create, f.version = v.mod(), 1
+		f.create = v.mod()
+		f.version = 1
 	default:
 		f.create = kv.Revision(next())
 		f.version = int64(next())
@@ -129,7 +133,7 @@ func (v version) prefetch() (sum byte) {
 
 func newRecord(k keyRecord, v version) Record {
 	f := v.fields()
-	return Record{kv.KeyValue{
+	return Record{KeyValue: kv.KeyValue{
 		Key: k.bytes(), Value: f.value, CreateRevision: f.create, ModRevision: v.mod(),
 		Version: f.version, Lease: f.lease, Expires: f.expires,
 	}}
@@ -166,8 +170,11 @@ func encodeHead(f *fields, mod kv.Revision, tombstone bool) (head uint64, size i
 // two words of the record. It does not copy f.value if the value is already at its place in the
 // record.
 func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
-	v, at := version{(*[8]uint64)(p)}, 3
-	put := func(x uint64) { *v.word(at) = x; at++ }
+	v, at := version{words: (*[8]uint64)(p)}, 3
+	put := func(x uint64) {
+		*v.word(at) = x
+		at++
+	}
 	v.words[2] = uint64(mod)
 	if head&(flagFirst|flagTombstone) == 0 {
 		put(uint64(f.create))
@@ -195,7 +202,7 @@ func writeFields(p unsafe.Pointer, head uint64, mod kv.Revision, f *fields) {
 
 type keyRecord struct{ words *[2]uint64 }
 
-func (s *Store) key(r ref) keyRecord { return keyRecord{(*[2]uint64)(s.mem.at(r))} }
+func (s *Store) key(r ref) keyRecord { return keyRecord{words: (*[2]uint64)(s.mem.at(r))} }
 
 // newest returns the newest version of the key. It may belong to a transaction that is not
 // committed.
@@ -211,7 +218,7 @@ func (k keyRecord) bytes() []byte {
 // writeKey writes a key record. hash contains the upper bits of the key's hash.
 func writeKey(b *bumpAllocator, key []byte, hash uint32, flags uint64) (ref, keyRecord) {
 	r, p := b.alloc(16 + roundUp8(int64(len(key))))
-	k := keyRecord{(*[2]uint64)(p)}
+	k := keyRecord{words: (*[2]uint64)(p)}
 	k.words[0] = 0
 	k.words[1] = uint64(hash)<<32 | flags | uint64(len(key))
 	copy(k.bytes(), key)

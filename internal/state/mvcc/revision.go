@@ -21,18 +21,22 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 	s := v.store
 	var buf [1]uint64
 	refs := s.entryRefs(s.index.get(rev), &buf)
-	var replaced map[int64]int // position of a key that was changed twice, and the index of its last change
+	// replaced has an entry for each key that the transaction has changed several times. It maps the position of the key
+	// in the revision to the index of its last change in refs.
+	var replaced map[int64]int
 	c.Total = 1
 	if len(refs) > 1 {
 		c.Total = 0
 		for i, r := range refs {
-			if sub := s.version(ref(r)).fields().sub; sub == int64(c.Total) {
+			sub := s.version(ref(r)).fields().sub
+			if sub == int64(c.Total) { // the first change of a key
 				c.Total++
-			} else if replaced == nil {
-				replaced = map[int64]int{sub: i}
-			} else {
-				replaced[sub] = i
+				continue
 			}
+			if replaced == nil {
+				replaced = map[int64]int{}
+			}
+			replaced[sub] = i
 		}
 	}
 	for i, r := range refs {
@@ -43,7 +47,9 @@ func (v View) RevisionChanges(rev kv.Revision, c *Change, yield func(*Change)) {
 			}
 		}
 		k := s.key(now.key())
-		c.Key, c.Prev, c.New = k.bytes(), kv.KeyValue{}, kv.KeyValue{}
+		c.Key = k.bytes()
+		c.Prev = kv.KeyValue{}
+		c.New = kv.KeyValue{}
 		if !now.tombstone() {
 			c.New = newRecord(k, now).KeyValue
 		}

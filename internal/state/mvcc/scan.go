@@ -37,11 +37,16 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 			b.n++
 		}
 		last := t.trimToEnd(&b, end)
-		if b.n > 0 && !yield(&b) || last {
+		if b.n > 0 && !yield(&b) {
 			return
 		}
+		if last {
+			return
+		}
+		// Go up to the lowest node that has another child, and then down to the first leaf of that child.
 		d := height - 1
-		for ; d >= 0 && at[d]+1 >= nodes[d].count(); d-- {
+		for d >= 0 && at[d]+1 >= nodes[d].count() {
+			d--
 		}
 		if d < 0 {
 			return
@@ -49,14 +54,17 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 		at[d]++
 		r := nodes[d].child(at[d])
 		for d++; d < height; d++ {
-			nodes[d], at[d] = t.inner(r), 0
+			nodes[d] = t.inner(r)
+			at[d] = 0
 			r = nodes[d].child(0)
 		}
-		l, from = t.leaf(r), 0
+		l = t.leaf(r)
+		from = 0
 		perm = atomic.LoadUint64(&l.perm)
 	}
 }
 
+// trimToEnd removes the keys from end on, and reports whether b had such keys.
 func (t *tree) trimToEnd(b *leafKeys, end []byte) bool {
 	if len(end) == 0 || b.n == 0 || bytes.Compare(t.store.key(b.refs[b.n-1]).bytes(), end) < 0 {
 		return false
@@ -93,7 +101,7 @@ func (s *Store) scan(key, end []byte, rev kv.Revision, yield func(found []keyVer
 	if len(end) == 0 {
 		if r := s.hash.find(s.hash.sum(key), key); r != 0 {
 			if v := s.visibleVersion(s.key(r), rev); v != 0 {
-				yield([]keyVersion{{r, v}})
+				yield([]keyVersion{{key: r, version: v}})
 			}
 		}
 		return
@@ -119,7 +127,7 @@ func (s *Store) scan(key, end []byte, rev kv.Revision, yield func(found []keyVer
 			} else if v.tombstone() {
 				continue
 			}
-			out[n] = keyVersion{b.refs[i], r}
+			out[n] = keyVersion{key: b.refs[i], version: r}
 			n++
 		}
 		return n == 0 || yield(out[:n])

@@ -24,12 +24,16 @@ func (t *sharedEvents) get(r ref, k keyRecord, c version, prev bool, create func
 	slot := &t[(uint64(c.mod())+uint64(k.hash()))%uint64(len(t))] // consecutive changes of a key use different slots
 	if e := slot.Load(); e != nil && e.version == r && e.prev == prev {
 		// Compare the content too: another version may now use the memory at r.
-		if ev := e.event.Value(); ev != nil && ev.KV.ModRevision == c.mod() && ev.KV.Version == c.fields().version &&
-			bytes.Equal(ev.KV.Key, k.bytes()) {
+		if ev := e.event.Value(); ev != nil && describesVersion(&ev.KV, k, c) {
 			return ev
 		}
 	}
 	ev := &kv.SharedEvent{Event: create()}
 	slot.Store(&recentEvent{version: r, prev: prev, event: weak.Make(ev)})
 	return ev
+}
+
+// describesVersion reports whether x is a copy of version c of key k.
+func describesVersion(x *kv.KeyValue, k keyRecord, c version) bool {
+	return x.ModRevision == c.mod() && x.Version == c.fields().version && bytes.Equal(x.Key, k.bytes())
 }

@@ -141,7 +141,9 @@ func (e *snapshotWriter) flush() {
 			e.write(value)
 		}
 	}
-	e.chunk, e.large, e.previousKey = e.chunk[:chunkHeader], e.large[:0], nil
+	e.chunk = e.chunk[:chunkHeader]
+	e.large = e.large[:0]
+	e.previousKey = nil
 }
 
 // collectVersions selects the versions that the snapshot needs for the keys of one leaf, and
@@ -149,7 +151,9 @@ func (e *snapshotWriter) flush() {
 // several cache misses at the same time. Otherwise, a snapshot with a long history would take three
 // times as long.
 func (e *snapshotWriter) collectVersions(b *leafKeys) {
-	s, rev, compacted := e.view.store, e.view.rev, e.view.compacted
+	s := e.view.store
+	rev := e.view.rev
+	compacted := e.view.compacted
 	var at [leafItems]ref
 	var last [leafItems]kv.Revision // of the versions in e.chains
 	for i := range b.n {
@@ -164,7 +168,9 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 			}
 			v := s.version(r)
 			mod := v.mod()
-			if mod <= rev && mod != last[i] && (mod >= compacted || !v.tombstone()) {
+			needed := mod <= rev && mod != last[i] // in the view, and the last change of its transaction
+			compactedDelete := mod < compacted && v.tombstone()
+			if needed && !compactedDelete {
 				last[i] = mod
 				e.chains[i] = append(e.chains[i], r)
 				e.prefetched += v.prefetch()
@@ -173,7 +179,9 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 			if mod <= compacted {
 				at[i] = 0
 			}
-			more = more || at[i] != 0
+			if at[i] != 0 {
+				more = true
+			}
 		}
 	}
 }
@@ -210,17 +218,19 @@ func (e *snapshotWriter) writeKey(k keyRecord, chain []ref) {
 }
 
 func (e *snapshotWriter) writeVersion(v version, before kv.Revision) {
-	head, f, mod := v.head(), v.fields(), v.mod()
+	head := v.head()
+	f := v.fields()
+	mod := v.mod()
 	var flags byte
-	put := func(on bool, flag byte) bool {
-		if on {
-			flags |= flag
-		}
-		return on
+	if head&flagTombstone != 0 {
+		flags |= wireTombstone
 	}
-	put(head&flagTombstone != 0, wireTombstone)
-	put(head&flagFirst != 0, wireFirst)
-	put(head&flagLarge != 0, wireLarge)
+	if head&flagFirst != 0 {
+		flags |= wireFirst
+	}
+	if head&flagLarge != 0 {
+		flags |= wireLarge
+	}
 	at := len(e.chunk)
 	b := append(e.chunk, 0)
 	b = binary.AppendUvarint(b, uint64(before-mod))
@@ -228,13 +238,16 @@ func (e *snapshotWriter) writeVersion(v version, before kv.Revision) {
 		b = binary.AppendUvarint(b, uint64(mod-f.create))
 		b = binary.AppendUvarint(b, uint64(f.version))
 	}
-	if put(f.lease != 0, wireLease) {
+	if f.lease != 0 {
+		flags |= wireLease
 		b = binary.AppendUvarint(b, uint64(f.lease))
 	}
-	if put(f.expires != 0, wireExpires) {
+	if f.expires != 0 {
+		flags |= wireExpires
 		b = binary.AppendUvarint(b, uint64(f.expires))
 	}
-	if put(f.sub != 0 && mod >= e.view.compacted, wireSub) {
+	if f.sub != 0 && mod >= e.view.compacted {
+		flags |= wireSub
 		b = binary.AppendUvarint(b, uint64(f.sub))
 	}
 	if head&flagTombstone == 0 {

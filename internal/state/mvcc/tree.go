@@ -99,7 +99,8 @@ func (n *inner) child(i int) ref {
 func (n *inner) sep(i int) ref { return ref(atomic.LoadUint64(&n.seps[i])) }
 
 func (t *tree) init(s *Store, seps *bumpAllocator) {
-	t.store, t.separators = s, seps
+	t.store = s
+	t.separators = seps
 	t.leaves = nodeAllocator{store: s, kind: pageLeaves, size: leafSize}
 	t.inners = nodeAllocator{store: s, kind: pageInners, size: innerSize}
 	r, l := t.newLeaf(0)
@@ -142,7 +143,11 @@ func (t *tree) childIndex(n *inner, key []byte) int {
 	for lo < hi { // find the first separator above key
 		mid := int(uint(lo+hi) >> 1)
 		f := n.fragments[mid]
-		if f < frag || f == frag && bytes.Compare(t.store.key(n.sep(mid)).bytes(), key) <= 0 {
+		atOrBelowKey := f < frag
+		if f == frag { // the fragments do not decide
+			atOrBelowKey = bytes.Compare(t.store.key(n.sep(mid)).bytes(), key) <= 0
+		}
+		if atOrBelowKey {
 			lo = mid + 1
 		} else {
 			hi = mid
@@ -159,7 +164,12 @@ func (t *tree) search(l *leaf, perm uint64, key []byte) (i int, found bool) {
 	lo, hi := 0, n
 	if n > 0 { // fast path for keys inserted in ascending order
 		at := permAt(perm, n-1)
-		if f := l.fragments[at]; f < frag || f == frag && bytes.Compare(t.keyAt(l, at), key) < 0 {
+		f := l.fragments[at]
+		lastIsBelowKey := f < frag
+		if f == frag {
+			lastIsBelowKey = bytes.Compare(t.keyAt(l, at), key) < 0
+		}
+		if lastIsBelowKey {
 			return n, false
 		}
 	}
@@ -204,12 +214,15 @@ type path struct {
 func (t *tree) descend(key []byte, stop ref, p *path) {
 	r, height := t.rootAndHeight()
 	p.depth = 0
-	p.lo[0], p.hi[0] = 0, 0
+	p.lo[0] = 0
+	p.hi[0] = 0
 	for d := 0; d < height && r != stop; d++ {
 		n := t.inner(r)
 		i := t.childIndex(n, key)
-		p.nodes[d], p.childAt[d] = r, i
-		p.lo[d+1], p.hi[d+1] = p.lo[d], p.hi[d]
+		p.nodes[d] = r
+		p.childAt[d] = i
+		p.lo[d+1] = p.lo[d]
+		p.hi[d+1] = p.hi[d]
 		if i > 0 {
 			p.lo[d+1] = n.sep(i - 1)
 		}
@@ -267,7 +280,7 @@ func (t *tree) insert(key []byte, r ref) {
 	right := t.buildLeaf(items[cut:], sepRef, hi)
 	old := p.leaf
 	live := [2]uint32{t.countLive(items[:cut], r), t.countLive(items[cut:], r)}
-	t.replace(&p, p.depth, nodeChange{1, [2]ref{left, right}, sepRef, live})
+	t.replace(&p, p.depth, nodeChange{n: 1, nodes: [2]ref{left, right}, sep: sepRef, live: live})
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
 	t.addLive(key, 1)
 }
@@ -310,7 +323,8 @@ func (k *childList) countLive(from, to int) (n uint32) {
 
 func (k *childList) add(n *inner, from, to int) {
 	for i := from; i < to; i++ {
-		k.children[k.n], k.live[k.n] = n.child(i), n.live[i]
+		k.children[k.n] = n.child(i)
+		k.live[k.n] = n.live[i]
 		if i < n.count()-1 {
 			k.seps[k.n] = n.sep(i)
 		}
@@ -332,7 +346,9 @@ type nodeChange struct {
 // replace replaces c.n adjacent nodes at depth d of path p by the new nodes in c. It splits and
 // merges their ancestors if necessary.
 func (t *tree) replace(p *path, d int, c nodeChange) {
-	n, nodes, sep := c.n, c.nodes, c.sep
+	n := c.n
+	nodes := c.nodes
+	sep := c.sep
 	if d == 0 {
 		if nodes[1] == 0 {
 			_, height := t.rootAndHeight()
@@ -341,9 +357,12 @@ func (t *tree) replace(p *path, d int, c nodeChange) {
 		}
 		_, height := t.rootAndHeight()
 		k := childList{n: 2, level: uint64(height) + 1}
-		k.children[0], k.children[1], k.seps[0] = nodes[0], nodes[1], sep
-		k.live[0], k.live[1] = c.live[0], c.live[1]
-		t.setRoot(t.buildInner(&k, 0, 2, fences{0, 0}), height+1)
+		k.children[0] = nodes[0]
+		k.children[1] = nodes[1]
+		k.seps[0] = sep
+		k.live[0] = c.live[0]
+		k.live[1] = c.live[1]
+		t.setRoot(t.buildInner(&k, 0, 2, fences{lo: 0, hi: 0}), height+1)
 		return
 	}
 	old, at := p.nodes[d-1], p.childAt[d-1]
@@ -354,11 +373,13 @@ func (t *tree) replace(p *path, d int, c nodeChange) {
 	}
 	var k childList
 	k.add(o, 0, at)
-	k.children[k.n], k.live[k.n] = nodes[0], c.live[0]
+	k.children[k.n] = nodes[0]
+	k.live[k.n] = c.live[0]
 	if nodes[1] != 0 {
 		k.seps[k.n] = sep
 		k.n++
-		k.children[k.n], k.live[k.n] = nodes[1], c.live[1]
+		k.children[k.n] = nodes[1]
+		k.live[k.n] = c.live[1]
 	}
 	if at+n < o.count() {
 		k.seps[k.n] = o.sep(at + n - 1)
@@ -380,18 +401,28 @@ func (t *tree) replaceInner(p *path, d int, k *childList) {
 			cut = k.n - 2 // fill nodes completely if keys are inserted in ascending order
 		}
 		sep := k.seps[cut-1]
-		left := t.buildInner(k, 0, cut, fences{lo, sep})
-		right := t.buildInner(k, cut, k.n, fences{sep, hi})
-		t.replace(p, d, nodeChange{1, [2]ref{left, right}, sep, [2]uint32{k.countLive(0, cut), k.countLive(cut, k.n)}})
+		left := t.buildInner(k, 0, cut, fences{lo: lo, hi: sep})
+		right := t.buildInner(k, cut, k.n, fences{lo: sep, hi: hi})
+		t.replace(p, d, nodeChange{
+			n:     1,
+			nodes: [2]ref{left, right},
+			sep:   sep,
+			live:  [2]uint32{k.countLive(0, cut), k.countLive(cut, k.n)},
+		})
 	case d == 0 && k.n == 1:
 		_, height := t.rootAndHeight()
 		t.setRoot(k.children[0], height-1)
-	case d > 0 && k.n < minChildren && t.mergeInner(p, d, k):
 	default:
-		t.replace(p, d, nodeChange{n: 1, nodes: [2]ref{t.buildInner(k, 0, k.n, fences{lo, hi})}})
+		tooSmall := d > 0 && k.n < minChildren
+		if tooSmall && t.mergeInner(p, d, k) {
+			return
+		}
+		t.replace(p, d, nodeChange{n: 1, nodes: [2]ref{t.buildInner(k, 0, k.n, fences{lo: lo, hi: hi})}})
 	}
 }
 
+// mergeInner replaces the inner node p.nodes[d] and a neighbor by one node. k contains the new children of p.nodes[d].
+// It returns false if the merged node would have more than maxMergedChildren children.
 func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 	parent, at := t.inner(p.nodes[d-1]), p.childAt[d-1]
 	if at+1 < parent.count() && t.inner(parent.child(at+1)).count()+k.n <= maxMergedChildren {
@@ -402,7 +433,10 @@ func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 		if at+2 < parent.count() {
 			hi = parent.sep(at + 1)
 		}
-		t.replace(p, d, nodeChange{n: 2, nodes: [2]ref{t.buildInner(k, 0, k.n, fences{p.lo[d], hi})}, live: [2]uint32{k.countLive(0, k.n)}})
+		t.replace(p, d, nodeChange{n: 2, nodes: [2]ref{t.buildInner(k, 0, k.n, fences{
+			lo: p.lo[d],
+			hi: hi,
+		})}, live: [2]uint32{k.countLive(0, k.n)}})
 		t.store.retire(retired{kind: retiredInner, ref: next})
 		return true
 	}
@@ -421,7 +455,10 @@ func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 			lo = parent.sep(at - 2)
 		}
 		p.childAt[d-1]--
-		t.replace(p, d, nodeChange{n: 2, nodes: [2]ref{t.buildInner(&j, 0, j.n, fences{lo, p.hi[d]})}, live: [2]uint32{j.countLive(0, j.n)}})
+		t.replace(p, d, nodeChange{n: 2, nodes: [2]ref{t.buildInner(&j, 0, j.n, fences{
+			lo: lo,
+			hi: p.hi[d],
+		})}, live: [2]uint32{j.countLive(0, j.n)}})
 		t.store.retire(retired{kind: retiredInner, ref: before})
 		return true
 	}
@@ -438,11 +475,14 @@ func (t *tree) buildInner(k *childList, from, to int, around fences) ref {
 	n := t.inner(r)
 	count := to - from
 	prefix, checked := t.sharedPrefix(lo, hi), uint64(0)
-	if (lo == 0 || hi == 0) && count > 1 {
-		prefix, checked = t.sharedPrefix(k.seps[from], k.seps[to-2]), comparePrefixBit
+	atEdge := lo == 0 || hi == 0 // the fences then give no prefix, so use that of the node's own separators
+	if atEdge && count > 1 {
+		prefix = t.sharedPrefix(k.seps[from], k.seps[to-2])
+		checked = comparePrefixBit
 	}
 	for i := range count {
-		n.children[i], n.live[i] = uint64(k.children[from+i]), k.live[from+i]
+		n.children[i] = uint64(k.children[from+i])
+		n.live[i] = k.live[from+i]
 		if i < count-1 {
 			sep := k.seps[from+i]
 			n.seps[i] = uint64(sep)
@@ -466,7 +506,11 @@ func (t *tree) remove(key []byte) {
 	n := copyItems(items[:], l, i)
 	lo, hi := p.lo[p.depth], p.hi[p.depth]
 	old := p.leaf
-	if n >= minLeafItems || p.depth == 0 || !t.mergeLeaf(&p, items[:], n) {
+	merged := false
+	if n < minLeafItems && p.depth > 0 {
+		merged = t.mergeLeaf(&p, items[:], n)
+	}
+	if !merged {
 		t.replace(&p, p.depth, nodeChange{n: 1, nodes: [2]ref{t.buildLeaf(items[:n], lo, hi)}})
 	}
 	t.store.retire(retired{kind: retiredLeaf, ref: old})
@@ -502,7 +546,9 @@ func (t *tree) mergeLeaf(p *path, items []uint64, n int) bool {
 			continue
 		}
 		first := min(at, other)
-		lo, hi, gone := p.lo[d-1], p.hi[d-1], parent.sep(first)
+		lo := p.lo[d-1]
+		hi := p.hi[d-1]
+		gone := parent.sep(first)
 		if first > 0 {
 			lo = parent.sep(first - 1)
 		}

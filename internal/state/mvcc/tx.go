@@ -18,7 +18,8 @@ func (r Record) Clone() kv.KeyValue {
 	n := copy(buf, r.Key)
 	copy(buf[n:], r.Value)
 	out := r.KeyValue
-	out.Key, out.Value = buf[:n:n], buf[n:]
+	out.Key = buf[:n:n]
+	out.Value = buf[n:]
 	return out
 }
 
@@ -113,7 +114,8 @@ func (t *Tx) Put(key, value []byte, lease kv.LeaseID, expires kv.Time) (now, pre
 		add(&s.counts.live, int64(len(key)+len(value)))
 	} else {
 		prev = newRecord(k, old)
-		f.create, f.version = prev.CreateRevision, prev.Version+1
+		f.create = prev.CreateRevision
+		f.version = prev.Version + 1
 		add(&s.counts.live, int64(len(value)-len(prev.Value)))
 	}
 	t.write(k, r, &f, false)
@@ -121,7 +123,7 @@ func (t *Tx) Put(key, value []byte, lease kv.LeaseID, expires kv.Time) (now, pre
 }
 
 func (t *Tx) result(k keyRecord, f *fields) Record {
-	return Record{kv.KeyValue{
+	return Record{KeyValue: kv.KeyValue{
 		Key: k.bytes(), Value: f.value, CreateRevision: f.create, ModRevision: t.Revision(),
 		Version: f.version, Lease: f.lease, Expires: f.expires,
 	}}
@@ -161,7 +163,9 @@ func (t *Tx) checkWrite(key []byte) {
 // write adds a version to the key record k, whose reference is r. Readers ignore the new version
 // until Commit makes its revision current.
 func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
-	s, mod, prev := t.s, t.Revision(), k.newest()
+	s := t.s
+	mod := t.Revision()
+	prev := k.newest()
 	f.sub = t.keys
 	t.keys++
 	if prev != 0 {
@@ -191,7 +195,7 @@ func (t *Tx) write(k keyRecord, r ref, f *fields, tombstone bool) {
 		s.versions.maxRev = int64(mod)
 	}
 	writeFields(p, head, mod, f)
-	w := version{(*[8]uint64)(p)}
+	w := version{words: (*[8]uint64)(p)}
 	w.words[0] = head | uint64(prev)
 	w.words[1] |= uint64(r)
 	k.setNewest(v)
@@ -223,7 +227,8 @@ func (t *Tx) Commit() kv.Revision {
 	// notification then finds the changes in its view.
 	s.hub.notify(rev, t.versions)
 	s.hub.notified.Store(int64(rev))
-	t.versions, t.keys = t.versions[:0], 0
+	t.versions = t.versions[:0]
+	t.keys = 0
 	if cap(t.versions) > 1<<16 {
 		t.versions = nil
 	}
