@@ -177,9 +177,12 @@ func (b *Bootstrapper) Run(ctx context.Context) (*Proposal, error) {
 		}
 	}, b.queryLoop)
 	b.mu.Lock()
-	p, err, over, waitingFor := b.formed, b.err, b.finished, b.waitingFor
+	p := b.formed
+	err := b.err
+	finished := b.finished
+	waitingFor := b.waitingFor
 	b.mu.Unlock()
-	if !over {
+	if !finished {
 		return nil, fmt.Errorf("%s: %w", waitingFor, context.Cause(ctx))
 	}
 	if p != nil && p.Proposer == b.cfg.Record.ID {
@@ -196,6 +199,7 @@ func (b *Bootstrapper) WatchDuplicates(ctx context.Context) error {
 	return nil
 }
 
+// runQueries calls query in one goroutine per target, also for targets that are added later, until wait returns.
 func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context), query func(context.Context, *target)) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -214,7 +218,7 @@ func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context
 	wg.Wait()
 }
 
-// announceResult tells all members that the cluster is formed. At first, only the member that
+// announceResult notifies all members that the cluster is formed. At first, only the member that
 // proposed the cluster knows this. A member that misses the message learns the result from its own
 // next query.
 func (b *Bootstrapper) announceResult(ctx context.Context) {
@@ -230,7 +234,10 @@ func (b *Bootstrapper) step(in Input) {
 		return
 	}
 	in.Now = time.Since(b.startedAt)
-	in.Delayed = in.Delayed || in.Now-b.machine.now > 10*b.cfg.Interval
+	wasPaused := in.Now-b.machine.now > 10*b.cfg.Interval // Run calls step once per interval
+	if wasPaused {
+		in.Delayed = true
+	}
 	in.SeedsPending = b.cfg.SeedsPending != nil && b.cfg.SeedsPending()
 	if b.finished { // the result is final
 		if b.formed != nil {
@@ -240,11 +247,15 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	out := b.machine.Step(in)
 	if out.Save != nil {
-		if err := b.cfg.Store.SaveRecord(*out.Save); err != nil {
+		// The record must be durable before any message shows it. A process that forgot its promise in a crash could
+		// promise again, and two clusters would count it as a member.
+		err := b.cfg.Store.SaveRecord(*out.Save)
+		switch {
+		case err != nil:
 			b.storeErr = fmt.Errorf("save the bootstrap record: %w", err)
 			out = Output{Err: b.storeErr}
-		} else if p := out.Save.Proposal; p != nil {
-			b.addAddrs(p.memberAddrs()...)
+		case out.Save.Proposal != nil:
+			b.addAddrs(out.Save.Proposal.memberAddrs()...)
 		}
 	}
 	if out.QueryAll {
@@ -254,7 +265,9 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	b.reportDuplicate(out)
 	if out.Formed != nil || out.Err != nil {
-		b.finished, b.formed, b.err = true, out.Formed, out.Err
+		b.finished = true
+		b.formed = out.Formed
+		b.err = out.Err
 		close(b.done)
 	}
 }

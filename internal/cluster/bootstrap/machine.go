@@ -30,7 +30,7 @@ type Settings struct {
 	// cluster has the same name.
 	Keep bool
 	// Lineage contains the current and the previous IDs of the cluster. Clusters with a common ID are not reported as
-	// a [DuplicateCluster], because their members detect each other as two histories.
+	// a [DuplicateCluster]. They are two histories of one cluster, which their members detect in another way.
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
 	History bool
@@ -50,8 +50,7 @@ type Timeouts struct {
 	// Stragglers is how long a process waits for the other listed members after a majority has
 	// responded; default 2 s.
 	Stragglers time.Duration
-	// Lost is a timeout. Another process counts as unreachable if it has not responded for this
-	// time. The default is 5 s.
+	// Lost is the time without a response after which another process counts as unreachable; default 5 s.
 	Lost time.Duration
 }
 
@@ -62,11 +61,11 @@ func (p Timeouts) withDefaults(expect int) Timeouts {
 		}
 		*d = max(*d, 0)
 	}
-	listen := 500 * time.Millisecond
+	search := 500 * time.Millisecond
 	if expect == 1 {
-		listen = 3 * time.Second
+		search = 3 * time.Second
 	}
-	fill(&p.Search, listen)
+	fill(&p.Search, search)
 	fill(&p.Stragglers, 2*time.Second)
 	fill(&p.Lost, 5*time.Second)
 	return p
@@ -83,15 +82,19 @@ func (s *Settings) ownAddrs() []string {
 func (s *Settings) check() error {
 	status := Status{Version: version, ClusterName: s.ClusterName, Name: s.Name, Names: slices.Sorted(maps.Keys(s.Peers)), Expect: s.Expect,
 		PeerAddrs: s.ownAddrs(), ClientAddrs: s.ClientAddrs, Record: Record{ID: 1}}
-	if err := status.check(); s.Peers == nil && (err != nil || len(s.Addrs) == 0) {
+	err := status.check()
+	validWithoutList := err == nil && len(s.Addrs) > 0
+	if s.Peers == nil && !validWithoutList {
 		return fmt.Errorf("bootstrap: invalid settings: the cluster size must be 1 to %d, not %d; a process needs a name and 1 to %d addresses",
 			MaxMembers, s.Expect, maxAddrs)
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("bootstrap: invalid member list: "+
 			"it can have at most %d members, it must contain %q, and the cluster size must not be set as well", MaxMembers, s.Name)
 	}
 	for name, addrs := range s.Peers { // the order does not matter: any error will do
-		if !validStrings(addrs, maxAddrs) || len(addrs) == 0 && name != s.Name {
+		unreachable := len(addrs) == 0 && name != s.Name
+		if !validStrings(addrs, maxAddrs) || unreachable {
 			return fmt.Errorf("bootstrap: invalid member list: member %q needs 1 to %d addresses", name, maxAddrs)
 		}
 	}
@@ -144,7 +147,7 @@ type Input struct {
 	// no member list.
 	Target string
 	// Delayed means that this process was paused, or that a query has timed out. The search for an existing cluster
-	// then starts again, a few times.
+	// then starts again, at most maxDelays times.
 	Delayed bool
 	// SeedsPending means that a seed address has neither responded nor failed yet. With Expect = 1, the timeout Search starts only
 	// afterwards, so that a slow seed does not cause a second cluster.
@@ -182,10 +185,12 @@ type Machine struct {
 	// is when it had found enough other processes to propose a cluster.
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is when the proposer of the accepted proposal was last known to run.
-	proposerSeenAt  time.Duration
+	proposerSeenAt time.Duration
+	// started is true after the first Step. enough is true while this process is Free and has found enough other processes.
 	started, enough bool
-	delays          int // see Input.Delayed
-	delayedAt       time.Duration
+	// delays counts the restarts of the search because of [Input.Delayed]. delayedAt is when the search last started again.
+	delays    int
+	delayedAt time.Duration
 	// conflictAt is when this process last observed another process with the same name.
 	conflictAt   time.Duration
 	conflictSeen bool
@@ -218,7 +223,8 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays bounds the search, because an address can drop all packets for good.
+// maxDelays limits how often the search for an existing cluster starts again. Without a limit, an address that always drops
+// packets would prevent the bootstrap forever.
 const maxDelays = 3
 
 // anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly has found no cluster.
@@ -232,11 +238,12 @@ func (m *Machine) Status() *Status {
 		History: m.settings.History, Level: m.settings.Level, Lineage: m.settings.Lineage,
 	}
 	var exists *ClusterExistsError
-	if errors.As(m.lastErr, &exists) {
+	switch {
+	case errors.As(m.lastErr, &exists):
 		s.Joins = exists.Cluster
-	} else if m.rec.Phase == Free && m.settings.JoinOnly {
+	case m.rec.Phase == Free && m.settings.JoinOnly:
 		s.Joins = anyCluster
-	} else if m.rec.Phase == Free && !m.nameConflict() {
+	case m.rec.Phase == Free && !m.nameConflict():
 		s.Available = 1 + len(m.candidates())
 	}
 	return s
@@ -258,10 +265,14 @@ func (m *Machine) Problems() map[string]error {
 func (m *Machine) Step(in Input) (out Output) {
 	m.now = max(m.now, in.Now)
 	if !m.started {
-		m.startedAt, m.proposedAt, m.proposerSeenAt, m.started = m.now, m.now, m.now, true
+		m.startedAt = m.now
+		m.proposedAt = m.now
+		m.proposerSeenAt = m.now
+		m.started = true
 	}
 	if in.Delayed && m.delays < maxDelays {
-		m.delays, m.delayedAt = m.delays+1, m.now
+		m.delays++
+		m.delayedAt = m.now
 	}
 	if in.SeedsPending && m.settings.Expect == 1 {
 		m.delayedAt = m.now
@@ -280,7 +291,8 @@ func (m *Machine) Step(in Input) (out Output) {
 		out.Save = &rec
 	}
 	if m.rec.Phase == Formed {
-		out.Formed, out.Err = m.rec.Proposal, nil
+		out.Formed = m.rec.Proposal
+		out.Err = nil
 	}
 	m.lastErr = out.Err
 	return out
@@ -297,7 +309,13 @@ func (m *Machine) advance(out *Output) bool {
 	}
 	switch m.rec.Phase {
 	case Free:
-		return !m.settings.JoinOnly && (m.promise() || m.propose())
+		if m.settings.JoinOnly {
+			return false
+		}
+		if m.promise() {
+			return true
+		}
+		return m.propose()
 	case Promised:
 		return m.resolvePromise()
 	case Proposed:

@@ -28,9 +28,9 @@ func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false
 	}
-	proposal := m.rec.Proposal
-	if m.rec.Phase != Promised || m.rec.hasAbandoned(proposal) || !m.proposerReplaced(proposal) {
-		proposal = nil
+	var proposal *Proposal
+	if own := m.rec.Proposal; m.rec.Phase == Promised && !m.rec.hasAbandoned(own) && m.proposerReplaced(own) {
+		proposal = own
 	}
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		s := m.peers[key].status
@@ -53,10 +53,15 @@ func (m *Machine) abandon() bool {
 // silent for longer than the timeout Settings.Lost.
 func (m *Machine) proposerReplaced(p *Proposal) bool {
 	o := m.findMember(p.member(p.Proposer))
-	return o != nil && o.status != nil && o.status.Record.ID != p.Proposer && m.reachable(o) &&
-		o.respondedAt-m.proposerSeenAt > m.settings.Lost
+	if o == nil || o.status == nil {
+		return false
+	}
+	isNewProcess := o.status.Record.ID != p.Proposer
+	proposerIsSilent := o.respondedAt-m.proposerSeenAt > m.settings.Lost
+	return isNewProcess && m.reachable(o) && proposerIsSilent
 }
 
+// knownFormed reports whether another process has reported that p has formed a cluster.
 func (m *Machine) knownFormed(p *Proposal) bool {
 	for _, o := range m.peers { // any order: one match is enough
 		if o.status != nil && o.status.Record.isFormedIn(p.Cluster) {
@@ -84,7 +89,9 @@ func (m *Machine) abandonedByAll(p *Proposal) bool {
 		if o == nil || o.status == nil || o.status.Record.ID != x.ID {
 			return false
 		}
-		if r := &o.status.Record; !r.hasAbandoned(p) && (r.Phase != Formed || r.isFormedIn(p.Cluster)) {
+		r := &o.status.Record
+		inOtherCluster := r.Phase == Formed && !r.isFormedIn(p.Cluster)
+		if !r.hasAbandoned(p) && !inOtherCluster {
 			return false
 		}
 	}

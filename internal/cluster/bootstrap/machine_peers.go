@@ -22,18 +22,17 @@ func (m *Machine) key(id uint64, name string) string {
 // receive processes the status of another process.
 func (m *Machine) receive(in Input, out *Output) {
 	s := in.Received
-	if r := &s.Record; m.rec.Phase == Formed {
-		related := slices.ContainsFunc(s.Lineage, func(id uint64) bool { return slices.Contains(m.settings.Lineage, id) })
-		if r.Phase == Formed && !s.Leaderless && s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names) &&
-			r.Proposal.Cluster != m.rec.Proposal.Cluster && !related {
+	if m.rec.Phase == Formed {
+		if m.isDuplicateCluster(s) {
 			out.Duplicate = &DuplicateCluster{
 				Cluster: m.rec.Proposal.Cluster, Addrs: m.settings.ownAddrs(),
-				Other: r.Proposal.Cluster, Name: s.Name, OtherAddrs: s.PeerAddrs, OtherKeep: s.Keep,
+				Other: s.Record.Proposal.Cluster, Name: s.Name, OtherAddrs: s.PeerAddrs, OtherKeep: s.Keep,
 			}
 		}
 		return
 	}
-	if s.Record.ID == m.rec.ID && m.names == nil && s.Name == m.settings.Name && slices.Equal(s.PeerAddrs, m.settings.Addrs) {
+	sameIdentity := s.Record.ID == m.rec.ID && s.Name == m.settings.Name
+	if m.names == nil && sameIdentity && slices.Equal(s.PeerAddrs, m.settings.Addrs) {
 		return // this process, reached at one of its own addresses
 	}
 	name := cmp.Or(in.Target, s.Name)
@@ -53,17 +52,35 @@ func (m *Machine) receive(in Input, out *Output) {
 	if o.problem != nil {
 		return
 	}
-	if old := o.status; old != nil && old.Record.ID == s.Record.ID &&
-		(old.Record.Phase == Formed || !s.Record.newerThan(old.Record.Seq) && s.Record.Seq != old.Record.Seq) {
-		return // older than the known status
-	} else if old != nil && old.Record.ID != s.Record.ID {
-		o.responded = false
+	if o.status != nil {
+		known := &o.status.Record
+		switch {
+		case known.ID != s.Record.ID: // a new process has replaced the known one
+			o.responded = false
+		case known.Phase == Formed: // such a record never changes
+			return
+		case s.Record.Seq != known.Seq && !s.Record.newerThan(known.Seq): // a delayed message
+			return
+		}
 	}
-	o.status, o.name = s, s.Name
+	o.status = s
+	o.name = s.Name
 	if in.IsResponse {
-		o.responded, o.respondedAt = true, m.now
+		o.responded = true
+		o.respondedAt = m.now
 	}
 	m.checkPeerConflicts(key, o)
+}
+
+// isDuplicateCluster reports whether s comes from a [DuplicateCluster]. This process must be in phase Formed.
+func (m *Machine) isDuplicateCluster(s *Status) bool {
+	if s.Record.Phase != Formed || s.Leaderless {
+		return false
+	}
+	sameSettings := s.ClusterName == m.settings.ClusterName && slices.Equal(s.Names, m.names)
+	otherCluster := s.Record.Proposal.Cluster != m.rec.Proposal.Cluster
+	related := slices.ContainsFunc(s.Lineage, func(id uint64) bool { return slices.Contains(m.settings.Lineage, id) })
+	return sameSettings && otherCluster && !related
 }
 
 // peer returns the entry of a process in m.peers, and creates it if needed. If m.peers
@@ -75,7 +92,7 @@ func (m *Machine) peer(key, name string) *peer {
 		return o
 	}
 	if len(m.peers) >= maxPeers {
-		maps.DeleteFunc(m.peers, func(_ string, o *peer) bool { return m.now-o.seenAt > m.settings.Lost })
+		maps.DeleteFunc(m.peers, func(_ string, o *peer) bool { return !m.seenRecently(o) })
 	}
 	if len(m.peers) >= maxPeers {
 		return nil
@@ -99,7 +116,8 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 			"the address belongs to this member itself, or one data directory is a copy of the other")
 	case s.Name == m.settings.Name:
 		if in.IsResponse || !overlap(s.PeerAddrs, m.settings.ownAddrs()) { // otherwise it is an earlier process with this data
-			m.conflictAt, m.conflictSeen = m.now, true
+			m.conflictAt = m.now
+			m.conflictSeen = true
 		}
 		return fmt.Errorf("another process has the same name as this member; the other process is at %q, this member is at %q; "+
 			"set a unique name for each member", s.PeerAddrs, m.settings.ownAddrs())
@@ -152,17 +170,26 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
 }
 
+// reachable reports whether o has responded to a query recently, which proves that messages pass in both directions.
 func (m *Machine) reachable(o *peer) bool {
 	return o.responded && m.now-o.respondedAt <= m.settings.Lost
 }
 
+// seenRecently reports whether any message of o has arrived recently, either a query or a response.
+func (m *Machine) seenRecently(o *peer) bool { return m.now-o.seenAt <= m.settings.Lost }
+
+// inPhase reports whether the latest status of o has this phase.
+func (o *peer) inPhase(phase Phase) bool { return o.status != nil && o.status.Record.Phase == phase }
+
+// nameConflict reports whether another process has recently used the name of this process.
 func (m *Machine) nameConflict() bool { return m.conflictSeen && m.now-m.conflictAt <= m.settings.Lost }
 
 // candidates returns the processes that the proposal of a new cluster can include, ordered by ID.
 func (m *Machine) candidates() []*Status {
 	var list []*Status
 	for _, o := range m.peers { // any order: sorted below
-		if m.reachable(o) && o.problem == nil && o.status.Record.Phase == Free && o.status.Joins == 0 {
+		usable := m.reachable(o) && o.problem == nil
+		if usable && o.inPhase(Free) && o.status.Joins == 0 {
 			list = append(list, o.status)
 		}
 	}
@@ -190,8 +217,12 @@ func (m *Machine) updateEnough() {
 // findMember returns the peer that has the ID of the member x. If a new process has replaced x,
 // findMember returns the new process. It returns nil if it knows neither process.
 func (m *Machine) findMember(x *Member) *peer {
-	if o := m.peers[m.key(x.ID, x.Name)]; o != nil && o.status != nil || m.names != nil {
-		return o
+	known := m.peers[m.key(x.ID, x.Name)]
+	if m.names != nil { // the key is the name, which a new process also has
+		return known
+	}
+	if known != nil && known.status != nil {
+		return known
 	}
 	for _, k := range slices.Sorted(maps.Keys(m.peers)) {
 		if o := m.peers[k]; o.status != nil && o.name == x.Name && overlap(o.status.PeerAddrs, x.PeerAddrs) {

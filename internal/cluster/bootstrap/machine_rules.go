@@ -14,7 +14,7 @@ import (
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
-		if o.status == nil || o.status.Record.Phase != Formed {
+		if !o.inPhase(Formed) {
 			continue
 		}
 		p := o.status.Record.Proposal
@@ -42,7 +42,7 @@ func (m *Machine) promise() bool {
 	var best *Proposal
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
-		if o.status == nil || o.status.Record.Phase != Proposed || m.now-o.seenAt > m.settings.Lost || m.nameConflict() {
+		if !o.inPhase(Proposed) || !m.seenRecently(o) || m.nameConflict() {
 			continue
 		}
 		p := o.status.Record.Proposal
@@ -52,12 +52,13 @@ func (m *Machine) promise() bool {
 		if me := p.member(m.rec.ID); me == nil || m.rec.hasAbandoned(p) {
 			continue // the proposer will notice it and withdraw
 		}
-		if m.matchesSettings(p) {
+		switch {
+		case m.matchesSettings(p):
 			best = p
-		} else if m.names != nil {
+		case m.names != nil:
 			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but the member list of this member is %q; "+
 				"use the same list on all members", p.memberNames(), m.names)
-		} else {
+		default:
 			o.problem = fmt.Errorf("another process proposes a cluster of the members %q, but with outdated addresses of this member; "+
 				"the other process will repeat the proposal", p.memberNames())
 		}
@@ -65,10 +66,13 @@ func (m *Machine) promise() bool {
 	if best == nil {
 		return false
 	}
-	m.rec.Phase, m.rec.Proposal, m.proposerSeenAt = Promised, best, m.now
+	m.rec.Phase = Promised
+	m.rec.Proposal = best
+	m.proposerSeenAt = m.now
 	return true
 }
 
+// matchesSettings reports whether p agrees with the settings of this process. This process must be a member of p.
 func (m *Machine) matchesSettings(p *Proposal) bool {
 	me := p.member(m.rec.ID)
 	if me.Placeholder || me.Name != m.settings.Name {
@@ -77,8 +81,8 @@ func (m *Machine) matchesSettings(p *Proposal) bool {
 	if m.names != nil {
 		return slices.Equal(m.names, p.memberNames())
 	}
-	empty := func(x Member) bool { return x.Placeholder }
-	return len(p.Members) == m.settings.Expect && !slices.ContainsFunc(p.Members, empty) && slices.Equal(me.PeerAddrs, m.settings.Addrs)
+	hasPlaceholder := slices.ContainsFunc(p.Members, func(x Member) bool { return x.Placeholder })
+	return len(p.Members) == m.settings.Expect && !hasPlaceholder && slices.Equal(me.PeerAddrs, m.settings.Addrs)
 }
 
 // propose proposes a new cluster if enough processes are available as members. It does nothing if a
@@ -89,8 +93,11 @@ func (m *Machine) propose() bool {
 		return false
 	}
 	for _, o := range m.peers { // any order: one match is enough
-		if s := o.status; o.problem == nil && m.now-o.seenAt <= m.settings.Lost &&
-			s.Record.Phase == Free && s.Record.ID < m.rec.ID && s.Available >= m.required() {
+		if o.problem != nil || !m.seenRecently(o) {
+			continue
+		}
+		canPropose := o.inPhase(Free) && o.status.Available >= m.required()
+		if canPropose && o.status.Record.ID < m.rec.ID {
 			return false // the process with the lower ID will propose
 		}
 	}
@@ -98,13 +105,17 @@ func (m *Machine) propose() bool {
 		free = free[:m.settings.Expect-1]
 	}
 	members := []Member{{ID: m.rec.ID, Name: m.settings.Name, PeerAddrs: m.settings.ownAddrs(), ClientAddrs: m.settings.ClientAddrs}}
-	included, history, level := map[string]bool{m.settings.Name: true}, m.settings.History, m.settings.Level
+	included := map[string]bool{m.settings.Name: true}
+	history := m.settings.History
+	level := m.settings.Level
 	for _, s := range free {
 		x := Member{ID: s.Record.ID, Name: s.Name, PeerAddrs: s.PeerAddrs, ClientAddrs: s.ClientAddrs}
 		if m.names != nil {
 			x.PeerAddrs = m.settings.Peers[s.Name]
 		}
-		included[s.Name], history, level = true, history && s.History, min(level, s.Level)
+		included[s.Name] = true
+		history = history && s.History
+		level = min(level, s.Level)
 		members = append(members, x)
 	}
 	for _, name := range m.names {
@@ -114,7 +125,9 @@ func (m *Machine) propose() bool {
 	}
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	p := &Proposal{Cluster: max(m.random(), 1), Proposer: m.rec.ID, Seq: m.rec.Seq + 1, Members: members, History: history, Level: level}
-	m.rec.Phase, m.rec.Proposal, m.proposedAt = Proposed, p, m.now
+	m.rec.Phase = Proposed
+	m.rec.Proposal = p
+	m.proposedAt = m.now
 	if len(members) == 1 {
 		m.rec.Phase = Formed
 	}
@@ -128,53 +141,90 @@ func (m *Machine) ready(available int) bool {
 		return available >= m.settings.Expect && m.now-max(m.startedAt, m.delayedAt) >= m.settings.Search
 	}
 	for _, o := range m.peers { // any order: one match is enough
-		if o.problem != nil && m.now-o.seenAt <= m.settings.Lost {
+		if o.problem != nil && m.seenRecently(o) {
 			return false // the operator must resolve the problem first
 		}
 	}
-	return available == len(m.names) || m.enough && m.now-m.enoughSince >= m.settings.Stragglers
+	allAvailable := available == len(m.names)
+	majorityHasWaited := m.enough && m.now-m.enoughSince >= m.settings.Stragglers
+	return allAvailable || majorityHasWaited
 }
 
 // resolvePromise checks the result of the proposal that this process has accepted. If the proposal
 // has succeeded or failed, this process leaves the phase Promised.
+//
+// A promise never ends because of a timeout. The silent proposer may already have formed the cluster, and a second promise
+// would then make this process a member of two clusters.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
-		if o.status != nil && o.status.Record.isFormedIn(p.Cluster) && (!m.rec.hasAbandoned(p) || o.status.Record.ID != p.Proposer) {
+		if m.provesSuccess(o, p) {
 			m.rec.Phase = Formed
 			return true
 		}
 	}
 	for _, o := range m.peers { // any order: one match is enough
-		if m.names != nil && o.status != nil && o.status.Record.Phase == Formed && slices.Equal(o.status.Record.Proposal.memberNames(), m.names) {
-			// Another cluster was already formed from the same member list. That cluster contains a
-			// majority of the listed members, so the accepted proposal cannot succeed.
-			m.rec.Phase, m.rec.Proposal = Free, nil
-			return true
-		}
-		if o.status != nil && o.status.Record.ID == p.Proposer && o.status.Record.newerThan(p.Seq) && !o.status.Record.Proposal.equal(p) {
-			m.rec.Phase, m.rec.Proposal = Free, nil
+		if m.provesFailure(o, p) {
+			m.becomeFree()
 			return true
 		}
 	}
 	if m.abandonedByAll(p) {
-		m.rec.Phase, m.rec.Proposal = Free, nil
+		m.becomeFree()
 		return true
 	}
+	m.reportLostProposer(p)
+	return false
+}
+
+// becomeFree ends the promise or the proposal of this process.
+func (m *Machine) becomeFree() {
+	m.rec.Phase = Free
+	m.rec.Proposal = nil
+}
+
+// provesSuccess reports whether the status of o shows that the proposal p has formed a cluster.
+func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
+	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
+		return false
+	}
+	// After this process has abandoned p, it ignores the proposer: the other members may already have ended their promises.
+	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
+	return !ignored
+}
+
+// provesFailure reports whether the status of o shows that the proposal p can never form a cluster.
+func (m *Machine) provesFailure(o *peer, p *Proposal) bool {
+	if o.status == nil {
+		return false
+	}
+	r := &o.status.Record
+	if m.names != nil && r.Phase == Formed && slices.Equal(r.Proposal.memberNames(), m.names) {
+		// Another cluster was already formed from the same member list. That cluster contains a
+		// majority of the listed members, so p cannot succeed.
+		return true
+	}
+	proposerHasWithdrawn := r.ID == p.Proposer && r.newerThan(p.Seq) && !r.Proposal.equal(p)
+	return proposerHasWithdrawn
+}
+
+// reportLostProposer records a problem for the operator if the proposer of p was replaced or does not respond.
+func (m *Machine) reportLostProposer(p *Proposal) {
 	const nextStep = "If its data directory is permanently lost, restart this member with a new data directory: it has no data yet"
 	x := p.member(p.Proposer)
-	switch o := m.findMember(x); {
+	o := m.findMember(x)
+	silent := o == nil || !m.reachable(o)
+	switch {
 	case o != nil && o.status != nil && o.status.Record.ID != x.ID:
 		o.problem = fmt.Errorf("the other process has lost its data and now has the member ID %x, "+
 			"but this member has promised to form a cluster with its earlier member ID %x. %s", o.status.Record.ID, x.ID, nextStep)
-	case m.now-m.startedAt > m.settings.Lost && (o == nil || !m.reachable(o)):
+	case silent && m.now-m.startedAt > m.settings.Lost:
 		o = m.peer(m.key(x.ID, x.Name), x.Name)
 		if o != nil {
 			o.problem = fmt.Errorf("the other process does not respond, and this member has promised to form a cluster with it: "+
 				"start the other process again at %q. %s", x.PeerAddrs, nextStep)
 		}
 	}
-	return false
 }
 
 // resolveProposal decides the result of the proposal that this process has made. If all members
@@ -198,7 +248,7 @@ func (m *Machine) resolveProposal(out *Output) bool {
 	}
 	switch {
 	case failed:
-		m.rec.Phase, m.rec.Proposal = Free, nil
+		m.becomeFree()
 	case pending == 0:
 		m.rec.Phase = Formed
 	default:
@@ -207,10 +257,13 @@ func (m *Machine) resolveProposal(out *Output) bool {
 	return true
 }
 
+// ownProposalValid reports whether the proposal of this process still agrees with its settings, which a restart can change.
 func (m *Machine) ownProposalValid(p *Proposal) bool {
-	return m.matchesSettings(p) && (m.names == nil || !slices.ContainsFunc(p.Members, func(x Member) bool {
-		return !slices.Equal(x.PeerAddrs, m.settings.Peers[x.Name])
-	}))
+	if !m.matchesSettings(p) {
+		return false
+	}
+	hasOtherAddrs := func(x Member) bool { return !slices.Equal(x.PeerAddrs, m.settings.Peers[x.Name]) }
+	return m.names == nil || !slices.ContainsFunc(p.Members, hasOtherAddrs)
 }
 
 // vote is the reaction of a member to a proposal: accepted, rejected or not known yet.
@@ -222,6 +275,7 @@ const (
 	voteNo
 )
 
+// voteOf returns the reaction of the member x to p, which is the proposal of this process.
 func (m *Machine) voteOf(p *Proposal, x *Member) vote {
 	o := m.findMember(x)
 	timedOut := m.now-m.proposedAt > m.settings.Lost
@@ -240,7 +294,9 @@ func (m *Machine) voteOf(p *Proposal, x *Member) vote {
 		return voteYes
 	case r.Proposal != nil && r.Proposal.Proposer < m.rec.ID && r.Phase != Formed: // the proposer with the lower ID has priority
 		return voteNo
-	case timedOut && (r.Phase != Free || !m.reachable(o)): // lost, or bound to a lost proposer
+	case timedOut && r.Phase != Free: // bound to a lost proposer
+		return voteNo
+	case timedOut && !m.reachable(o):
 		return voteNo
 	case m.names == nil && !slices.Equal(o.status.PeerAddrs, x.PeerAddrs): // its addresses have changed
 		return voteNo

@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -78,8 +77,11 @@ func (p *Proposal) memberAddrs() []string {
 }
 
 func (p *Proposal) equal(q *Proposal) bool {
-	return p != nil && q != nil && p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq &&
-		p.History == q.History && p.Level == q.Level
+	if p == nil || q == nil {
+		return false
+	}
+	sameOrigin := p.Cluster == q.Cluster && p.Proposer == q.Proposer && p.Seq == q.Seq
+	return sameOrigin && p.History == q.History && p.Level == q.Level
 }
 
 // Phase is the state of a process in the protocol.
@@ -207,17 +209,33 @@ func decode(b []byte) (*Status, error) {
 }
 
 func (s *Status) check() error {
-	listed := slices.Contains(s.Names, s.Name) && s.Expect == 0
-	ok := len(s.ClusterName) <= maxStringSize && validStrings([]string{s.Name}, 1) &&
-		(listed || len(s.Names) == 0 && s.Expect > 0 && s.Expect <= MaxMembers) &&
-		validStrings(s.Names, MaxMembers) && slices.IsSorted(s.Names) && len(slices.Compact(slices.Clone(s.Names))) == len(s.Names) &&
-		validStrings(s.PeerAddrs, maxAddrs) && validStrings(s.ClientAddrs, maxAddrs)
-	if !ok {
+	if !s.hasValidSettings() || !validMember(s.Name, s.PeerAddrs, s.ClientAddrs) {
 		return fmt.Errorf("%w: the message contains an invalid member name or address", errBadMessage)
 	}
 	return s.Record.Check()
 }
 
+// hasValidSettings reports whether s has a valid cluster name, and either a valid member list or a valid cluster size.
+func (s *Status) hasValidSettings() bool {
+	if len(s.ClusterName) > maxStringSize {
+		return false
+	}
+	if len(s.Names) == 0 {
+		return s.Expect > 0 && s.Expect <= MaxMembers
+	}
+	if s.Expect != 0 || !slices.Contains(s.Names, s.Name) || !validStrings(s.Names, MaxMembers) {
+		return false
+	}
+	unique := len(slices.Compact(slices.Clone(s.Names))) == len(s.Names)
+	return slices.IsSorted(s.Names) && unique
+}
+
+// validMember reports whether the name and the addresses of a process are within the limits of a message.
+func validMember(name string, peerAddrs, clientAddrs []string) bool {
+	return validStrings([]string{name}, 1) && validStrings(peerAddrs, maxAddrs) && validStrings(clientAddrs, maxAddrs)
+}
+
+// validStrings reports whether list has at most limit elements, each with 1 to maxStringSize bytes.
 func validStrings(list []string, limit int) bool {
 	return len(list) <= limit && !slices.ContainsFunc(list, func(t string) bool { return t == "" || len(t) > maxStringSize })
 }
@@ -232,6 +250,7 @@ func MemberRecord(cluster, id uint64, name string) Record {
 // Check validates a record.
 func (r *Record) Check() error {
 	p := r.Proposal
+	phaseHasProposal := r.Phase == Promised || r.Phase == Proposed || r.Phase == Formed
 	switch {
 	case r.ID == 0:
 		return fmt.Errorf("%w: the process ID is missing", errBadMessage)
@@ -239,14 +258,14 @@ func (r *Record) Check() error {
 		return fmt.Errorf("%w: too many abandoned proposals: %d", errBadMessage, len(r.Abandoned))
 	case r.Phase == Free && p == nil:
 		return nil
-	case p == nil || r.Phase != Promised && r.Phase != Proposed && r.Phase != Formed:
+	case p == nil || !phaseHasProposal:
 		return fmt.Errorf("%w: invalid phase %q", errBadMessage, r.Phase)
 	case p.Cluster == 0 || len(p.Members) == 0 || len(p.Members) > MaxMembers:
 		return fmt.Errorf("%w: invalid proposal", errBadMessage)
 	case !p.includes(r.ID) || !p.includes(p.Proposer):
 		return fmt.Errorf("%w: the process that sent the message, or the process that made the proposal, is not a member of the proposed cluster",
 			errBadMessage)
-	case (r.ID == p.Proposer) != (r.Phase == Proposed) && r.Phase != Formed:
+	case r.Phase == Promised && r.ID == p.Proposer, r.Phase == Proposed && r.ID != p.Proposer:
 		return fmt.Errorf("%w: process %x is in phase %s, which is not a valid phase for it if the proposer is process %x",
 			errBadMessage, r.ID, r.Phase, p.Proposer)
 	case r.ID == p.Proposer && r.Seq < p.Seq:
@@ -255,8 +274,9 @@ func (r *Record) Check() error {
 	names := map[string]bool{}
 	present := 0
 	for i, m := range p.Members {
-		if m.ID == 0 || i > 0 && cmp.Compare(p.Members[i-1].ID, m.ID) >= 0 || names[m.Name] ||
-			!validStrings([]string{m.Name}, 1) || !validStrings(m.PeerAddrs, maxAddrs) || !validStrings(m.ClientAddrs, maxAddrs) {
+		ascending := i == 0 || p.Members[i-1].ID < m.ID
+		validID := m.ID != 0 && ascending
+		if !validID || names[m.Name] || !validMember(m.Name, m.PeerAddrs, m.ClientAddrs) {
 			return fmt.Errorf("%w: member %d of the proposal is invalid", errBadMessage, i)
 		}
 		names[m.Name] = true
@@ -264,7 +284,7 @@ func (r *Record) Check() error {
 			present++
 		}
 	}
-	if 2*present <= len(p.Members) {
+	if 2*present <= len(p.Members) { // without a majority, two clusters could form from one member list
 		return fmt.Errorf("%w: only %d of %d proposed members have responded", errBadMessage, present, len(p.Members))
 	}
 	return nil

@@ -115,7 +115,8 @@ func (b *Bootstrapper) query(ctx context.Context, t *target) {
 	if ctx.Err() == nil {
 		b.mu.Lock()
 		t.err = err
-		b.step(Input{Delayed: errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)})
+		timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+		b.step(Input{Delayed: timedOut})
 		b.mu.Unlock()
 	}
 }
@@ -164,17 +165,19 @@ func (b *Bootstrapper) logProblems() {
 // waitingReason describes what is missing to form the cluster. mu must be held.
 func (b *Bootstrapper) waitingReason(problems map[string]error) string {
 	reason := "waiting for the other members"
-	if b.cfg.JoinOnly {
+	found := max(1, b.machine.Status().Available)
+	switch {
+	case b.cfg.JoinOnly:
 		reason = "waiting for a member of the existing cluster, because this member has no data and never forms a cluster (join-only); " +
 			"if the members run, add the current address of one to the setting 'join', and restart this member; " +
 			"if all members have lost their data, restore a backup"
-	} else if found := max(1, b.machine.Status().Available); b.cfg.Peers == nil && found < b.cfg.Expect {
+	case b.cfg.Peers == nil && found < b.cfg.Expect:
 		reason = fmt.Sprintf("waiting for more members: found %d of the %d that form the cluster", found, b.cfg.Expect)
 		if found == 1 {
 			reason += "; start the others with the same cluster name and secret; " +
 				"if the network has no multicast, also with the address of a member (--join)"
 		}
-	} else if b.cfg.Peers == nil {
+	case b.cfg.Peers == nil:
 		reason = "searching for the cluster before forming a new one"
 	}
 	separator := ": "
@@ -199,8 +202,10 @@ type loggedProblem struct {
 // logProblem logs a problem with another process if it is new. mu must be held.
 func (b *Bootstrapper) logProblem(name string, err error, level slog.Level) {
 	last, now := b.logged[name], time.Now()
-	if text := err.Error(); text != last.text && (level > last.level || now.Sub(last.at) >= logInterval) {
-		b.logged[name] = loggedProblem{text, level, now}
+	text := err.Error()
+	due := level > last.level || now.Sub(last.at) >= logInterval
+	if text != last.text && due {
+		b.logged[name] = loggedProblem{text: text, level: level, at: now}
 		b.cfg.Logger.Log(context.Background(), level, "bootstrap is waiting for a member",
 			"waits-for", name, "address", b.cfg.Peers[name], "reason", text)
 	}
