@@ -22,14 +22,15 @@ import (
 //   - Addresses of container bridges, such as docker0, are returned only if there are no others.
 //   - Loopback addresses are returned only if there are no others.
 func Advertise(addr string) ([]string, error) {
-	return advertise(addr, hostNetwork{reachableInterfaces, outgoing})
+	return advertise(addr, hostNetwork{interfaces: reachableInterfaces, outgoing: outgoing})
 }
 
 // AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this machine. It is
 // for a member that does not know in which network the other members will be.
 func AdvertiseAll(addr string) ([]string, error) {
 	all, err := Advertise(addr)
-	others, _ := advertise(addr, hostNetwork{reachableInterfaces, func() []netip.Addr { return nil }}) // the error is the same
+	noRoute := func() []netip.Addr { return nil }
+	others, _ := advertise(addr, hostNetwork{interfaces: reachableInterfaces, outgoing: noRoute}) // an error equals that of Advertise
 	for _, other := range others {
 		if len(all) < MaxAddrs && !slices.Contains(all, other) {
 			all = append(all, other)
@@ -42,7 +43,8 @@ func AdvertiseAll(addr string) ([]string, error) {
 // It uses the default route if there is no route to peer.
 func AdvertiseTo(addr, peer string) ([]string, error) {
 	if source := sourceAddrs(peer); len(source) > 0 && !source[0].IsLoopback() {
-		addrs, err := advertise(addr, hostNetwork{reachableInterfaces, func() []netip.Addr { return source }})
+		routeToPeer := func() []netip.Addr { return source }
+		addrs, err := advertise(addr, hostNetwork{interfaces: reachableInterfaces, outgoing: routeToPeer})
 		if len(addrs) > 0 {
 			return addrs, err
 		}
@@ -55,8 +57,9 @@ func AdvertiseTo(addr, peer string) ([]string, error) {
 func isContainerDevice(name string) bool {
 	const prefixes = "docker podman nerdctl cni cbr virbr lxcbr lxdbr incusbr mpqemubr vmnet flannel cilium_ kube- nodelocaldns"
 	network, ok := strings.CutPrefix(name, "br-") // Docker appends 12 digits of the ID of the network
-	return ok && len(network) == 12 && strings.Trim(network, "0123456789abcdef") == "" ||
-		slices.ContainsFunc(strings.Fields(prefixes), func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	isDockerBridge := ok && len(network) == 12 && strings.Trim(network, "0123456789abcdef") == ""
+	hasKnownPrefix := slices.ContainsFunc(strings.Fields(prefixes), func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	return isDockerBridge || hasKnownPrefix
 }
 
 // hostNetwork provides the network addresses of this machine. Tests replace it.
@@ -78,7 +81,8 @@ func advertise(addr string, network hostNetwork) ([]string, error) {
 		return nil, fmt.Errorf("invalid listen address %q: %w", addr, err)
 	}
 	ip, err := netip.ParseAddr(host)
-	if host != "" && (err != nil || !ip.IsUnspecified()) {
+	unspecifiedIP := err == nil && ip.IsUnspecified()
+	if host != "" && !unspecifiedIP {
 		return []string{addr}, nil
 	}
 	list, err := network.interfaces()
@@ -108,7 +112,7 @@ func selectAddrs(list []iface, outgoing []netip.Addr) []netip.Addr {
 			switch {
 			case ip.IsLoopback():
 				loopback = append(loopback, ip)
-			case !ip.IsGlobalUnicast() || ip.Zone() != "" || slices.Contains(found, ip): // private addresses are global
+			case !ip.IsGlobalUnicast() || ip.Zone() != "" || slices.Contains(found, ip): // private addresses count as global
 			case isContainerDevice(i.Name) && !slices.Contains(outgoing, ip):
 				bridges = append(bridges, ip)
 			default:

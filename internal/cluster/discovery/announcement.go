@@ -55,9 +55,12 @@ type Announcement struct {
 
 // SameContent reports whether a and b are equal except for Stamp.
 func (a Announcement) SameContent(b Announcement) bool {
-	return a.Cluster == b.Cluster && a.ClusterID == b.ClusterID && a.ID == b.ID && a.Name == b.Name &&
-		slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs) &&
-		a.GossipAddr == b.GossipAddr && a.Incarnation == b.Incarnation && a.Version == b.Version
+	sameCluster := a.Cluster == b.Cluster && a.ClusterID == b.ClusterID
+	sameIdentity := a.ID == b.ID && a.Name == b.Name
+	sameStart := a.Incarnation == b.Incarnation && a.Version == b.Version
+	sameAddrs := slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs) && a.GossipAddr == b.GossipAddr
+	sameProcess := sameIdentity && sameStart
+	return sameCluster && sameProcess && sameAddrs
 }
 
 // newer reports whether a is newer than b. Both must be from the same process.
@@ -96,11 +99,16 @@ func isPrintable(s string) bool {
 
 func isHostPort(s string) bool {
 	host, port, err := net.SplitHostPort(s)
-	if err != nil || len(s) > maxAddrSize || host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if err != nil || len(s) > maxAddrSize || !isHost(host) {
 		return false
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	return err == nil && n != 0
+}
+
+// isHost reports whether s is not empty, and consists of printable ASCII characters without spaces.
+func isHost(s string) bool {
+	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 // truncate removes addresses until the announcement is within MaxAddrs and maxAnnouncementSize.
@@ -185,7 +193,8 @@ type decoder struct {
 
 func (r *decoder) take(n int) []byte {
 	if r.failed || n > len(r.rest) {
-		r.failed, r.rest = true, nil
+		r.failed = true
+		r.rest = nil
 		return nil
 	}
 	b := r.rest[:n]
@@ -204,7 +213,8 @@ func (r *decoder) number() uint64 {
 func (r *decoder) length(limit int) int {
 	n, size := binary.Uvarint(r.rest)
 	if size <= 0 || n > uint64(limit) {
-		r.failed, r.rest = true, nil
+		r.failed = true
+		r.rest = nil
 		return 0
 	}
 	r.take(size)

@@ -78,8 +78,8 @@ func (p beacon) encode(key cipher.AEAD, body []byte) []byte {
 
 // decodeBeacon decodes the header of a packet. The result shares memory with b.
 func decodeBeacon(b []byte) (beacon, error) {
-	if len(b) > maxBeaconSize || len(b) <= beaconNameOffset || !bytes.HasPrefix(b, []byte(beaconMagic)) ||
-		b[len(beaconMagic)] != beaconFormat {
+	validSize := len(b) > beaconNameOffset && len(b) <= maxBeaconSize
+	if !validSize || !bytes.HasPrefix(b, []byte(beaconMagic)) || b[len(beaconMagic)] != beaconFormat {
 		return beacon{}, errNotBeacon
 	}
 	p := beacon{kind: beaconKind(b[len(beaconMagic)+1]), instance: binary.LittleEndian.Uint64(b[len(beaconMagic)+2:])}
@@ -87,7 +87,9 @@ func decodeBeacon(b []byte) (beacon, error) {
 	if end > len(b) || p.kind > beaconAnonymousQuery {
 		return beacon{}, errNotBeacon
 	}
-	p.cluster, p.header, p.sealed = string(b[beaconNameOffset+1:end]), b[:end], b[end:]
+	p.cluster = string(b[beaconNameOffset+1 : end])
+	p.header = b[:end]
+	p.sealed = b[end:]
 	if !isPrintable(p.cluster) {
 		return beacon{}, errNotBeacon
 	}

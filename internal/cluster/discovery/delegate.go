@@ -94,7 +94,7 @@ func (g *gossip) broadcast(a Announcement, age time.Duration) {
 	if a.validate() != nil {
 		return
 	}
-	g.queue.QueueBroadcast(gossipBroadcast{a.ID, appendRelayed(nil, a, age)})
+	g.queue.QueueBroadcast(gossipBroadcast{id: a.ID, data: appendRelayed(nil, a, age)})
 	g.queue.Prune(maxProcesses)
 }
 
@@ -149,7 +149,7 @@ func (j *joiner) join(addrs []string) {
 			return
 		}
 		pause := backoff.Next(last.pause, firstRetry, lastRetry)
-		j.retries[addr] = retry{time.Now().Add(jitter(pause)), pause}
+		j.retries[addr] = retry{at: time.Now().Add(jitter(pause)), pause: pause}
 		j.wg.Go(func() {
 			defer func() { <-j.running }()
 			_, err := j.list.Join([]string{addr})

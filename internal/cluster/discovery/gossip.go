@@ -27,7 +27,7 @@ const (
 	// addrCheckInterval is the time between two checks that the gossip address still belongs to this
 	// machine. A process that has no cluster yet uses joinInterval instead.
 	addrCheckInterval = 10 * time.Second
-	// leaveTimeout limits how long this process waits while it tells other processes that it is
+	// leaveTimeout limits how long this process waits while it notifies other processes that it is
 	// leaving. The time is enough for one or two gossip rounds of 200 ms. Processes that miss the
 	// message detect later that this process has stopped.
 	leaveTimeout = 300 * time.Millisecond
@@ -82,7 +82,10 @@ func gossipSources(d *Discovery) ([]source, error) {
 	}
 	g := &gossip{
 		cfg: cfg, keys: ring, registry: d.registry, problems: d.problems, logger: d.cfg.Logger,
-		host: hostNetwork{reachableInterfaces, outgoing}, changed: make(chan struct{}, 1), countMembers: func() int { return 1 },
+		host: hostNetwork{
+			interfaces: reachableInterfaces,
+			outgoing:   outgoing,
+		}, changed: make(chan struct{}, 1), countMembers: func() int { return 1 },
 	}
 	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: g.memberCount, RetransmitMult: memberlist.DefaultLANConfig().RetransmitMult}
 	d.registry.onSelfChange = append(d.registry.onSelfChange, func() { signal(g.changed) })
@@ -231,10 +234,11 @@ func (g *gossip) config(id uint64, addr netip.AddrPort, transport *boundedTransp
 	cfg.Name = fmt.Sprintf("%016x-%08x", id, rand.Uint32())
 	cfg.Keyring = g.keys // shared by all sessions, updated by SetGossipKeys
 	cfg.Transport = transport
-	cfg.AdvertiseAddr, cfg.AdvertisePort = addr.Addr().String(), int(addr.Port())
+	cfg.AdvertiseAddr = addr.Addr().String()
+	cfg.AdvertisePort = int(addr.Port())
 	cfg.TCPTimeout = streamTimeout
 	cfg.EnableCompression = false // messages are small
-	cfg.Delegate = delegate{g}
+	cfg.Delegate = delegate{g: g}
 	cfg.Logger = g.debugLogger()
 	return cfg
 }
@@ -251,13 +255,21 @@ func idFromName(name string) uint64 {
 
 // debugLogger returns a logger for memberlist that logs at debug level. Most of its
 // errors are temporary, or caused by packets of other clusters.
-func (g *gossip) debugLogger() *log.Logger { return log.New(debugWriter{g.logger}, "", 0) }
+func (g *gossip) debugLogger() *log.Logger { return log.New(debugWriter{logger: g.logger}, "", 0) }
 
 type debugWriter struct{ logger *slog.Logger }
 
 func (l debugWriter) Write(p []byte) (int, error) {
 	l.logger.Debug("discovery: gossip", "text", strings.TrimSpace(string(p)))
 	return len(p), nil
+}
+
+// addrCheckIsDue reports whether maintain must check the gossip address again. since is the time since the last check.
+func (g *gossip) addrCheckIsDue(since time.Duration) bool {
+	if since >= addrCheckInterval {
+		return true
+	}
+	return since >= joinInterval/2 && g.registry.waitsForCluster()
 }
 
 // maintain starts gossip with all known processes and sends them changed announcements,
@@ -282,7 +294,7 @@ func (g *gossip) maintain(ctx context.Context, list *memberlist.Memberlist, tran
 			connected[idFromName(n.Name)] = true
 		}
 		j.join(g.registry.gossipTargets(connected))
-		if since := time.Since(checkedAt); since >= addrCheckInterval || since >= joinInterval/2 && g.registry.waitsForCluster() {
+		if g.addrCheckIsDue(time.Since(checkedAt)) {
 			checkedAt = time.Now()
 			if all, err := g.reachableAddrs(int(addr.Port())); err == nil && !slices.Contains(all, addr) {
 				return errAddressChanged

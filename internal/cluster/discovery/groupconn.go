@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"golang.org/x/net/ipv4"
@@ -43,7 +44,8 @@ type interfaceConn struct {
 func openGroupConn(group netip.AddrPort, note func(target string, err error)) (groupConn, error) {
 	network, anyAddr := "udp4", "0.0.0.0"
 	if group.Addr().Is6() {
-		network, anyAddr = "udp6", "::"
+		network = "udp6"
+		anyAddr = "::"
 	}
 	lc := net.ListenConfig{Control: shareAddress}
 	conn, err := lc.ListenPacket(context.Background(), network, net.JoinHostPort(anyAddr, strconv.Itoa(int(group.Port()))))
@@ -100,12 +102,9 @@ func (s *interfaceConn) updateInterfaces() (added bool) {
 func usableInterfaces(list []iface, v4 bool) []iface {
 	var loopback, out []iface
 	for _, i := range list {
-		has := false
-		for _, addr := range i.addrs {
-			has = has || addr.Is4() == v4
-		}
+		hasAddr := slices.ContainsFunc(i.addrs, func(addr netip.Addr) bool { return addr.Is4() == v4 })
 		switch {
-		case !has || i.Flags&net.FlagUp == 0:
+		case !hasAddr || i.Flags&net.FlagUp == 0:
 		case i.Flags&net.FlagLoopback != 0:
 			// The loopback interface supports IPv4 multicast, although its multicast flag is not
 			// set. It is used only for IPv4; IPv6 multicast is not needed there.
@@ -161,8 +160,9 @@ type ipv4Socket struct {
 
 func newIPv4Socket(conn net.PacketConn, group *net.UDPAddr) (multicastSocket, error) {
 	p := ipv4.NewPacketConn(conn)
-	tells := p.SetControlMessage(ipv4.FlagDst, true) == nil
-	return ipv4Socket{p, group, tells}, errors.Join(p.SetMulticastLoopback(true), p.SetMulticastTTL(1))
+	hasDst := p.SetControlMessage(ipv4.FlagDst, true) == nil
+	socket := ipv4Socket{PacketConn: p, group: group, hasDst: hasDst}
+	return socket, errors.Join(p.SetMulticastLoopback(true), p.SetMulticastTTL(1))
 }
 
 func (l ipv4Socket) join(i *net.Interface) error  { return l.JoinGroup(i, l.group) }
@@ -175,7 +175,10 @@ func (l ipv4Socket) write(b []byte, on *net.Interface) error {
 
 func (l ipv4Socket) read(b []byte) (int, net.Addr, bool, error) {
 	n, cm, from, err := l.ReadFrom(b)
-	return n, from, !l.hasDst || cm != nil && cm.Dst.IsMulticast(), err
+	if !l.hasDst { // the destination is unknown, so every packet counts as multicast
+		return n, from, true, err
+	}
+	return n, from, cm != nil && cm.Dst.IsMulticast(), err
 }
 
 type ipv6Socket struct {
@@ -186,8 +189,9 @@ type ipv6Socket struct {
 
 func newIPv6Socket(conn net.PacketConn, group *net.UDPAddr) (multicastSocket, error) {
 	p := ipv6.NewPacketConn(conn)
-	tells := p.SetControlMessage(ipv6.FlagDst, true) == nil
-	return ipv6Socket{p, group, tells}, errors.Join(p.SetMulticastLoopback(true), p.SetMulticastHopLimit(1))
+	hasDst := p.SetControlMessage(ipv6.FlagDst, true) == nil
+	socket := ipv6Socket{PacketConn: p, group: group, hasDst: hasDst}
+	return socket, errors.Join(p.SetMulticastLoopback(true), p.SetMulticastHopLimit(1))
 }
 
 func (l ipv6Socket) join(i *net.Interface) error  { return l.JoinGroup(i, l.group) }
@@ -200,5 +204,8 @@ func (l ipv6Socket) write(b []byte, on *net.Interface) error {
 
 func (l ipv6Socket) read(b []byte) (int, net.Addr, bool, error) {
 	n, cm, from, err := l.ReadFrom(b)
-	return n, from, !l.hasDst || cm != nil && cm.Dst.IsMulticast(), err
+	if !l.hasDst { // the destination is unknown, so every packet counts as multicast
+		return n, from, true, err
+	}
+	return n, from, cm != nil && cm.Dst.IsMulticast(), err
 }

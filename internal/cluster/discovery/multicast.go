@@ -57,7 +57,9 @@ type multicast struct {
 // except during a [Scan].
 func multicastSources(d *Discovery) ([]source, error) {
 	cfg := d.cfg.Multicast
-	if cfg.Off || d.cfg.BeaconKey == nil && d.cfg.Self != nil {
+	scanning := d.cfg.Self == nil
+	lacksKey := d.cfg.BeaconKey == nil && !scanning
+	if cfg.Off || lacksKey {
 		return nil, nil
 	}
 	port := cmp.Or(cfg.Port, DefaultMulticastPort)
@@ -67,10 +69,13 @@ func multicastSources(d *Discovery) ([]source, error) {
 	instance := rand.Uint64()
 	var out []source
 	for _, v := range []struct {
-		word, standard string
-		group          netip.Addr
-	}{{"multicast4", DefaultIPv4, cfg.IPv4}, {"multicast6", DefaultIPv6, cfg.IPv6}} {
-		standard, err := netip.ParseAddr(v.standard)
+		source, defaultGroup string
+		group                netip.Addr
+	}{
+		{source: "multicast4", defaultGroup: DefaultIPv4, group: cfg.IPv4},
+		{source: "multicast6", defaultGroup: DefaultIPv6, group: cfg.IPv6},
+	} {
+		standard, err := netip.ParseAddr(v.defaultGroup)
 		if err != nil {
 			return nil, err
 		}
@@ -81,15 +86,15 @@ func multicastSources(d *Discovery) ([]source, error) {
 			return nil, fmt.Errorf("invalid multicast group %s: must be a multicast address of the same IP version as %s", v.group, standard)
 		}
 		group := netip.AddrPortFrom(v.group, uint16(port))
-		note := func(target string, err error) { d.problems.report(v.word, target, err) }
-		out = append(out, newMulticast(v.word, d, instance, func() (groupConn, error) { return openGroupConn(group, note) }))
+		note := func(target string, err error) { d.problems.report(v.source, target, err) }
+		out = append(out, newMulticast(v.source, d, instance, func() (groupConn, error) { return openGroupConn(group, note) }))
 	}
 	return out, nil
 }
 
-func newMulticast(word string, d *Discovery, instance uint64, open func() (groupConn, error)) *multicast {
+func newMulticast(source string, d *Discovery, instance uint64, open func() (groupConn, error)) *multicast {
 	m := &multicast{
-		source: word, registry: d.registry, key: d.cfg.BeaconKey, instance: instance, open: open,
+		source: source, registry: d.registry, key: d.cfg.BeaconKey, instance: instance, open: open,
 		changed: make(chan struct{}, 1), queried: make(chan struct{}, 1), foreignQueried: make(chan struct{}, 1),
 	}
 	d.registry.onSelfChange = append(d.registry.onSelfChange, func() { signal(m.changed) })
@@ -121,7 +126,9 @@ func (m *multicast) run(ctx context.Context) error {
 }
 
 func (m *multicast) sendLoop(ctx context.Context, r groupConn) {
-	sent, last, checkedAt := 0, time.Time{}, time.Time{}
+	sent := 0               // beacons since the start, or since a new interface was found
+	var last time.Time      // of the last beacon
+	var checkedAt time.Time // of the last search for new interfaces
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -199,21 +206,30 @@ func (m *multicast) handlePacket(packet []byte, from netip.AddrPort) {
 	if err != nil || p.instance == m.instance {
 		return
 	}
-	wake := m.queried
 	if m.key == nil || p.cluster != m.registry.cluster {
-		wake = m.foreignQueried
 		m.reportForeign(p, OtherCluster, from)
-	} else if body, err := p.open(m.key); err != nil {
-		wake = m.foreignQueried
+		m.requestResponse(p, m.foreignQueried)
+		return
+	}
+	body, err := p.open(m.key)
+	if err != nil {
 		m.reportForeign(p, OtherSecret, from)
-	} else if len(body) > 0 {
+		m.requestResponse(p, m.foreignQueried)
+		return
+	}
+	if len(body) > 0 {
 		a, err := decodeAnnouncement(body)
 		if err != nil || a.Cluster != p.cluster {
 			return // sent by a later version in an unknown format
 		}
 		m.registry.observe(a, m.source, from.String(), 0)
 	}
-	if _, speaks := m.registry.current(); speaks && p.kind != beaconAnnounce {
+	m.requestResponse(p, m.queried)
+}
+
+// requestResponse wakes sendLoop through the channel wake if p is a query, and this process has an announcement.
+func (m *multicast) requestResponse(p beacon, wake chan<- struct{}) {
+	if _, announces := m.registry.current(); announces && p.kind != beaconAnnounce {
 		signal(wake)
 	}
 }

@@ -62,16 +62,16 @@ func (p *problems) report(source, target string, err error) {
 		if len(p.current) >= maxProblems {
 			return
 		}
-		old = &problem{Problem: Problem{source, target, err, time.Now()}}
+		old = &problem{Problem: Problem{Source: source, Target: target, Err: err, Since: time.Now()}}
 		p.current[key] = old
 	}
 	if rootCause(old.Err) != rootCause(err) {
 		old.logged = false // a different error is logged again
 	}
 	old.Err = err
-	var lasting interface{ Permanent() bool } // waiting does not help, for example after a rejected certificate
-	permanent := target == "" || errors.As(err, &lasting) && lasting.Permanent()
-	if old.logged || !permanent && time.Since(old.Since) < logDelay {
+	permanent := target == "" || isPermanent(err)
+	tooEarly := !permanent && time.Since(old.Since) < logDelay
+	if old.logged || tooEarly {
 		return
 	}
 	old.logged = true
@@ -80,6 +80,12 @@ func (p *problems) report(source, target string, err error) {
 		level = slog.LevelWarn
 	}
 	p.logger.Log(context.Background(), level, "discovery: source failed", append(args, "error", err)...)
+}
+
+// isPermanent reports whether waiting does not end the failure err, for example after a rejected certificate.
+func isPermanent(err error) bool {
+	var lasting interface{ Permanent() bool }
+	return errors.As(err, &lasting) && lasting.Permanent()
 }
 
 // retain keeps only those failures of a discovery source whose address or name is still in use.

@@ -73,12 +73,12 @@ type pendingEvents struct {
 }
 
 func newPendingEvents() pendingEvents {
-	return pendingEvents{map[uint64]bool{}, map[foreignKey]bool{}, map[conflictKey]bool{}}
+	return pendingEvents{processes: map[uint64]bool{}, foreign: map[foreignKey]bool{}, conflicts: map[conflictKey]bool{}}
 }
 
-func newRegistry(cfg Config, complain func(error)) *registry {
+func newRegistry(cfg Config, reportInvalid func(error)) *registry {
 	return &registry{
-		reportInvalid: complain,
+		reportInvalid: reportInvalid,
 		cluster:       cfg.Cluster, readSelf: cfg.Self, handler: cfg.Handler, changed: make(chan struct{}, 1),
 		processes: map[uint64]Process{}, foreign: map[foreignKey]ForeignProcess{}, conflicts: map[conflictKey]Conflict{},
 		pending: newPendingEvents(),
@@ -102,8 +102,10 @@ func (r *registry) current() (a Announcement, ok bool) {
 	}()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	a.Cluster, a.GossipAddr = r.cluster, r.selfGossipAddr
-	a.PeerAddrs, a.ClientAddrs = slices.Clone(a.PeerAddrs), slices.Clone(a.ClientAddrs)
+	a.Cluster = r.cluster
+	a.GossipAddr = r.selfGossipAddr
+	a.PeerAddrs = slices.Clone(a.PeerAddrs)
+	a.ClientAddrs = slices.Clone(a.ClientAddrs)
 	a = a.truncate()
 	a.Stamp = r.self.Stamp
 	if !a.SameContent(r.self) {
@@ -150,24 +152,27 @@ func (r *registry) gossipAddr() string {
 // from is the sender's address; it is empty if a third process has relayed the announcement. The
 // parameter age is the time since any process last observed the announced process directly.
 func (r *registry) observe(a Announcement, source, from string, age time.Duration) bool {
-	if a.Cluster != r.cluster || a.ID == 0 || age < 0 || age >= expireAfter {
+	validAge := age >= 0 && age < expireAfter
+	if a.Cluster != r.cluster || a.ID == 0 || !validAge {
 		return false
 	}
-	self, speaks := r.current()
+	self, announces := r.current()
 	now := time.Now()
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
-	if speaks && a.ID == self.ID {
-		if a.newer(self) || !self.newer(a) && !a.SameContent(self) { // otherwise it is this process's own announcement
-			r.addConflict(Conflict{DuplicateID, self, a})
+	if announces && a.ID == self.ID {
+		// This process also receives its own announcements, which are either older or equal. Any other comes from a copy.
+		contradicts := !self.newer(a) && !a.SameContent(self)
+		if a.newer(self) || contradicts {
+			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})
 		}
 		r.mu.Unlock()
 		return false
 	}
 	old, known := r.processes[a.ID]
-	news := !known || a.newer(old.Announcement)
+	isNew := !known || a.newer(old.Announcement)
 	switch {
-	case news:
+	case isNew:
 		r.add(s)
 		r.detectConflicts(self, a)
 	case old.Announcement.newer(a): // delayed or repeated packet
@@ -178,18 +183,19 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 			old.LastSeen = s.LastSeen
 		}
 		if from != "" && old.From == "" {
-			old.Source, old.From = source, from
+			old.Source = source
+			old.From = from
 		}
 		r.processes[a.ID] = old
 	}
 	r.mu.Unlock()
-	if news {
+	if isNew {
 		r.wakeDispatch()
 		for _, relay := range r.onNewer {
 			relay(a, age)
 		}
 	}
-	return news
+	return isNew
 }
 
 // add stores a process. If the registry is full, add first removes the process that was
@@ -210,7 +216,10 @@ func (r *registry) add(s Process) {
 func (r *registry) remove(id uint64) {
 	delete(r.processes, id)
 	delete(r.pending.processes, id)
-	maps.DeleteFunc(r.conflicts, func(c conflictKey, _ Conflict) bool { return c.kind == TwoClusters && (c.a == id || c.b == id) })
+	maps.DeleteFunc(r.conflicts, func(c conflictKey, _ Conflict) bool {
+		involved := c.a == id || c.b == id
+		return c.kind == TwoClusters && involved
+	})
 }
 
 // removeExpired removes all processes that were not observed for longer than
@@ -231,12 +240,12 @@ func (r *registry) detectConflicts(self, a Announcement) {
 		return x.ClusterID != 0 && a.ClusterID != 0 && x.ClusterID != a.ClusterID
 	}
 	if excludes(self) {
-		r.addConflict(Conflict{TwoClusters, self, a})
+		r.addConflict(Conflict{Kind: TwoClusters, A: self, B: a})
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.processes)) {
 		if other := r.processes[id].Announcement; excludes(other) {
-			r.addConflict(Conflict{TwoClusters, other, a})
+			r.addConflict(Conflict{Kind: TwoClusters, A: other, B: a})
 			return // one conflict is enough
 		}
 	}
@@ -244,7 +253,7 @@ func (r *registry) detectConflicts(self, a Announcement) {
 
 // addConflict records a conflict if it is new. mu must be held.
 func (r *registry) addConflict(c Conflict) {
-	key := conflictKey{c.Kind, min(c.A.ID, c.B.ID), max(c.A.ID, c.B.ID)}
+	key := conflictKey{kind: c.Kind, a: min(c.A.ID, c.B.ID), b: max(c.A.ID, c.B.ID)}
 	if c.Kind == DuplicateID {
 		key.a = c.B.Incarnation // report a duplicate again after each of its restarts
 	}
@@ -257,7 +266,7 @@ func (r *registry) addConflict(c Conflict) {
 
 func (r *registry) addForeign(s ForeignProcess, host string) {
 	s.LastSeen = time.Now()
-	key := foreignKey{s.Cluster, host, s.Reason}
+	key := foreignKey{cluster: s.Cluster, host: host, reason: s.Reason}
 	r.mu.Lock()
 	_, known := r.foreign[key]
 	if !known && len(r.foreign) >= maxForeign {
@@ -292,12 +301,14 @@ func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	return addrs
 }
 
-// gossipAddrs returns the gossip address of a process. A process in several networks announces only one, so the
-// result also has the gossip port in the network in which the process has responded to a seed query.
+// gossipAddrs returns the addresses at which to start gossip with p. A process in several networks announces only one gossip
+// address, which this process may be unable to reach. If p has responded to a seed query at another IP address, the result
+// therefore also contains that IP address with the gossip port.
 func gossipAddrs(p *Process) []string {
 	announced, _ := netip.ParseAddrPort(p.GossipAddr) // the announcement is valid
 	from, err := netip.ParseAddrPort(p.From)
-	if err != nil || p.Source != SourceSeeds || from.Addr() == announced.Addr() || !slices.Contains(p.PeerAddrs, p.From) {
+	queriedAsSeed := err == nil && p.Source == SourceSeeds && slices.Contains(p.PeerAddrs, p.From)
+	if !queriedAsSeed || from.Addr() == announced.Addr() {
 		return []string{p.GossipAddr}
 	}
 	return []string{p.GossipAddr, netip.AddrPortFrom(from.Addr(), announced.Port()).String()}

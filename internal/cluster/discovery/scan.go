@@ -32,7 +32,8 @@ func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) 
 		return ScanResult{}, errors.New("to search for clusters in the network, set both the cluster name and the cluster secret, " +
 			"or neither of them")
 	}
-	cfg.Self, cfg.Handler = nil, nil
+	cfg.Self = nil
+	cfg.Handler = nil
 	found, err := newDiscovery(cfg, multicastSources, seedSources)
 	if err != nil {
 		return ScanResult{}, err
@@ -40,5 +41,10 @@ func Scan(ctx context.Context, cfg Config, d time.Duration) (ScanResult, error) 
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	err = found.Run(ctx)
-	return ScanResult{found.Processes(), found.Foreign(), found.registry.listConflicts(), found.Problems()}, err
+	return ScanResult{
+		Processes: found.Processes(),
+		Foreign:   found.Foreign(),
+		Conflicts: found.registry.listConflicts(),
+		Problems:  found.Problems(),
+	}, err
 }

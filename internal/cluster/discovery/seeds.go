@@ -81,15 +81,16 @@ func (d *Discovery) SeedsPending() bool {
 // parseSeed splits HOST or HOST:PORT. port is empty if addr has none.
 func parseSeed(addr string) (host, port string, err error) {
 	host = addr
-	if ip := net.ParseIP(strings.Trim(addr, "[]")); ip != nil {
+	switch ip := net.ParseIP(strings.Trim(addr, "[]")); {
+	case ip != nil:
 		host = ip.String()
-	} else if strings.Contains(addr, ":") {
+	case strings.Contains(addr, ":"):
 		if host, port, err = net.SplitHostPort(addr); err != nil {
 			return "", "", fmt.Errorf("invalid address %q: must be HOST or HOST:PORT: %w", addr, err)
 		}
 	}
 	switch {
-	case host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }):
+	case !isHost(host) || strings.Contains(host, "/"):
 		return "", "", fmt.Errorf("invalid address %q: must be HOST or HOST:PORT", addr)
 	case port != "" && !isHostPort(net.JoinHostPort(host, port)):
 		return "", "", fmt.Errorf("invalid address %q: the port must be 1 to 65535", addr)

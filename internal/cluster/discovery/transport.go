@@ -80,7 +80,8 @@ func (t *boundedTransport) accept() {
 func (t *boundedTransport) track(raw net.Conn, inbound bool) *boundedConn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || inbound && t.inbound >= maxInboundConns {
+	overLimit := inbound && t.inbound >= maxInboundConns
+	if t.closed || overLimit {
 		_ = raw.Close() // unused
 		return nil
 	}

@@ -34,9 +34,12 @@ func newTLSConfigs(leaf tls.Certificate, pool *x509.CertPool) (server, client *t
 		// changed.
 		SessionTicketsDisabled: true,
 	}
-	server, client = base.Clone(), base.Clone()
-	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, pool
-	client.RootCAs, client.ServerName = pool, peerName
+	server = base.Clone()
+	client = base.Clone()
+	server.ClientAuth = tls.RequireAndVerifyClientCert
+	server.ClientCAs = pool
+	client.RootCAs = pool
+	client.ServerName = peerName
 	return server, client
 }
 
@@ -60,7 +63,7 @@ func newAuthority(seed []byte) (authority, error) {
 		return authority{}, err
 	}
 	cert, err := x509.ParseCertificate(der)
-	return authority{cert, key}, err
+	return authority{cert: cert, key: key}, err
 }
 
 func (a authority) issue() (tls.Certificate, error) {

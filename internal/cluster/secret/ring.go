@@ -148,7 +148,7 @@ func (r *Ring) Gossip() [][]byte {
 
 // Beacon returns the beacon cipher. It encrypts with the first secret, and can decrypt
 // with any secret. Changes of the Ring take effect immediately.
-func (r *Ring) Beacon() cipher.AEAD { return ringAEAD{r} }
+func (r *Ring) Beacon() cipher.AEAD { return ringAEAD{ring: r} }
 
 // Server returns the TLS configuration for inbound peer connections; see [Keys.Server].
 // It accepts certificates of all secrets. Changes of the Ring take effect immediately.
@@ -185,12 +185,12 @@ func (r *Ring) IDs() []string {
 	return out
 }
 
-// Fingerprint identifies a secret, whatever the name of its cluster is.
+// Fingerprint returns a hash that identifies a secret. It does not depend on the cluster name.
 func Fingerprint(secret string) [sha256.Size]byte {
 	return sha256.Sum256([]byte("concord secret fingerprint\x00" + secret))
 }
 
-// Fingerprint identifies the first secret.
+// Fingerprint returns the [Fingerprint] of the first secret.
 func (r *Ring) Fingerprint() [sha256.Size]byte { return Fingerprint(r.current.Load().secrets[0]) }
 
 // String returns a fixed text, so that logs never contain keys.

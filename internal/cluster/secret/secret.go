@@ -61,19 +61,28 @@ func Derive(cluster, secret string) (*Keys, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot derive the encryption keys of cluster %q: %w", cluster, err)
 	}
-	var keys [4][]byte
-	for i, label := range []string{gossipLabel, beaconLabel, peerLabel, idLabel} {
+	var gossipKey, beaconKey, authoritySeed, id []byte
+	for _, derived := range []struct {
+		label string
+		key   *[]byte
+	}{
+		{label: gossipLabel, key: &gossipKey},
+		{label: beaconLabel, key: &beaconKey},
+		{label: peerLabel, key: &authoritySeed},
+		{label: idLabel, key: &id},
+	} {
 		// A zero byte separates the label from the cluster name. No label contains a zero byte, so
 		// two different pairs of label and name never give the same input to HKDF.
-		if keys[i], err = hkdf.Expand(sha256.New, root, label+"\x00"+cluster, 32); err != nil {
+		*derived.key, err = hkdf.Expand(sha256.New, root, derived.label+"\x00"+cluster, 32)
+		if err != nil {
 			return nil, fmt.Errorf("cannot derive the encryption keys of cluster %q: %w", cluster, err)
 		}
 	}
-	beacon, err := newXAES(keys[1])
+	beacon, err := newXAES(beaconKey)
 	if err != nil {
 		return nil, fmt.Errorf("cannot derive the encryption keys of cluster %q: %w", cluster, err)
 	}
-	authority, err := newAuthority(keys[2])
+	authority, err := newAuthority(authoritySeed)
 	if err != nil {
 		return nil, fmt.Errorf("cannot create the certificate authority of cluster %q: %w", cluster, err)
 	}
@@ -83,7 +92,7 @@ func Derive(cluster, secret string) (*Keys, error) {
 	}
 	pool := x509.NewCertPool()
 	pool.AddCert(authority.cert)
-	k := &Keys{gossip: keys[0], beacon: beacon, authority: authority, id: hex.EncodeToString(keys[3][:4])}
+	k := &Keys{gossip: gossipKey, beacon: beacon, authority: authority, id: hex.EncodeToString(id[:4])}
 	k.server, k.client = newTLSConfigs(leaf, pool)
 	return k, nil
 }

@@ -41,7 +41,9 @@ func newXAES(key []byte) (*xaes, error) {
 	block.Encrypt(x.k1[:], x.k1[:])
 	var carry byte
 	for i := len(x.k1) - 1; i >= 0; i-- {
-		carry, x.k1[i] = x.k1[i]>>7, x.k1[i]<<1|carry
+		highBit := x.k1[i] >> 7
+		x.k1[i] = x.k1[i]<<1 | carry
+		carry = highBit
 	}
 	x.k1[len(x.k1)-1] ^= carry * 0x87 // constant time: no branch depends on the key
 	return x, nil

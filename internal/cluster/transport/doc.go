@@ -29,6 +29,7 @@
 //
 // When a receiver accepts a newer link from the same peer, it closes the older one and
 // waits until all its messages are delivered. Therefore messages of one channel are never
-// reordered. It rejects the link of another incarnation until the older link has ended, at
-// the latest PeerTimeout after its last message. A copy of a member therefore displaces no link.
+// reordered. A link from another incarnation of the peer is rejected until the older link has ended.
+// That happens at the latest PeerTimeout after its last message. A process that runs on a copy of a
+// member's data directory therefore cannot displace the links of that member.
 package transport

@@ -98,7 +98,11 @@ func (f *frameReader) next() (kind, []byte, error) {
 func (f *frameReader) fill(n int) error {
 	for f.end-f.start < n {
 		have, free := f.end-f.start, len(f.slab)-f.end
-		if have+free < n && (n <= trustedLength || free == 0) || have == 0 && free < minSlab/8 {
+		tooSmall := have+free < n
+		mayGrow := n <= trustedLength || free == 0 // for a longer frame, the buffer grows only after it was filled
+		needsLargerSlab := tooSmall && mayGrow
+		usedUp := have == 0 && free < minSlab/8
+		if needsLargerSlab || usedUp {
 			f.makeRoom(n)
 			free = len(f.slab) - f.end
 		}
@@ -134,5 +138,6 @@ func (f *frameReader) makeRoom(n int) {
 		slab = make([]byte, n)
 	}
 	f.end = copy(slab, f.slab[f.start:f.end])
-	f.start, f.slab = 0, slab
+	f.start = 0
+	f.slab = slab
 }

@@ -176,17 +176,29 @@ func readHello(r io.Reader) (h hello, known bool, err error) {
 	if _, err := io.ReadFull(r, b[preambleBytes:]); err != nil {
 		return h, false, err
 	}
-	if crc32.Checksum(b[:helloBytes-4], castagnoli) != binary.LittleEndian.Uint32(b[helloBytes-4:]) || b[6] >= purposes || b[7] != 0 {
+	purpose, reserved := b[6], b[7]
+	if !hasValidChecksum(b[:]) || purpose >= purposes || reserved != 0 {
 		return h, false, errBadHandshake
 	}
-	u := func(i int) uint64 { return binary.LittleEndian.Uint64(b[preambleBytes+8*i:]) }
-	h = hello{purpose: b[6], cluster: u(0), from: u(1), to: u(2), incarnation: u(3)}
-	h.link = uint64(binary.LittleEndian.Uint32(b[helloBytes-12:]))
-	h.scope = binary.LittleEndian.Uint32(b[helloBytes-8:])
+	h = hello{
+		purpose:     purpose,
+		cluster:     binary.LittleEndian.Uint64(b[8:]),
+		from:        binary.LittleEndian.Uint64(b[16:]),
+		to:          binary.LittleEndian.Uint64(b[24:]),
+		incarnation: binary.LittleEndian.Uint64(b[32:]),
+		link:        uint64(binary.LittleEndian.Uint32(b[40:])),
+		scope:       binary.LittleEndian.Uint32(b[44:]),
+	}
 	if h.from == 0 {
 		return h, false, errBadHandshake
 	}
 	return h, true, nil
+}
+
+// hasValidChecksum reports whether the last four bytes of a handshake message are the checksum of all previous bytes.
+func hasValidChecksum(message []byte) bool {
+	end := len(message) - 4
+	return crc32.Checksum(message[:end], castagnoli) == binary.LittleEndian.Uint32(message[end:])
 }
 
 func (w welcome) encode() []byte {
@@ -210,18 +222,21 @@ func readWelcome(r io.Reader) (w welcome, err error) {
 	if string(b[:4]) != magic {
 		return w, errNotPeerProtocol
 	}
-	w.version, w.reason = binary.LittleEndian.Uint16(b[4:]), RejectReason(b[6])
+	w.version = binary.LittleEndian.Uint16(b[4:])
+	w.reason = RejectReason(b[6])
 	if w.version != version {
 		return w, nil
 	}
 	if _, err := io.ReadFull(r, b[preambleBytes:]); err != nil {
 		return w, err
 	}
-	if crc32.Checksum(b[:welcomeBytes-4], castagnoli) != binary.LittleEndian.Uint32(b[welcomeBytes-4:]) || b[7] != 0 {
+	reserved := b[7]
+	if !hasValidChecksum(b[:]) || reserved != 0 {
 		return w, errBadHandshake
 	}
-	u := func(i int) uint64 { return binary.LittleEndian.Uint64(b[preambleBytes+8*i:]) }
-	w.cluster, w.id, w.incarnation = u(0), u(1), u(2)
+	w.cluster = binary.LittleEndian.Uint64(b[8:])
+	w.id = binary.LittleEndian.Uint64(b[16:])
+	w.incarnation = binary.LittleEndian.Uint64(b[24:])
 	return w, nil
 }
 

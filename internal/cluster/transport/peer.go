@@ -3,7 +3,6 @@ package transport
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -47,7 +46,7 @@ type peer struct {
 	addrs          atomic.Pointer[[]string]
 	link           atomic.Pointer[outboundLink] // nil if not connected
 	rtt            atomic.Int64
-	baseRTT        atomic.Int64
+	baseRTT        atomic.Int64 // see PeerStatus.Distance
 	lastPart       atomic.Int64 // when a part of a frame last arrived on Append
 	lastPong       atomic.Int64 // time of the last ping response, or of the creation of the peer
 	streamDelay    atomic.Int64 // see Transport.SendStream
@@ -86,7 +85,8 @@ func (p *peer) status() PeerStatus {
 	}
 	s.Silent = max(0, p.t.now()-time.Duration(p.lastPong.Load()))
 	if l := p.link.Load(); l != nil {
-		s.Connected, s.Addr = true, l.addr
+		s.Connected = true
+		s.Addr = l.addr
 		for ch, b := range l.queues {
 			s.Queued[ch] = b.queued()
 		}
@@ -159,7 +159,7 @@ func (p *peer) recordResult(err error) {
 	p.mu.Unlock()
 	if !known {
 		level := slog.LevelWarn
-		if refusal := (*RejectedError)(nil); errors.As(err, &refusal) && refusal.Reason == NoCluster {
+		if refusal, ok := errors.AsType[*RejectedError](err); ok && refusal.Reason == NoCluster {
 			level = slog.LevelDebug // normal during bootstrap and join
 		}
 		p.t.cfg.Logger.Log(context.Background(), level, "cannot connect to peer", "peer", fmt.Sprintf("%x", p.id), "error", err)
@@ -210,7 +210,10 @@ func (p *peer) connect(attempt int) (*outboundLink, error) {
 // be the effect of another error. If there are only cancellations, it returns one of them.
 func firstCause(errs []error) (first error) {
 	for _, err := range errs {
-		if err != nil && (first == nil || errors.Is(first, context.Canceled)) {
+		if err == nil {
+			continue
+		}
+		if first == nil || errors.Is(first, context.Canceled) {
 			first = err
 		}
 	}
@@ -254,7 +257,7 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp tells the handler that the peer is reachable through the outbound link l. If l was opened
+// reportUp reports to the handler that the peer is reachable through the outbound link l. If l was opened
 // before the last PeerDown, l may be broken too. reportUp then does nothing until the peer has
 // responded to a ping that was sent after that PeerDown.
 func (p *peer) reportUp(l *outboundLink) {
@@ -269,7 +272,7 @@ func (p *peer) reportUp(l *outboundLink) {
 	}
 }
 
-// reportDown tells the handler that the connection to the peer was lost. The parameters describe
+// reportDown reports to the handler that the connection to the peer was lost. The parameters describe
 // the failed link: incarnation identifies the peer process, and opened is the link's sequence number.
 //
 // When a peer stops, both the inbound and the outbound link fail, and each calls reportDown. On a
@@ -281,10 +284,13 @@ func (p *peer) reportDown(incarnation, opened uint64) {
 	defer p.mu.Unlock()
 	l := p.link.Load()
 	reported := !p.reportedUp && opened <= p.lastLoss
-	if reported || p.ctx.Err() != nil || l != nil && l.incarnation != incarnation {
+	connectedToNewProcess := l != nil && l.incarnation != incarnation
+	if reported || connectedToNewProcess || p.ctx.Err() != nil {
 		return
 	}
-	p.lastLoss, p.lastLossAt, p.reportedUp = p.t.lastLink.Load(), p.t.now(), false
+	p.lastLoss = p.t.lastLink.Load()
+	p.lastLossAt = p.t.now()
+	p.reportedUp = false
 	p.t.cfg.Handler.PeerDown(p.id)
 	if l != nil { // only one direction was lost: send a ping to check the other one
 		l.ping()
@@ -314,168 +320,4 @@ func (p *peer) handlePong(l *outboundLink, sent time.Duration) {
 		report(p.id, rtt)
 	}
 	p.reportUp(l)
-}
-
-// outboundLink contains the three connections on which this member sends messages to a peer.
-type outboundLink struct {
-	p           *peer
-	addr        string
-	incarnation uint64 // of the peer
-	opened      uint64 // sequence number from Transport.lastLink; a renewed link has that of the old link
-	conns       [channels]net.Conn
-	queues      [channels]*sendQueue
-	replaced    atomic.Bool            // a new link is about to replace this one: do not report the loss
-	lastPonged  [channels]atomic.Int64 // send time of the last ping with a response
-
-	once   sync.Once
-	closed chan struct{} // closed by fail
-}
-
-// newOutboundLink returns a link that has send queues but no connections yet.
-func newOutboundLink(p *peer, opened uint64) *outboundLink {
-	l := &outboundLink{p: p, opened: opened, closed: make(chan struct{})}
-	for ch := range Channel(channels) {
-		l.queues[ch] = newSendQueue(p.t.cfg.queueBytes(ch), &p.sent)
-	}
-	return l
-}
-
-// serve sends messages until the connections of l are lost or replaced. It then waits until their
-// goroutines have ended. If l was replaced, serve returns the new link, and the caller must call
-// serve on it. Otherwise serve returns nil.
-func (l *outboundLink) serve() (next *outboundLink) {
-	p := l.p
-	stop := context.AfterFunc(p.ctx, func() { l.fail(context.Canceled) })
-	defer stop()
-	p.t.cfg.Logger.Info("peer connected", "peer", fmt.Sprintf("%x", p.id))
-	p.reportUp(l)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	l.start(&wg)
-	tick := time.NewTicker(max(p.t.cfg.PeerTimeout/6, time.Millisecond))
-	defer tick.Stop()
-	retry := time.NewTimer(0)
-	retry.Stop()
-	defer retry.Stop()
-	l.ping()
-	for {
-		select {
-		case <-tick.C:
-			l.ping()
-			continue
-		case <-l.closed:
-			return nil
-		case <-p.renew:
-		case <-retry.C:
-		}
-		next = p.renewLink(l)
-		if next != nil {
-			return next
-		}
-		retry.Reset(renewRetry)
-	}
-}
-
-func (l *outboundLink) start(wg *sync.WaitGroup) {
-	for ch, conn := range l.conns {
-		limitRetransmissions(conn, 2*l.p.t.cfg.PeerTimeout)
-		wg.Go(func() {
-			if err := l.queues[ch].writeTo(conn); err != nil {
-				l.fail(err)
-			}
-		})
-		wg.Go(func() {
-			l.fail(l.readPongs(conn, Channel(ch)))
-		})
-	}
-}
-
-// fail closes the link because of err, and reports the loss of the link immediately.
-func (l *outboundLink) fail(err error) {
-	l.once.Do(func() {
-		p := l.p
-		p.link.CompareAndSwap(l, nil)
-		if !l.replaced.Load() {
-			p.reportDown(l.incarnation, l.opened)
-		}
-		for ch := range channels {
-			l.conns[ch].Close()
-			l.queues[ch].close()
-		}
-		if p.ctx.Err() == nil && !l.replaced.Load() {
-			p.t.cfg.Logger.Info("peer connection lost", "peer", fmt.Sprintf("%x", p.id), "error", err)
-		}
-		close(l.closed)
-	})
-}
-
-func (l *outboundLink) ping() { l.pingOn(Control) }
-
-func (l *outboundLink) pingOn(ch Channel) {
-	var b [8]byte
-	binary.LittleEndian.PutUint64(b[:], uint64(l.p.t.now()))
-	l.queues[ch].put(kindPing, b[:])
-}
-
-// readPongs reads the responses to pings. On the Control channel, it returns an error if the peer
-// does not respond within PeerTimeout. On the other channels, responses arrive only when
-// [outboundLink.drain] has sent a ping.
-func (l *outboundLink) readPongs(conn net.Conn, ch Channel) error {
-	r := frameReader{r: conn, max: 8, reuse: true}
-	if ch == Control {
-		r.r = newTimeoutConn(conn, l.p.t.cfg.PeerTimeout)
-	}
-	for {
-		k, b, err := r.next()
-		switch {
-		case err != nil:
-			return err
-		case k != kindPong || len(b) != 8:
-			return errUnexpected
-		}
-		sent := time.Duration(binary.LittleEndian.Uint64(b))
-		l.lastPonged[ch].Store(int64(sent))
-		if ch == Control {
-			l.p.handlePong(l, sent)
-		}
-	}
-}
-
-// timeoutConn is a connection whose reads and writes fail if they make no progress within a
-// timeout. Setting a deadline is expensive, so timeoutConn sets a new one only after 1/8 of the
-// timeout has passed.
-type timeoutConn struct {
-	net.Conn
-	timeout       time.Duration
-	read, written time.Time // time of the last deadline update
-}
-
-func newTimeoutConn(conn net.Conn, timeout time.Duration) *timeoutConn {
-	return &timeoutConn{Conn: conn, timeout: timeout}
-}
-
-func (c *timeoutConn) Read(b []byte) (int, error) {
-	if now := time.Now(); now.Sub(c.read) > c.timeout/8 {
-		c.read = now
-		if err := c.SetReadDeadline(now.Add(c.timeout)); err != nil {
-			return 0, err
-		}
-	}
-	return c.Conn.Read(b)
-}
-
-func (c *timeoutConn) Write(b []byte) (int, error) {
-	if err := c.extendWriteDeadline(); err != nil {
-		return 0, err
-	}
-	return c.Conn.Write(b)
-}
-
-func (c *timeoutConn) extendWriteDeadline() error {
-	now := time.Now()
-	if now.Sub(c.written) <= c.timeout/8 {
-		return nil
-	}
-	c.written = now
-	return c.SetWriteDeadline(now.Add(c.timeout))
 }

@@ -138,11 +138,7 @@ func (l *outboundLink) drain(ctx context.Context) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for {
-		read := true
-		for ch := range l.lastPonged {
-			read = read && l.lastPonged[ch].Load() >= int64(pinged)
-		}
-		if read {
+		if l.allPongedSince(pinged) {
 			return
 		}
 		select {
@@ -153,6 +149,16 @@ func (l *outboundLink) drain(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// allPongedSince reports whether each connection has received the response to a ping that was sent at or after the time t.
+func (l *outboundLink) allPongedSince(t time.Duration) bool {
+	for ch := range l.lastPonged {
+		if l.lastPonged[ch].Load() < int64(t) {
+			return false
+		}
+	}
+	return true
 }
 
 func (l *outboundLink) close() {

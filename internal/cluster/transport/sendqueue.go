@@ -42,7 +42,8 @@ func (b *sendQueue) put(k kind, payload []byte) bool {
 	n := int64(frameHeader + len(payload))
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed || b.bytes > 0 && b.bytes+n > b.limit {
+	full := b.bytes > 0 && b.bytes+n > b.limit // an empty queue accepts a frame of any size
+	if b.closed || full {
 		return false
 	}
 	b.bytes += n
@@ -61,7 +62,8 @@ func (b *sendQueue) put(k kind, payload []byte) bool {
 func (b *sendQueue) appendSmall(head, payload []byte) {
 	n := len(head) + len(payload)
 	if cap(b.chunk)-len(b.chunk) < n {
-		b.chunk, b.appendable = make([]byte, 0, chunkBytes), false
+		b.chunk = make([]byte, 0, chunkBytes)
+		b.appendable = false
 	}
 	at := len(b.chunk)
 	b.chunk = append(append(b.chunk, head...), payload...)
@@ -94,7 +96,9 @@ func (b *sendQueue) take(segs [][]byte) ([][]byte, int64) {
 	rest := copy(b.segments, b.segments[k:])
 	clear(b.segments[rest:])
 	b.segments = b.segments[:rest]
-	b.appendable = b.appendable && rest > 0
+	if rest == 0 {
+		b.appendable = false
+	}
 	return segs, n
 }
 
@@ -113,7 +117,10 @@ func (b *sendQueue) queued() int64 {
 func (b *sendQueue) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.closed, b.segments, b.chunk, b.bytes = true, nil, nil, 0
+	b.closed = true
+	b.segments = nil
+	b.chunk = nil
+	b.bytes = 0
 	b.wake.Broadcast()
 }
 

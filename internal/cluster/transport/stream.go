@@ -45,9 +45,9 @@ var errUnread = errors.New("transport: the handler did not read the whole stream
 //
 // After a RemoteError or an error of write, SendStream returns only after a pause, which doubles with each such
 // failure in a row. A peer with a full disk would otherwise receive the same snapshot again and again. The pause
-// follows the failure, so that the caller then decides whether the peer still needs a stream.
+// comes after the failure and not before the next stream, so that the caller can then check whether a stream is still needed.
 func (t *Transport) SendStream(ctx context.Context, to uint64, header []byte, write func(io.Writer) error) error {
-	p := (*t.peers.Load())[to]
+	p := t.findPeer(to)
 	switch {
 	case p == nil:
 		return ErrUnknownPeer
@@ -204,7 +204,8 @@ func (t *Transport) serveStream(conn net.Conn, from uint64) error {
 		return errors.Join(err, errUnexpected)
 	}
 	header = bytes.Clone(header) // the handler owns the header, but the slab is reused
-	in.frames.max, in.frames.reuse = maxStreamFrame, true
+	in.frames.max = maxStreamFrame
+	in.frames.reuse = true
 	out := newTimeoutConn(conn, t.cfg.StreamTimeout)
 	stop := sendKeepAlives(out, t.cfg.StreamTimeout/4)
 	err = t.cfg.Handler.ReceiveStream(from, header, in)
@@ -236,7 +237,10 @@ func sendKeepAlives(conn net.Conn, every time.Duration) (stop func()) {
 			}
 		}
 	})
-	return func() { close(done); wg.Wait() }
+	return func() {
+		close(done)
+		wg.Wait()
+	}
 }
 
 // waitForClose waits until the other side has received the response and closed the

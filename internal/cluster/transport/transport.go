@@ -78,7 +78,7 @@ type Config struct {
 	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the
 	// transport handles only calls until SetCluster is called.
 	ID, Cluster uint64
-	// Scope separates a cluster from its copy, which has the same IDs and keys. Two processes with
+	// Scope separates a cluster from a copy of it, which has the same IDs and keys. Two processes with
 	// different scopes reject all connections of each other. The empty scope matches every scope.
 	Scope string
 	// Listener accepts connections. Run closes it.
@@ -257,6 +257,9 @@ func (t *Transport) closeAll() {
 	}
 }
 
+// findPeer returns the peer with this ID, or nil. It needs no lock.
+func (t *Transport) findPeer(id uint64) *peer { return (*t.peers.Load())[id] }
+
 // startPeer starts the goroutine of p if Run is active. mu must be held.
 func (t *Transport) startPeer(p *peer) {
 	switch {
@@ -279,7 +282,7 @@ func (t *Transport) SetPeer(id uint64, addrs ...string) {
 	defer t.mu.Unlock()
 	delete(t.removed, id)
 	addrs = slices.Clone(addrs)
-	if p := (*t.peers.Load())[id]; p != nil {
+	if p := t.findPeer(id); p != nil {
 		if old := p.addrs.Swap(&addrs); !slices.Equal(*old, addrs) {
 			p.retry()
 		}
@@ -298,7 +301,7 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.removed[id] = true
-	if p := (*t.peers.Load())[id]; p != nil {
+	if p := t.findPeer(id); p != nil {
 		next := maps.Clone(*t.peers.Load())
 		delete(next, id)
 		t.peers.Store(&next)
@@ -307,9 +310,9 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate is for a recovered cluster, whose old members can still run with the same cluster ID. It rejects the
-// members that the recovery has removed, and all unknown members, with the reason [OtherHistory]. They must neither
-// send Raft messages nor conclude that their own cluster has removed them.
+// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. The transport
+// then rejects the members in removed, and all unknown members, so that they cannot send Raft messages. The reason is
+// [OtherHistory] and not [Removed]: these members must not conclude that their own cluster has removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -323,7 +326,11 @@ func (t *Transport) Separate(removed []uint64) {
 
 // inOtherHistory reports whether Separate excludes a member. mu must be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
-	return len(t.separated) > 0 && (slices.Contains(t.separated, id) || !t.removed[id] && (*t.peers.Load())[id] == nil)
+	if len(t.separated) == 0 {
+		return false
+	}
+	unknown := !t.removed[id] && t.findPeer(id) == nil
+	return unknown || slices.Contains(t.separated, id)
 }
 
 // closeInbound closes the connections that a member has opened. mu must be held.
@@ -344,7 +351,7 @@ func (t *Transport) closeInbound(id uint64) {
 // message is sent unless the connection is lost, which PeerDown reports. The payload must
 // not be changed afterwards. The same payload may be passed to Send for several peers.
 func (t *Transport) Send(to uint64, ch Channel, payload []byte) bool {
-	p := (*t.peers.Load())[to]
+	p := t.findPeer(to)
 	if p == nil || ch >= channels || len(payload) > t.cfg.MaxMessage {
 		return false
 	}
@@ -370,7 +377,8 @@ type PeerStatus struct {
 	Inbound bool
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
-	// Distance is a round-trip time that falls at once and rises slowly, so that a busy peer does not seem distant.
+	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but a higher one only in steps,
+	// so that a busy peer does not appear to be far away.
 	Distance time.Duration
 	// Silent is the time since the last response of the peer. Without a response, it is the time
 	// since the peer was added.
@@ -405,7 +413,7 @@ func (t *Transport) Peers() []PeerStatus {
 
 // Receiving reports whether a part of a large message from a peer has arrived on Append within the time d.
 func (t *Transport) Receiving(from uint64, d time.Duration) bool {
-	p := (*t.peers.Load())[from]
+	p := t.findPeer(from)
 	return p != nil && p.lastPart.Load() != 0 && t.now()-time.Duration(p.lastPart.Load()) < d
 }
 
