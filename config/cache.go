@@ -45,6 +45,10 @@ func (e *CachedError) Unwrap() error { return e.Err }
 //
 // A file that is damaged, or is for another cluster or prefix, is not used. If the cluster of the file rejects its credential,
 // the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
+//
+// During an outage, the endpoints of a client or the cluster ID of an embedded member identify the cluster. A type that wraps
+// a client must therefore pass on the methods Endpoints, RespondingCluster and CredentialID. Unlike Bind, BindCached reads
+// all keys of the prefix again after each change.
 func BindCached[T any](ctx context.Context, s kv.Store, prefix string, defaults T, c Cache) (*Binding[T], error) {
 	f := &cachedFollower[T]{source: source{ctx, s, prefix, false}, decode: fieldDecoder(prefix, defaults)}
 	return f.bind(ctx, s, c, fmt.Sprintf("the prefix %q", prefix))

@@ -6,6 +6,8 @@
 //		_, err = plan.Commit(ctx)
 //	}
 //
+// To record a message with a change, pass a context from [kv.WithAuthor].
+//
 // No function guesses a value. A result lists the keys and the revisions that the journal does not contain.
 package history
 
@@ -25,7 +27,8 @@ type Store interface {
 	kv.History
 }
 
-// Join combines a store and its journal.
+// Join combines a store and its journal. For an embedded member, call Join(node, node.History()). The member records changes
+// only if the history of its cluster is on, for example through the option concord.EnableHistory.
 func Join(s kv.Store, h kv.History) Store { return joined{s, h} }
 
 type joined struct {
