@@ -16,7 +16,8 @@ import (
 
 // Access is the part of a state that decides who can use the cluster. It remains valid after [State.Close].
 type Access struct {
-	// Restored is true for another cluster, which a restore has created. No backup records from which time.
+	// Restored is true if this access belongs to a later cluster, which a restore has created. The backups do not record to
+	// which time that cluster was restored.
 	Restored bool
 
 	tables  *auth.Tables
@@ -25,7 +26,7 @@ type Access struct {
 	backups kv.BackupSchedule
 	revoked []string // the keys of package revokedkey
 
-	// These fields describe the state.
+	// The cluster time, the feature level and the revision of the state.
 	time     kv.Time
 	level    uint32
 	revision kv.Revision
@@ -36,8 +37,11 @@ func (s *State) Access() (Access, error) {
 	a := Access{tables: s.machine.DatedAuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	a.backups = s.machine.BackupSchedule().BackupSchedule
 	status := s.machine.Status()
-	a.time, a.revision, a.level = status.Time, status.Revision, s.machine.ClusterLevel()
-	view, prefix := s.machine.View(), []byte(revokedkey.Prefix)
+	a.time = status.Time
+	a.revision = status.Revision
+	a.level = s.machine.ClusterLevel()
+	prefix := []byte(revokedkey.Prefix)
+	view := s.machine.View()
 	defer view.Close()
 	res, err := view.Range(&kv.Range{Key: prefix, End: kv.Prefix(prefix), KeysOnly: true})
 	for _, k := range res.KVs {
@@ -49,14 +53,19 @@ func (s *State) Access() (Access, error) {
 // OnlyKeys returns only the retired keys of a.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a without its users, roles, tokens, issuers and rules, so that it ends none.
+// WithoutCredentials returns a without its users, roles, tokens, issuers and rules. As an element of [Ending].Later, the result
+// ends no credential.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
 }
 
-// WithUnseen adds to the access of a restored cluster the parts of former, the cluster before it, that it has probably never had,
-// and names them. first is its oldest backup. It may have ended a credential before that backup, so those of selected count as seen.
+// WithUnseen adds credentials to a, which is the access of a restored cluster. It returns the names of the added credentials.
+//
+// former is the access of the cluster before that one. A credential of former is added if the restored cluster has probably
+// never had it, and so cannot have ended it. A credential is not added if it is in first, the oldest backup of the restored
+// cluster. It is also not added if it is in selected, the state that is being restored now: the cluster may have ended it
+// before its first backup.
 func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []string) {
 	wasRevoked := func(id kv.TokenID) bool { return slices.Contains(a.revoked, revokedkey.Of(id)) }
 	a.tables, added = a.tables.WithUnseen(former.tables.Shifted(a.time-former.time), wasRevoked, selected.tables, first.tables)
@@ -64,8 +73,9 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues reports whether the cluster of a was restored from that of earlier. A backup does not record this. A shared credential
-// alone proves nothing, because a new cluster can have the same root token, but only a restored one has a revision from the clock.
+// Continues reports whether the cluster of a was restored from the cluster of earlier. A backup does not record this, so two
+// signs are required: both clusters know the same credential, and a has a revision that a restore has taken from the clock.
+// The credential alone proves nothing, because a new cluster can have the same root token.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
@@ -91,7 +101,7 @@ func (s *State) Lacks(newest Access, now time.Time) []string {
 	return s.machine.AuthTables().Lacks(newest.tables, now.UnixMilli())
 }
 
-// HasToken reports whether the state contains the access token with a secret.
+// HasToken reports whether the state contains the access token to which secret belongs.
 func (s *State) HasToken(secret string) bool {
 	id, err := kv.ParseSecretToken(secret)
 	return err == nil && slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool { return t.ID == id })
@@ -102,12 +112,13 @@ type Ending struct {
 	Now time.Time
 	// Later contains the access of later states of the same cluster.
 	Later []Access
-	// KeepCredentials takes only the replacements of keys from Later.
+	// KeepCredentials retains the credentials that the states in Later have ended. Their retired keys still apply.
 	KeepCredentials bool
 	// Machines ends the tokens of the former machines.
 	Machines bool
-	// Encrypted means that the source has encrypted backups. Recipients is the fingerprint of its newest one, or 0 if it is unknown.
-	Encrypted  bool
+	// Encrypted is true if the source of the restore has encrypted backups.
+	Encrypted bool
+	// Recipients is the fingerprint of the recipients of the newest backup in the source, or 0 if it is unknown.
 	Recipients uint32
 }
 
@@ -115,16 +126,21 @@ type Ending struct {
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
-	if e.Encrypted && (len(own) == 0 || e.Recipients != 0 && e.Recipients != own.Fingerprint()) {
+	otherRecipients := e.Recipients != 0 && e.Recipients != own.Fingerprint()
+	lacksSourceRecipients := len(own) == 0 || otherRecipients
+	if e.Encrypted && lacksSourceRecipients {
 		s.machine.NoteEncryptedSource()
 	}
 	var revoked []string
 	ownRetired := len(s.machine.RetiredKeys())
 	for _, later := range e.Later {
 		step := auth.Ending{Later: later.tables, Now: e.Now.UnixMilli()}
-		if e.KeepCredentials && later.tables != nil { // a replaced root token of a machine could fetch the new keys
-			step.Later, later.revoked = nil, nil
-			step.Machines, step.Except = len(later.retired) > ownRetired, later.tables
+		if e.KeepCredentials && later.tables != nil {
+			step.Later = nil
+			later.revoked = nil
+			// After a later key rotation, the replaced tokens of machines still end, because they could fetch the new keys.
+			step.Machines = len(later.retired) > ownRetired
+			step.Except = later.tables
 		}
 		more := s.machine.EndAccess(step, later.retired)
 		for _, change := range more.Changes {
@@ -136,21 +152,29 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		ended.Root = ended.Root || more.Root
 		revoked = append(revoked, later.revoked...)
 		s.machine.ExtendBackupRetention(&later.backups)
-		if later.secrets.Expression() != "" && s.machine.ApplyOffline(machine.EncodeSecretKeys(nil, later.secrets, false)) != nil {
+		if later.secrets.Expression() == "" {
+			continue
+		}
+		if err := s.machine.ApplyOffline(machine.EncodeSecretKeys(nil, later.secrets, false)); err != nil {
 			ended.Changes = append(ended.Changes, "secret keys: the later rules could not be applied; add them again")
 		}
 	}
-	slices.Sort(revoked)
-	var puts []kv.Op // otherwise --root-token-file would add a revoked token again
-	for _, key := range slices.Compact(revoked) {
+	return ended, s.recordRevoked(revoked)
+}
+
+// recordRevoked adds the missing keys that mark tokens as revoked. Without them, --root-token-file would add a revoked token again.
+func (s *State) recordRevoked(keys []string) error {
+	slices.Sort(keys)
+	var puts []kv.Op
+	for _, key := range slices.Compact(keys) {
 		if _, exists := s.machine.Get([]byte(key)); !exists {
 			puts = append(puts, kv.Op{Kind: kv.OpPut, Key: []byte(key)})
 		}
 	}
 	if len(puts) == 0 {
-		return ended, nil
+		return nil
 	}
-	return ended, s.machine.ApplyOffline(machine.EncodeTxn(nil, &kv.Txn{Success: puts}))
+	return s.machine.ApplyOffline(machine.EncodeTxn(nil, &kv.Txn{Success: puts}))
 }
 
 // AddRootToken adds an access token with the role root. Afterwards, no log entry can be applied.
@@ -164,7 +188,7 @@ func (s *State) Retired(keys []machine.Fingerprint) bool {
 	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
 }
 
-// Credentials names everything that gives access.
+// Credentials contains the names of the tokens, users, issuers and rules of a cluster.
 type Credentials struct{ Tokens, Users, Issuers, Rules []string }
 
 // Lines returns the kind and the name of each credential.
@@ -177,7 +201,7 @@ func (c Credentials) Lines() (lines []string) {
 	return lines
 }
 
-// Credentials returns nothing if authentication is off.
+// Credentials returns the credentials of the state. The result is empty if authentication is disabled.
 func (s *State) Credentials() (c Credentials) {
 	t := s.machine.AuthTables()
 	if !t.Enabled() {

@@ -98,9 +98,10 @@ func Save(path string, write func(io.Writer) error, verify func(io.Reader) (Meta
 	}
 	options := atomicfile.Options{Suffix: ".tmp", Access: atomicfile.Access{Mode: new(fs.FileMode(0o600))}}
 	err = atomicfile.Write(path, options, func(f *os.File) (err error) {
-		if err = write(f); err == nil {
-			m, err = verify(io.NewSectionReader(f, 0, math.MaxInt64))
+		if err := write(f); err != nil {
+			return err
 		}
+		m, err = verify(io.NewSectionReader(f, 0, math.MaxInt64))
 		return err
 	})
 	if err != nil {

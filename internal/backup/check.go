@@ -76,7 +76,8 @@ func Check(dir string) (r Report, err error) {
 		return r, fmt.Errorf("check %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if names, _ := fsys.ReadDir(dir); slices.Contains(names, datadir.CompleteDir) || slices.Contains(names, datadir.InstallingDir) {
+	names, _ := fsys.ReadDir(dir) // lock has already read the directory
+	if slices.Contains(names, datadir.CompleteDir) || slices.Contains(names, datadir.InstallingDir) {
 		return r, kv.Errorf(kv.FailedPrecondition, "check %s: a replacement of the data was interrupted before all files were moved; "+
 			"start the member, or run 'concord cluster recover %[1]s'", dir)
 	}
@@ -86,7 +87,8 @@ func Check(dir string) (r Report, err error) {
 	if err := c.run(); err != nil {
 		return r, fmt.Errorf("check %s: %w", dir, err)
 	}
-	if r.Journal, err = journal.Check(fsys, filepath.Join(dir, journal.DirName)); err != nil {
+	r.Journal, err = journal.Check(fsys, filepath.Join(dir, journal.DirName))
+	if err != nil {
 		return r, fmt.Errorf("check the journal in %s: %w", dir, err)
 	}
 	if len(r.Damage) > 0 {
@@ -115,14 +117,16 @@ func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	return l.Close, nil
 }
 
+// checker checks one data directory. All changes go to the overlay.
 type checker struct {
 	fs     *overlay
 	dir    string
 	report *Report
 }
 
+// damage adds damage to the report. next is the next step for the operator.
 func (c *checker) damage(err error, next string) {
-	if next == nextRejoin { // the member cannot start, so the advice for a damaged snapshot is wrong
+	if next == nextRejoin { // the member cannot start, so an earlier nextSnapshot is no longer true
 		for _, earlier := range c.report.Damage {
 			if d, ok := errors.AsType[*DamageError](earlier); ok {
 				d.Next = nextRejoin
@@ -139,8 +143,11 @@ func (c *checker) run() error {
 	}
 	member, state, err := inspectIdentity(c.fs, c.dir, func(err error) { c.damage(err, nextRejoin) })
 	c.report.Member = member
-	if err != nil || state == start.New || state == start.Joining { // no cluster yet: no state
+	if err != nil {
 		return err
+	}
+	if state == start.New || state == start.Joining {
+		return nil // the member belongs to no cluster yet, so it has no data to check
 	}
 	if state == start.LostLog {
 		c.damage(errors.New("the wal directory with the log is missing or empty"), nextRejoin)
@@ -176,11 +183,12 @@ func (c *checker) snapshots(snaps *snapshot.Store) {
 // log verifies the Raft log and replays it.
 func (c *checker) log(snaps *snapshot.Store) (err error) {
 	dir := filepath.Join(c.dir, "wal")
-	var corrupt *wal.CorruptError
-	if c.report.Log, err = wal.Verify(c.fs, dir); errors.As(err, &corrupt) {
+	c.report.Log, err = wal.Verify(c.fs, dir)
+	if _, damaged := errors.AsType[*wal.CorruptError](err); damaged {
 		c.damage(err, nextRejoin)
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	log, err := wal.Open(c.fs, dir, wal.Options{Synchronous: true, Reserve: -1})

@@ -30,10 +30,15 @@ func FindMembers(parent, cluster string) (found []FoundMember, err error) {
 	for _, name := range names {
 		dir := filepath.Join(parent, name)
 		f, err := memberfile.Load(fsys, dir)
-		if err != nil || f.Left && len(f.RejoinAt) == 0 || f.ClusterName != cluster || strings.Contains(name, ".aside-") {
+		if err != nil || f.ClusterName != cluster {
 			continue
 		}
-		found = append(found, FoundMember{dir, f.Name, InUse(dir)})
+		removed := f.Left && len(f.RejoinAt) == 0 // with RejoinAt, the member joins again by itself
+		isOldCopy := strings.Contains(name, ".aside-")
+		if removed || isOldCopy {
+			continue
+		}
+		found = append(found, FoundMember{Dir: dir, Name: f.Name, InUse: InUse(dir)})
 	}
 	return found, err
 }

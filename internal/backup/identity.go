@@ -12,7 +12,7 @@ import (
 )
 
 // inspectIdentity returns the state that a start finds before it reads the log and the snapshots. It calls damage for each
-// reason to refuse the start, except a missing log. The member is zero unless member.json is valid.
+// damaged or missing file and for lost entries; the caller reports a missing log. member is zero unless member.json is valid.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
 	facts, identityErr, err := start.Inspect(fsys, dir)
 	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {
@@ -37,7 +37,8 @@ func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member member
 	_, branchesErr := memberfile.LoadBranches(fsys, dir)
 	for _, err := range []error{identityErr, branchesErr} {
 		if corrupt, ok := errors.AsType[*memberfile.CorruptError](err); ok {
-			damage(fmt.Errorf("%s is damaged: %s", corrupt.File, corrupt.Reason)) // without its advice
+			// The text of corrupt ends with a next step. It is omitted, because the caller adds its own.
+			damage(fmt.Errorf("%s is damaged: %s", corrupt.File, corrupt.Reason))
 		}
 	}
 	return member, state, nil

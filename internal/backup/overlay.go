@@ -66,9 +66,11 @@ func (o *overlay) OpenFile(name string, flag int) (vfs.File, error) {
 // find returns the file with the given name. Its content includes the changes in memory. mu must be
 // held.
 func (o *overlay) find(name string) (*overlayFile, error) {
-	if n, known := o.files[name]; n != nil {
+	n, known := o.files[name]
+	if n != nil {
 		return n, nil
-	} else if known {
+	}
+	if known { // removed
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	f, err := o.base.OpenFile(name, os.O_RDONLY)
@@ -79,7 +81,7 @@ func (o *overlay) find(name string) (*overlayFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	n := &overlayFile{base: f, baseSize: size, size: size, pages: map[int64][]byte{}}
+	n = &overlayFile{base: f, baseSize: size, size: size, pages: map[int64][]byte{}}
 	o.files[name] = n
 	return n, nil
 }
@@ -125,7 +127,8 @@ func (o *overlay) Rename(oldpath, newpath string) error {
 		return err
 	}
 	o.unlink(newpath)
-	o.files[oldpath], o.files[newpath] = nil, n
+	o.files[oldpath] = nil
+	o.files[newpath] = n
 	return nil
 }
 
@@ -181,7 +184,8 @@ func (n *overlayFile) ReadAt(b []byte, off int64) (int, error) {
 	}
 	var end error
 	if left := n.size - off; int64(len(b)) > left {
-		b, end = b[:left], io.EOF
+		b = b[:left]
+		end = io.EOF
 	}
 	for done := 0; done < len(b); {
 		at := off + int64(done)

@@ -28,7 +28,7 @@ type Recovered struct {
 	// Uncommitted is the number of log entries that were not known to be committed before the
 	// recovery. The recovery commits them.
 	Uncommitted uint64
-	// Credentials is as in [Salvaged].
+	// Credentials are the credentials of the recovered cluster. The lost entries can have revoked some of them.
 	Credentials
 	// Status is the state of the new cluster.
 	Status kv.Status
@@ -86,13 +86,15 @@ func recoverFrom(fsys vfs.FS, dir string, now time.Time) (done Recovered, err er
 	if err := datadir.FinishRecovery(fsys, dir); err != nil {
 		return done, err
 	}
-	if done.Member, err = memberfile.Load(fsys, dir); err != nil {
+	done.Member, err = memberfile.Load(fsys, dir)
+	if err != nil {
 		return done, err
 	}
 	if done.Member.ClusterID == 0 {
 		return done, errors.New("the member does not belong to a cluster yet; start it without recovery")
 	}
-	// An empty log would hide the loss: it looks like that of a member that has just joined.
+	// wal.Open would replace a lost log by an empty one. That would hide the loss, because a member that has just joined
+	// also has an empty log.
 	hasLog, err := wal.Exists(fsys, filepath.Join(dir, "wal"))
 	if err != nil {
 		return done, err
@@ -122,10 +124,17 @@ type recovery struct {
 	log  *wal.Log
 	now  time.Time
 	done *Recovered
-	// history receives the records that a crash has kept from the journal.
+	// history is the journal of the member. The replay adds the records that a crash has prevented it from writing.
 	history *journal.Journal
 }
 
+// run prepares the recovered state and makes it take effect. The order of its writes matters:
+//
+//  1. It records the recovery in branches.json. Otherwise, a crash could leave a recovered member that does not detect the
+//     members of the old cluster. [memberfile.Branches.Completed] ignores the record if step 3 does not follow.
+//  2. It writes the snapshot to [datadir.RecoveryDir]. In the normal directory, a start could load the snapshot although
+//     the recovery has failed.
+//  3. It resets the log to this snapshot. The recovery takes effect with this write.
 func (r *recovery) run() (err error) {
 	m := machine.New(machine.Options{})
 	defer m.Close()
@@ -133,7 +142,7 @@ func (r *recovery) run() (err error) {
 	r.history = journal.New(r.fs, filepath.Join(r.dir, journal.DirName), feed, slog.New(slog.DiscardHandler))
 	defer func() {
 		if err != nil {
-			feed.Discard() // the members were not removed
+			feed.Discard() // the recovery has not taken effect, so the journal must not receive the waiting records
 		}
 		r.history.Close()
 	}()
@@ -147,6 +156,7 @@ func (r *recovery) run() (err error) {
 		return err
 	}
 	now := int64(m.Status().Time)
+	// The removal of the other members is a new entry after the last one, in a term that this member has never seen.
 	at := wal.Position{Index: choice.Last + 1, Term: max(lastTerm, r.log.State().Term, choice.Snapshot.Term) + 1}
 	if err := r.saveBranch(m); err != nil {
 		return err
@@ -162,7 +172,10 @@ func (r *recovery) run() (err error) {
 	}
 	r.done.Status = m.Status()
 	r.done.Credentials = (&State{machine: m}).Credentials()
-	meta.Index, meta.Term, meta.Time, meta.Hash = at.Index, at.Term, int64(r.done.Status.Time), r.done.Status.Hash
+	meta.Index = at.Index
+	meta.Term = at.Term
+	meta.Time = int64(r.done.Status.Time)
+	meta.Hash = r.done.Status.Hash
 	store, err := snapshot.Open(r.fs, filepath.Join(r.dir, datadir.RecoveryDir), snapshot.Options{})
 	if err != nil {
 		return err
@@ -172,10 +185,10 @@ func (r *recovery) run() (err error) {
 	if _, err := store.Create(meta, write); err != nil {
 		return err
 	}
+	// The directory with the snapshot must be durable before the reset, after which the log no longer has the data.
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
-	// The recovery takes effect with this write.
 	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
@@ -184,7 +197,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
 		if uint64(other.ID) != next.Member {
-			next.Removed, next.Addrs = append(next.Removed, uint64(other.ID)), append(next.Addrs, other.PeerAddrs...)
+			next.Removed = append(next.Removed, uint64(other.ID))
+			next.Addrs = append(next.Addrs, other.PeerAddrs...)
 		}
 	}
 	if len(next.Removed) == 0 {
@@ -197,7 +211,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter returns the branches in dir with one more recovery. self and m are the member ID and the state before it.
+// branchesAfter returns the branches in dir with the additional recovery next. self and m are the member ID and the state
+// before that recovery. A damaged file counts as empty.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
@@ -228,29 +243,38 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// The records of the other entries wait in the feed until the recovery has taken effect. If it fails, a leader of the old
-	// cluster can still replace these entries.
+	// The remaining entries are not known to be committed. Their records wait in the feed until the recovery has taken effect,
+	// because a leader of the old cluster can still replace these entries if the recovery fails.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 
-// removeOtherMembers also skips the revisions that these members may have used.
+// promotionOf returns the changes that make a member a voter.
+func promotionOf(member kv.Member) (changes []machine.MemberChange) {
+	if !member.Learner {
+		return nil
+	}
+	// This change clears NeverVote. The member sets the flag again when it starts, but remains a voter until another member
+	// can replace it.
+	if member.NeverVote {
+		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
+	}
+	return append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: member.ID, Demoted: member.Demoted}})
+}
+
+// removeOtherMembers makes this member the only member and a voter, with one entry at the given position. It also skips
+// the revisions that the removed members or lost entries may have used.
 func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) error {
 	self := kv.MemberID(r.done.Member.ID)
-	var changes, first []machine.MemberChange
+	var promotion, removals []machine.MemberChange
 	found := false
 	for _, member := range m.Members() {
-		switch {
-		case member.ID != self:
-			r.done.Removed = append(r.done.Removed, member)
-			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: member.ID}})
+		if member.ID == self {
+			found = true
+			promotion = promotionOf(member)
 			continue
-		case member.Learner:
-			if member.NeverVote { // the member sets it again at its start, and votes until another member can take the vote
-				first = []machine.MemberChange{{Op: machine.PlaceMember, Member: kv.Member{ID: self, Zone: member.Zone}}}
-			}
-			first = append(first, machine.MemberChange{Op: machine.PromoteMember, Member: kv.Member{ID: self, Demoted: member.Demoted}})
 		}
-		found = true
+		r.done.Removed = append(r.done.Removed, member)
+		removals = append(removals, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: member.ID}})
 	}
 	if !found {
 		return kv.Errorf(kv.FailedPrecondition, "member %v is not in its own member list: it was removed or has not received any data yet; "+
@@ -262,11 +286,12 @@ func (r *recovery) removeOtherMembers(m *machine.Machine, at machine.Position) e
 	if mayLackRevisions {
 		next = Plan{Now: r.now}.firstRevision(old)
 		m.RecordLoss(next, cmp.Or(r.now, time.Now()))
-		m.EndLogins() // the lost entries can have ended some
+		m.EndLogins() // the lost entries can have ended logins, which must not become valid again
 	}
 	author := &kv.Author{Interface: kv.InterfaceCluster, Message: "recovery from one member"}
-	change := m.AppendMembersAuthor(machine.EncodeMembers(nil, append(first, changes...)...), nil, author)
-	if err, failed := m.ApplyMembers(at, change).(error); failed {
+	change := m.AppendMembersAuthor(machine.EncodeMembers(nil, append(promotion, removals...)...), nil, author)
+	result := m.ApplyMembers(at, change)
+	if err, failed := result.(error); failed {
 		return err
 	}
 	if next > old {

@@ -21,6 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// replayBytes is the size of the log entries that are read at once.
 const replayBytes = 4 << 20
 
 // stored is the open data of a stopped member.
@@ -32,8 +33,8 @@ type stored struct {
 	log       *wal.Log
 }
 
-// choose loads the snapshot that a start would load into m, and returns an error if the start would fail; see
-// [replica.ChooseSnapshot]. It reports each snapshot that it cannot load to failed. The state is nil if it has loaded none.
+// choose loads into m the snapshot that a start would load; see [replica.ChooseSnapshot]. It returns an error if the start
+// would fail. It calls failed for each snapshot that it cannot load. The state is nil if no snapshot was loaded.
 func (s stored) choose(m *machine.Machine, failed func(error)) (*State, replica.Choice, error) {
 	var state *State
 	data := replica.Stored{ID: s.member.ID, Cluster: s.member.ClusterID, Log: s.log, Snapshots: s.snapshots.List()}
@@ -68,7 +69,7 @@ func loadFrom(snaps *snapshot.Store, meta snapshot.Meta, m *machine.Machine) (*S
 	return newState(m, meta)
 }
 
-// replay applies the next entries of the log, up to index last. It calls applied after each few entries.
+// replay applies the next entries of the log, up to index last. It calls applied after each batch of entries.
 func (s *State) replay(log *wal.Log, last uint64, applied func()) error {
 	for index, _ := s.Hash(); index < last; {
 		entries, err := log.Entries(index+1, last+1, replayBytes)
@@ -128,7 +129,8 @@ func (s *State) Apply(entries ...wal.Entry) (err error) {
 		}
 	}()
 	for i := range entries {
-		if s.conf, err = applyEntry(s.applier, s.conf, &entries[i]); err != nil {
+		s.conf, err = applyEntry(s.applier, s.conf, &entries[i])
+		if err != nil {
 			return err
 		}
 	}
@@ -179,10 +181,12 @@ func applyEntry(a *replica.Applier, conf *raftpb.ConfState, e *wal.Entry) (*raft
 func applyConfChange(conf *raftpb.ConfState, cc *raftpb.ConfChangeV2) (*raftpb.ConfState, error) {
 	c := confchange.Changer{Tracker: tracker.MakeProgressTracker(1, 0), LastIndex: 1}
 	var err error
-	if c.Tracker.Config, c.Tracker.Progress, err = confchange.Restore(c, conf); err != nil {
+	c.Tracker.Config, c.Tracker.Progress, err = confchange.Restore(c, conf)
+	if err != nil {
 		return nil, err
 	}
-	switch autoLeave, joint := cc.EnterJoint(); {
+	autoLeave, joint := cc.EnterJoint()
+	switch {
 	case cc.LeaveJoint():
 		c.Tracker.Config, c.Tracker.Progress, err = c.LeaveJoint()
 	case joint:

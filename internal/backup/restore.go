@@ -60,7 +60,9 @@ func (p Plan) firstRevision(old kv.Revision) kv.Revision {
 	if p.Now.IsZero() {
 		return old + p.Bump
 	}
-	if clock := kv.Revision(p.Now.UnixMicro()); clock > max(old, minClock) && clock < maxClock {
+	clock := kv.Revision(p.Now.UnixMicro())
+	plausible := minClock < clock && clock < maxClock
+	if plausible && clock > old {
 		return clock
 	}
 	return old + fallbackBump
@@ -110,10 +112,12 @@ func copyDirOwner(dir string, err error, aside string) error {
 func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) (done Restored, err error) {
 	defer func() {
 		if err != nil {
-			done, err = Restored{}, fmt.Errorf("restore backup: %w", err)
+			done = Restored{}
+			err = fmt.Errorf("restore backup: %w", err)
 		}
 	}()
-	if p, err = p.withDefaults(); err != nil {
+	p, err = p.withDefaults()
+	if err != nil {
 		return done, err
 	}
 	dir = filepath.Clean(dir)
@@ -133,7 +137,8 @@ func restoreState(fsys vfs.FS, dir string, load func() (*State, error), p Plan) 
 		return done, errors.Join(err, unlock())
 	}
 	build := filepath.Join(dir, datadir.BuildingDir)
-	if err = datadir.RemoveAll(fsys, build); err == nil {
+	err = datadir.RemoveAll(fsys, build) // an interrupted restore can have left it
+	if err == nil {
 		done, err = buildFromBackup(fsys, build, load, p)
 	}
 	if err == nil {
@@ -178,6 +183,7 @@ func randomID() uint64 {
 	return max(binary.LittleEndian.Uint64(b[:]), 1)
 }
 
+// checkEmpty returns an error unless dir is missing, or contains only auxiliary files.
 func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	switch {
@@ -223,7 +229,8 @@ func buildDataDir(fsys vfs.FS, dir string, m *machine.Machine, p Plan) (kv.Statu
 		return kv.Status{}, err
 	}
 	status := m.Status()
-	meta.Time, meta.Hash = int64(status.Time), status.Hash
+	meta.Time = int64(status.Time)
+	meta.Hash = status.Hash
 	snaps, err := snapshot.Open(fsys, filepath.Join(dir, "snap"), snapshot.Options{})
 	if err != nil {
 		return kv.Status{}, err

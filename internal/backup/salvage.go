@@ -21,7 +21,7 @@ type Salvaged struct {
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
-	// The revocation of these credentials can be among the lost entries.
+	// Credentials are the credentials of the recovered state. The lost entries can have revoked some of them.
 	Credentials
 	// Damage contains all damage, in the order in which it was found.
 	Damage []error
@@ -76,6 +76,7 @@ type salvage struct {
 	done Salvaged
 }
 
+// run reads the directory. If replace is true, it also replaces the data by that of a new cluster.
 func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 	defer func() {
 		if err != nil {
@@ -149,7 +150,7 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	defer func() { err = errors.Join(err, log.Close()) }()
 	data := stored{fs: o, dir: s.dir, member: s.done.Member, snapshots: snaps, log: log}
 	state, choice, mismatch := data.choose(s.m, s.damage)
-	if mismatch != nil && logDamage == nil { // otherwise it is a result of the truncation
+	if mismatch != nil && logDamage == nil { // after damage in the log, the mismatch is only a result of the truncation
 		s.damage(mismatch)
 	}
 	if state == nil {
@@ -169,12 +170,14 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	return state.Apply(entries...)
 }
 
+// replace builds the data of a new cluster from s.m, and exchanges the damaged data for it.
 func (s *salvage) replace() (err error) {
 	name := s.done.Member.Name
 	if name == "" {
 		name = "n1"
 	}
-	if s.done.Plan, err = (Plan{Members: []kv.Member{{Name: name}}, Now: time.Now()}).withDefaults(); err != nil {
+	s.done.Plan, err = Plan{Members: []kv.Member{{Name: name}}, Now: time.Now()}.withDefaults()
+	if err != nil {
 		return err
 	}
 	// The recovery is also recorded without other members, because the lost entries can have added some.
@@ -190,7 +193,8 @@ func (s *salvage) replace() (err error) {
 	if err := datadir.RemoveAll(s.fs, build); err != nil {
 		return err
 	}
-	if s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan); err == nil {
+	s.done.Status, err = buildDataDir(s.fs, build, s.m, s.done.Plan)
+	if err == nil {
 		err = memberfile.SaveBranches(s.fs, build, branches)
 	}
 	if err != nil {

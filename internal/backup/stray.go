@@ -21,7 +21,10 @@ func findStray(fsys vfs.FS, dir, own string, levels int) (found []FoundMember) {
 	}
 	if f, err := memberfile.Load(fsys, dir); err == nil {
 		containsOwn := strings.HasPrefix(own, dir+string(filepath.Separator))
-		if f.ClusterID != 0 && !f.Left && (containsOwn || f.StartCount == 0) {
+		isMember := f.ClusterID != 0 && !f.Left
+		isUnusedRestore := f.StartCount == 0
+		ignoredByMistake := containsOwn || isUnusedRestore
+		if isMember && ignoredByMistake {
 			return []FoundMember{{Dir: dir, Name: f.Name}}
 		}
 		return nil

@@ -85,7 +85,7 @@ func ReadIdentities(r io.Reader) (Identities, error) {
 		lines = append(lines, strings.TrimSpace(line))
 	}
 	identities, err := age.ParseIdentities(strings.NewReader(strings.Join(lines, "\n")))
-	if err != nil { // its text can contain parts of a key
+	if err != nil { // the text of the error can contain parts of a key
 		return nil, errors.New("the file must contain private keys that start with AGE-SECRET-KEY-, without a passphrase")
 	}
 	return identities, nil
@@ -131,7 +131,8 @@ const maxWindow = 128 << 20
 // Open returns the content of r, which can be encrypted with age, compressed with zstd or gzip, or neither.
 func Open(r io.Reader, keys Identities) (io.Reader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
-	if armored := startsWith(in, armor.Header); armored || startsWith(in, ageMagic) {
+	armored := startsWith(in, armor.Header)
+	if armored || startsWith(in, ageMagic) {
 		r = in
 		if armored {
 			r = armor.NewReader(in)
@@ -155,7 +156,7 @@ func Open(r io.Reader, keys Identities) (io.Reader, error) {
 }
 
 func startsWith(in *bufio.Reader, magic string) bool {
-	start, _ := in.Peek(len(magic)) // the next read fails too
+	start, _ := in.Peek(len(magic)) // after an error, the next read returns it
 	return bytes.Equal(start, []byte(magic))
 }
 

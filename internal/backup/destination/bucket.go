@@ -74,10 +74,17 @@ func parseEndpoint(text string) (*url.URL, error) {
 		text = "https://" + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
+	if err != nil || !namesOnlyServer(u) {
 		return nil, errors.New("the S3 endpoint must be https://HOST:PORT or http://HOST:PORT, without credentials and without a bucket")
 	}
 	return u, nil
+}
+
+// namesOnlyServer reports whether u is an HTTP or HTTPS URL without credentials, a path or a query.
+func namesOnlyServer(u *url.URL) bool {
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	hasOtherParts := u.User != nil || len(u.Path) > 1 || u.RawQuery != ""
+	return isHTTP && u.Host != "" && !hasOtherParts
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
@@ -85,7 +92,8 @@ func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+
 // maxErrorBytes limits the text of an error, which a server or a proxy can fill with a whole page.
 const maxErrorBytes = 600
 
-// explain converts an error of the S3 client. Some servers repeat the credentials of a request in their response.
+// explain converts an error of the S3 client to one short line. It removes the credentials, which some servers repeat in their
+// response.
 func (b *bucket) explain(err error) error {
 	if err == nil {
 		return nil
@@ -107,7 +115,7 @@ func (b *bucket) List(ctx context.Context, dir, after string) (objects []Object,
 		if info.Err != nil {
 			return nil, b.explain(info.Err)
 		}
-		objects = append(objects, Object{strings.TrimPrefix(info.Key, b.prefix), info.Size})
+		objects = append(objects, Object{Name: strings.TrimPrefix(info.Key, b.prefix), Size: info.Size})
 	}
 	return objects, ctx.Err() // the iterator ends silently if ctx ends
 }
@@ -144,7 +152,7 @@ func (d *download) Read(p []byte) (int, error) {
 		d.offset += int64(n)
 		if n > 0 || err == nil {
 			d.failures = 0
-			return n, nil // the next read fails too
+			return n, nil // after an error, the next call gets it again
 		}
 		if err == io.EOF && d.offset >= d.size {
 			return 0, io.EOF

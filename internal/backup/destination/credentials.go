@@ -88,7 +88,8 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 		return fromFile(c.file, cc)
 	}
 	v, _ := new(credentials.EnvAWS).RetrieveWithCredContext(cc) // never returns an error
-	v.AccessKeyID, v.SecretAccessKey = strings.TrimSpace(v.AccessKeyID), strings.TrimSpace(v.SecretAccessKey)
+	v.AccessKeyID = strings.TrimSpace(v.AccessKeyID)
+	v.SecretAccessKey = strings.TrimSpace(v.SecretAccessKey)
 	v.SessionToken = strings.TrimSpace(v.SessionToken)
 	switch {
 	case v.AccessKeyID != "" && v.SecretAccessKey != "":
@@ -97,10 +98,13 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 		return v, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both")
 	}
 	v, err := fromFile("", cc)
-	if err == nil || os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != "" || hasDefaultProfile() {
+	// If the user has provided a file, its error is reported instead of trying the role of the machine.
+	fileSelected := os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != ""
+	if err == nil || fileSelected || hasDefaultProfile() {
 		return v, err
 	}
-	if v, err = c.fromRole(cc); err != nil {
+	v, err = c.fromRole(cc)
+	if err != nil {
 		return v, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or specify a credentials file; "+
 			"the machine has no role: %w", err)
 	}

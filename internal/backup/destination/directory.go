@@ -66,7 +66,8 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 		if err := vfs.OS().MkdirAll(dir); err != nil {
 			return access, err
 		}
-		if os.Chmod(dir, groupDir) != nil { // the test of another member reports missing access
+		if err := os.Chmod(dir, groupDir); err != nil {
+			// Continue without the group. A member that then lacks access reports this in its test of the destination.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}
@@ -96,7 +97,8 @@ func (w *fileWriter) Write(b []byte) (int, error) {
 	n, err := w.file.Write(b)
 	w.unsynced += n
 	if err == nil && w.unsynced >= syncBytes {
-		w.unsynced, err = 0, w.file.Sync()
+		w.unsynced = 0
+		err = w.file.Sync()
 	}
 	return n, err
 }
@@ -122,7 +124,8 @@ func (d *directory) List(ctx context.Context, dir, after string) (objects []Obje
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if e.Type().IsRegular() && name <= after || name == "lost+found" {
+		beforeStart := e.Type().IsRegular() && name <= after
+		if beforeStart || name == "lost+found" {
 			continue
 		}
 		info, err := os.Stat(d.path(name))
@@ -131,7 +134,7 @@ func (d *directory) List(ctx context.Context, dir, after string) (objects []Obje
 		case err != nil:
 			return nil, err
 		case info.Mode().IsRegular():
-			objects = append(objects, Object{name, info.Size()})
+			objects = append(objects, Object{Name: name, Size: info.Size()})
 		case info.IsDir() && strings.Count(name, "/") < maxDepth && !strings.HasPrefix(e.Name(), "."):
 			below, err := d.List(ctx, name+"/", after)
 			if err != nil {
@@ -163,8 +166,14 @@ func IsPrivate(dir string) bool {
 func isPrivate(dir, mounts string) (private bool) {
 	longest := 0
 	for line := range strings.Lines(mounts) {
-		if f := strings.Fields(line); len(f) > 4 && len(f[4]) >= longest && strings.HasPrefix(dir+"/", f[4]+"/") {
-			private, longest = strings.Contains(f[3], "/systemd-private-"), len(f[4])
+		fields := strings.Fields(line)
+		if len(fields) <= 4 {
+			continue
+		}
+		root, mountPoint := fields[3], fields[4]
+		if len(mountPoint) >= longest && strings.HasPrefix(dir+"/", mountPoint+"/") {
+			private = strings.Contains(root, "/systemd-private-")
+			longest = len(mountPoint)
 		}
 	}
 	return private

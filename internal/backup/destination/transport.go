@@ -26,7 +26,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 			if err != nil {
 				return nil, err
 			}
-			return stallConn{conn, stall}, nil
+			return stallConn{Conn: conn, timeout: stall}, nil
 		},
 		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: stall * 9 / 10, DisableCompression: true,

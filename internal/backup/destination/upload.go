@@ -58,7 +58,8 @@ func (u *upload) Write(p []byte) (int, error) {
 			}
 		}
 		n := min(len(rest), partSize-len(u.buffer))
-		u.buffer, rest = append(u.buffer, rest[:n]...), rest[n:]
+		u.buffer = append(u.buffer, rest[:n]...)
+		rest = rest[n:]
 	}
 	return len(p), nil
 }
@@ -73,7 +74,8 @@ func (u *upload) checksums() (md5Base64, sha256Hex string) {
 func (u *upload) sendPart() (err error) {
 	core, name := u.bucket.core, u.bucket.name
 	if u.id == "" {
-		if u.id, err = core.NewMultipartUpload(u.ctx, name, u.key, minio.PutObjectOptions{}); err != nil {
+		u.id, err = core.NewMultipartUpload(u.ctx, name, u.key, minio.PutObjectOptions{})
+		if err != nil {
 			return err
 		}
 	}
@@ -84,7 +86,8 @@ func (u *upload) sendPart() (err error) {
 	if err != nil {
 		return err
 	}
-	u.parts, u.buffer = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag}), u.buffer[:0]
+	u.parts = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag})
+	u.buffer = u.buffer[:0]
 	return nil
 }
 

@@ -39,7 +39,12 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 		address = "http://" + address
 	}
 	u, err := url.Parse(address)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.RawQuery+u.Fragment != "" {
+	if err != nil {
+		return nil, false
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasParameters := u.RawQuery != "" || u.Fragment != ""
+	if !isHTTP || u.Hostname() == "" || hasParameters {
 		return nil, false
 	}
 	if u.Port() == "" && u.Scheme == "http" {
@@ -53,7 +58,7 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 
 // Consul is a [Source] with the keys of Consul at one index, in memory.
 type Consul struct {
-	// Flagged and Locked contain the keys that have flags, and that a session holds. The source has only their values.
+	// Flagged contains the keys that have flags, and Locked the keys that a session holds. Only their values are copied.
 	Flagged, Locked []string
 	// Reserved contains the keys that the source omits, because they start with [kv.ReservedPrefix].
 	Reserved []string
@@ -69,7 +74,8 @@ var errNotConsul = errors.New("the response is not from Consul; specify the addr
 // ReadConsul reads the keys with one linearizable request.
 func ReadConsul(ctx context.Context, r ConsulRequest) (*Consul, error) {
 	address := *r.Address
-	address.Path, address.RawQuery = strings.TrimSuffix(address.Path, "/")+"/v1/kv/"+r.Prefix, "recurse&consistent"
+	address.Path = strings.TrimSuffix(address.Path, "/") + "/v1/kv/" + r.Prefix
+	address.RawQuery = "recurse&consistent"
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
 		return nil, err

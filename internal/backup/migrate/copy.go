@@ -21,7 +21,8 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// KeepLeased exempts keys with a lease from Delete. For a source without leases, they are locks and other keys of running clients.
+	// KeepLeased exempts keys with a lease from Delete. If the source has no leases, such keys belong to running clients of the
+	// target, for example as locks.
 	KeepLeased bool
 	// OnExtra, if not nil, receives each key that exists only in the target store.
 	OnExtra func(key []byte, deleted bool)
@@ -66,9 +67,11 @@ func New(p Plan) *Copier {
 	}
 	c := &Copier{plan: p, leases: newLeases(p.From, p.To), writer: pager.NewWriter(p.To), key: p.Prefix, end: kv.Prefix(p.Prefix)}
 	if len(p.Prefix) == 0 {
-		c.key, c.end = []byte{0}, []byte{0}
+		c.key = []byte{0}
+		c.end = []byte{0}
 	}
-	c.step, c.sum.Revision = step{p.From, p.deletes}, p.From.Revision()
+	c.step = step{source: p.From, deletes: p.deletes}
+	c.sum.Revision = p.From.Revision()
 	return c
 }
 
@@ -91,14 +94,15 @@ func (c *Copier) Run(ctx context.Context) error {
 			}
 		}
 		if !c.hasQuota(ctx) {
-			return c.merge(ctx, true, true)
+			return c.merge(ctx, mergePass{extraKeys: true, sourceKeys: true})
 		}
-		if err := c.merge(ctx, true, false); err != nil { // the old and the new data may not fit together
+		// The old and the new data may not fit into the quota together, so a first pass only frees space.
+		if err := c.merge(ctx, mergePass{extraKeys: true}); err != nil {
 			return err
 		}
 		shrunk := c.sum.Written
 		c.sum.Keys = 0 // the second pass counts the shrunk keys again
-		err := c.merge(ctx, false, true)
+		err := c.merge(ctx, mergePass{sourceKeys: true})
 		c.sum.Unchanged = max(0, c.sum.Unchanged-shrunk)
 		return err
 	})
@@ -113,9 +117,16 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 	return slices.ContainsFunc(all, func(q kv.Quota) bool { return kv.OverlapsPrefix(c.key, c.end, q.Prefix) })
 }
 
-// merge handles the keys that exist only in the target if extra is true, and those of the source if source is true.
-// It always copies the values without a lease that shrink.
-func (c *Copier) merge(ctx context.Context, extra, source bool) error {
+// mergePass selects the work of one call of merge.
+type mergePass struct {
+	// extraKeys selects the keys that exist only in the target.
+	extraKeys bool
+	// sourceKeys selects all keys of the source. Without it, merge copies only the keys without a lease whose value shrinks.
+	sourceKeys bool
+}
+
+// merge reads source and target in key order, and writes the differences.
+func (c *Copier) merge(ctx context.Context, pass mergePass) error {
 	from := newCursor(pager.ReaderFunc(c.plan.From.Page), c.key, c.end)
 	to := newCursor(pager.ReaderFunc(func(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 		r.Revision = 0 // the copy writes to the target, which can compact the revision of the first page
@@ -130,7 +141,7 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 		if err != nil {
 			return err
 		}
-		order := 0
+		order := 0 // negative: the key is only in the source; positive: only in the target
 		switch {
 		case s == nil && t == nil:
 			return c.flush(ctx)
@@ -141,12 +152,14 @@ func (c *Copier) merge(ctx context.Context, extra, source bool) error {
 		default:
 			order = bytes.Compare(s.Key, t.Key)
 		}
-		if order > 0 && extra {
+		shrinks := order == 0 && s.Lease == 0 && len(s.Value) < len(t.Value)
+		switch {
+		case order > 0 && pass.extraKeys:
 			err = c.handleExtra(ctx, t)
-		} else if order <= 0 && source {
+		case order <= 0 && pass.sourceKeys:
 			_, _ = c.plan.Progress.Write([]byte{0}) // a failed progress display does not affect the copy
 			err = c.copyKey(ctx, s, t, order == 0)
-		} else if order == 0 && s.Lease == 0 && len(s.Value) < len(t.Value) {
+		case shrinks:
 			err = c.copyKey(ctx, s, t, true)
 		}
 		if err != nil {
@@ -178,7 +191,8 @@ func (c *Copier) copyKey(ctx context.Context, s, t *kv.KeyValue, exists bool) er
 	case lease != s.Lease:
 		c.sum.Orphans++
 	}
-	if exists && t.Lease == lease && t.Expires == 0 && bytes.Equal(s.Value, t.Value) && !c.leases.wasGranted(lease) {
+	sameLifetime := exists && t.Lease == lease && t.Expires == 0
+	if sameLifetime && bytes.Equal(s.Value, t.Value) && !c.leases.wasGranted(lease) {
 		c.sum.Unchanged++
 		return nil
 	}
@@ -213,7 +227,8 @@ const (
 
 func (c *Copier) add(ctx context.Context, op kv.Op) error {
 	size := len(op.Key) + len(op.Value)
-	if len(c.batch) == batchOps || len(c.batch) > 0 && c.batchBytes+size > batchBytes {
+	wouldBeTooLarge := len(c.batch) > 0 && c.batchBytes+size > batchBytes
+	if len(c.batch) == batchOps || wouldBeTooLarge {
 		if err := c.flush(ctx); err != nil {
 			return err
 		}
@@ -225,7 +240,8 @@ func (c *Copier) add(ctx context.Context, op kv.Op) error {
 
 func (c *Copier) flush(ctx context.Context) error {
 	err := c.apply(ctx, c.batch)
-	c.batch, c.batchBytes = c.batch[:0], 0
+	c.batch = c.batch[:0]
+	c.batchBytes = 0
 	return err
 }
 

@@ -37,7 +37,7 @@ func (c *Copier) Follow(ctx context.Context, onRevision func()) error {
 }
 
 func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
-	last := map[string]int{} // a revision can put a key and then delete it
+	last := map[string]int{} // the last event of each key; a revision can put a key and then delete it
 	for i := range batch.Events {
 		last[string(batch.Events[i].KV.Key)] = i
 	}
@@ -60,7 +60,7 @@ func (c *Copier) applyBatch(ctx context.Context, batch *kv.WatchBatch) error {
 		}
 		ops = append(ops, op)
 	}
-	c.step.source = &storeSource{c.plan.From.(*storeSource).Store, batch.Revision}
+	c.step.source = &storeSource{Store: c.plan.From.(*storeSource).Store, rev: batch.Revision}
 	c.step.deletes = func(k *kv.KeyValue) bool {
 		_, changed := last[string(k.Key)]
 		return changed
@@ -86,8 +86,9 @@ func (c *Copier) apply(ctx context.Context, ops []kv.Op) error {
 		exempt.Apply(ops)
 		err = c.commit(ctx, ops) // reports a violation that remains
 	}
+	tooLarge := errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge) || errors.Is(err, kv.ErrKeyTooLarge)
 	switch {
-	case !errors.Is(err, kv.ErrTooManyOps) && !errors.Is(err, kv.ErrRequestTooLarge) && !errors.Is(err, kv.ErrKeyTooLarge):
+	case !tooLarge:
 		return err
 	case len(ops) == 1:
 		return fmt.Errorf("write key %.100q: %w", ops[0].Key, err)

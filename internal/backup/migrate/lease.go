@@ -37,7 +37,8 @@ type leases struct {
 // copied describes a lease of the target. granted is true if the Copier has created it.
 type copied struct{ granted bool }
 
-// renewal shows why a lease is missing in the target: before the deadline, a client has revoked it; afterwards, it has expired.
+// renewal records the last renewal of a lease in the target. If the lease is missing there before the deadline, a client has
+// revoked it. If it is missing after the deadline, it has expired.
 type renewal struct {
 	deadline time.Time
 	expired  bool // stays true after a new grant, which does not restore the keys
@@ -47,8 +48,9 @@ type renewal struct {
 // The caller holds l.mu.
 func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (expired bool) {
 	before, ok := l.renewing[id]
-	expired = before.expired || ok && wasMissing && !time.Now().Before(before.deadline)
-	l.renewing[id] = renewal{sent.Add(l.known[id].TTL), expired}
+	expiredNow := ok && wasMissing && !time.Now().Before(before.deadline)
+	expired = before.expired || expiredNow
+	l.renewing[id] = renewal{deadline: sent.Add(l.known[id].TTL), expired: expired}
 	return expired
 }
 
@@ -72,8 +74,8 @@ func (l *leases) load(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, x := range all {
-		l.known[x.ID] = x
+	for _, lease := range all {
+		l.known[lease.ID] = lease
 	}
 	return nil
 }
@@ -107,7 +109,7 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 		return 0, nil
 	}
 	l.mu.Lock()
-	x, known := l.known[id]
+	lease, known := l.known[id]
 	_, used := l.inUse[id]
 	l.mu.Unlock()
 	if used {
@@ -119,14 +121,16 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 			return 0, nil
 		}
 		var err error
-		if x, err = source.TimeToLive(ctx, id, false); errors.Is(err, kv.ErrLeaseNotFound) {
+		lease, err = source.TimeToLive(ctx, id, false)
+		if errors.Is(err, kv.ErrLeaseNotFound) {
 			return 0, errLeaseEnded
-		} else if err != nil {
+		}
+		if err != nil {
 			return 0, err
 		}
 	}
 	sent := time.Now()
-	_, err := l.to.Grant(ctx, kv.Grant{ID: id, TTL: x.TTL})
+	_, err := l.to.Grant(ctx, kv.Grant{ID: id, TTL: lease.TTL})
 	fresh := err == nil
 	if errors.Is(err, kv.ErrLeaseExists) {
 		_, err = l.to.KeepAlive(ctx, id)
@@ -139,7 +143,8 @@ func (l *leases) ensure(ctx context.Context, id kv.LeaseID) (kv.LeaseID, error) 
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.known[id], l.inUse[id] = x, copied{fresh}
+	l.known[id] = lease
+	l.inUse[id] = copied{granted: fresh}
 	l.noteRenewal(id, sent, fresh)
 	if fresh {
 		l.granted++
@@ -173,7 +178,7 @@ func (l *leases) keepAliveDuring(ctx context.Context, source kv.Leaser, work fun
 		if err := work(ctx); err != nil {
 			return err
 		}
-		return l.renew(ctx, source) // detects lost keys
+		return l.renew(ctx, source) // fails if a lease has expired in the target, which has then lost keys
 	})
 	group.Go(func() error {
 		for last := time.Now(); retry.Sleep(ctx, minPause); {
@@ -205,7 +210,8 @@ func (l *leases) pause() time.Duration {
 
 func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	l.mu.Lock()
-	ended, ids := maps.Clone(l.renewing), slices.Sorted(maps.Keys(l.renewing))
+	ended := maps.Clone(l.renewing)
+	ids := slices.Sorted(maps.Keys(l.renewing))
 	l.mu.Unlock()
 	if source != nil {
 		list, err := source.Leases(ctx)
@@ -244,7 +250,8 @@ func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.noteRenewal(id, sent, missing) {
+	expired := l.noteRenewal(id, sent, missing)
+	if expired {
 		return kv.Errorf(kv.Unavailable, "the lease %v has expired in the target, so its keys are missing; "+
 			"an outage or a rate limit can delay its renewal", id)
 	}

@@ -18,7 +18,8 @@ type step struct {
 
 // deletes reports whether Run deletes a key that exists only in the target.
 func (p *Plan) deletes(k *kv.KeyValue) bool {
-	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !(p.KeepLeased && k.Lease != 0)
+	exempt := p.KeepLeased && k.Lease != 0
+	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
 // leavesKeys reports whether the target has a key in a range after the current step. The range is one key or a prefix.

@@ -37,7 +37,7 @@ func FromStore(ctx context.Context, s kv.Store) (Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &storeSource{s, res.Revision}, nil
+	return &storeSource{Store: s, rev: res.Revision}, nil
 }
 
 func (l *storeSource) Revision() kv.Revision { return l.rev }
@@ -84,7 +84,7 @@ func (l *storeSource) Leases(ctx context.Context) ([]kv.LeaseResult, error) {
 type fileSource struct{ *etcdfile.File }
 
 // FromFile returns a source that reads an etcd database file. The file must remain open.
-func FromFile(f *etcdfile.File) Source { return fileSource{f} }
+func FromFile(f *etcdfile.File) Source { return fileSource{File: f} }
 
 func (f fileSource) Revision() kv.Revision { return f.File.Revision }
 
@@ -94,7 +94,8 @@ func (f fileSource) bounds(key, end []byte) (from, to int) {
 
 // bounds returns the positions of a range in n sorted keys. search returns the position of the first key that is not smaller.
 func bounds(search func(key []byte) int, n int, key, end []byte) (from, to int) {
-	from, to = search(key), n
+	from = search(key)
+	to = n
 	switch {
 	case len(end) == 0:
 		to = search(append(bytes.Clone(key), 0))
@@ -146,7 +147,8 @@ func (c *cursor) peek(ctx context.Context) (*kv.KeyValue, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.buffered, c.ended = page.KVs, !page.More
+		c.buffered = page.KVs
+		c.ended = !page.More
 	}
 	return &c.buffered[0], nil
 }

@@ -26,12 +26,14 @@ const (
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
-	// A destination that loses objects again and again must not cause continuous full backups.
-	discarded time.Time
-	pause     time.Duration
+	// lastFullRequest is the time of the last call of requestFull, and pause is the delay of that full backup. The delay
+	// grows, so that a destination that repeatedly loses objects does not cause continuous full backups.
+	lastFullRequest time.Time
+	pause           time.Duration
 }
 
-// list finds the end of the objects of earlier leaders.
+// list reads the destination at the start of a term. It finds the object after which the uploads continue, or requests a
+// full backup if there is none.
 func (t *term) list(ctx context.Context) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err != nil {
@@ -42,7 +44,9 @@ func (t *term) list(ctx context.Context) error {
 		return err
 	}
 	s := branches.Latest()
-	t.listed, t.branch, t.checks = true, s.Branch, checkState{last: time.Now(), sizes: map[string]int64{}}
+	t.listed = true
+	t.branch = s.Branch
+	t.checks = checkState{last: time.Now(), sizes: map[string]int64{}}
 	base, verified := s.NewestVerified()
 	switch {
 	case t.diverges(s, now.Index):
@@ -52,20 +56,24 @@ func (t *term) list(ctx context.Context) error {
 		t.needed = now.Index
 		return nil
 	}
-	t.verified, t.inspection.inherited = base, base
+	t.verified = base
+	t.inspection.inherited = base
 	t.uploaded, t.logBytes = s.End(base)
 	t.linked = t.uploaded.Sum != 0 && t.uploaded.Sum == t.entrySum(t.uploaded.Last)
-	if cause := t.defect(s); cause != nil {
+	cause := t.defect(s)
+	switch {
+	case cause != nil:
 		t.revokeChecksum(ctx, cause)
-		t.discard(cause)
-	} else if !t.linked {
-		t.discard(fmt.Errorf("the log no longer has the entry %d, with which the backups end", t.uploaded.Last))
+		t.requestFull(cause)
+	case !t.linked:
+		t.requestFull(fmt.Errorf("the log no longer has the entry %d, with which the backups end", t.uploaded.Last))
 	}
 	t.publish()
 	return nil
 }
 
-// checkDue limits the checks to about two requests per upload.
+// checkDue reports whether the next upload should check the destination first. The period grows with the number of objects,
+// so that the checks need about two requests per upload on average.
 func (t *term) checkDue() bool {
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
@@ -86,26 +94,31 @@ func (t *term) check(ctx context.Context) error {
 		return err
 	}
 	t.checks.last = began
-	s, latest := branches.Get(t.branch), branches.Latest()
-	// Two running copies keep their branches. Otherwise they would start new ones forever.
-	var shared error
-	switch {
-	case t.diverges(s, now.Index), latest.Branch > t.branch && time.Since(latest.Newest().To).Abs() > t.maxSilence():
+	s := branches.Get(t.branch)
+	latest := branches.Latest()
+	// A later branch belongs to a copy of this cluster. While that copy runs, this cluster stays on its own branch. Otherwise,
+	// the two would start new branches forever.
+	hasCopy := latest.Branch > t.branch
+	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
+	if t.diverges(s, now.Index) || copyStopped {
 		t.startBranch(branches)
-	case latest.Branch > t.branch:
+		t.result(ctx, sharing, nil)
+		return nil
+	}
+	var shared error
+	if hasCopy {
 		shared = fmt.Errorf("a copy of this cluster also stores backups in %v; stop the copy, or give it another destination", t.Store)
-		fallthrough
-	default:
-		if cause := t.defect(s); cause != nil {
-			t.revokeChecksum(ctx, cause)
-			t.discard(cause)
-		}
+	}
+	if cause := t.defect(s); cause != nil {
+		t.revokeChecksum(ctx, cause)
+		t.requestFull(cause)
 	}
 	t.result(ctx, sharing, shared)
 	return nil
 }
 
-// diverges reports whether s contains entries that differ from the log. The index committed was read after the list.
+// diverges reports whether s contains entries that differ from the log. The caller must read the index committed after it
+// has listed s. An object with a higher index then cannot come from this log.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {
@@ -117,7 +130,8 @@ func (t *term) diverges(s *series.Series, committed uint64) bool {
 	})
 }
 
-// defect returns the reason why s cannot restore the last upload with the current recipients, or nil.
+// defect returns the reason why s cannot restore the last upload with the current recipients. If there is none, it records
+// the sizes of the objects for the next call, and returns nil.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -131,7 +145,9 @@ func (t *term) defect(s *series.Series) error {
 	sizes := make(map[string]int64, len(chain))
 	for _, o := range chain {
 		name := o.Name()
-		if size, known := t.checks.sizes[name]; o.Size == 0 || known && o.Size != size {
+		size, known := t.checks.sizes[name]
+		sizeChanged := known && o.Size != size
+		if o.Size == 0 || sizeChanged {
 			return &damagedError{error: fmt.Errorf("%v/%s is damaged: its size has changed", t.Store, name), object: o}
 		}
 		if o.Keys != t.keys {
@@ -143,21 +159,27 @@ func (t *term) defect(s *series.Series) error {
 	return nil
 }
 
+// startBranch continues the backups in a new branch, so that a restore never combines the objects of two different logs.
 func (t *term) startBranch(branches series.Branches) {
-	t.branch, t.linked, t.uploaded = max(t.branch, branches.Latest().Branch)+1, false, series.Object{}
-	t.discard(fmt.Errorf("%v has changes that this cluster lacks: the cluster runs with an old copy of its data, "+
+	t.branch = max(t.branch, branches.Latest().Branch) + 1
+	t.linked = false
+	t.uploaded = series.Object{}
+	t.requestFull(fmt.Errorf("%v has changes that this cluster lacks: the cluster runs with an old copy of its data, "+
 		"or such a copy has used the destination", t.Store))
 }
 
-// discard removes the times from the status, and requests a full backup.
-func (t *term) discard(cause error) {
+// requestFull records that the destination cannot restore the current state. It removes the times from the status, and
+// requests a full backup.
+func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())
-	if time.Since(c.discarded) > t.snapshotAge() {
+	if time.Since(c.lastFullRequest) > t.snapshotAge() {
 		c.pause = 0
 	}
-	c.discarded = time.Now()
-	t.verified, t.full.failed, t.full.next = series.Object{}, series.Object{}, time.Now().Add(c.pause)
+	c.lastFullRequest = time.Now()
+	t.verified = series.Object{}
+	t.full.failed = series.Object{}
+	t.full.next = time.Now().Add(c.pause)
 	t.needed, _ = t.member.Indexes()
 	t.report.incomplete(cause)
 	t.publish()

@@ -24,55 +24,72 @@ type fullState struct {
 	next   time.Time // no attempt starts earlier
 }
 
+// fullDue reports whether a full backup should start now.
 func (t *term) fullDue() bool {
 	if t.full.running || time.Now().Before(t.full.next) {
 		return false
 	}
-	return !t.linked || !t.complete() || time.Since(t.verified.To).Abs() >= t.Interval ||
-		t.logBytes > max(t.verified.Size, minLogBytes)
+	hasGap := !t.linked || !t.complete()
+	intervalPassed := time.Since(t.verified.To).Abs() >= t.Interval
+	uploadsTooLarge := t.logBytes > max(t.verified.Size, minLogBytes)
+	return hasGap || intervalPassed || uploadsTooLarge
 }
 
+// startFull creates a full backup on another goroutine. It repeats the failed backup if that is still recent enough.
 func (t *term) startFull(ctx context.Context) {
-	o, logBytes := t.full.failed, t.logBytes
+	o := t.full.failed
 	if o.Last < t.needed || time.Since(o.To).Abs() > t.snapshotAge() {
 		o = series.Object{}
 	}
-	o.Branch, t.full.running = t.branch, true
+	o.Branch = t.branch
+	logBytes := t.logBytes
+	t.full.running = true
 	t.group.Go(func() {
 		began := time.Now()
 		o, err := t.createFull(ctx, o)
 		if ctx.Err() == nil {
 			t.member.BackupEnded(observe.Backup{Bytes: o.Size, Duration: time.Since(began), Err: err})
 		}
-		t.results <- func() {
-			if err != nil {
-				pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())
-				t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
-			} else {
-				t.full, t.verified, t.logBytes = fullState{}, o, t.logBytes-logBytes
-				t.checks.sizes[o.Name()], t.checks.last, t.inspection.next = o.Size, time.Time{}, time.Time{}
-				t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
-			}
-			if t.complete() {
-				t.report.result(restoring, nil)
-			}
-			t.result(ctx, fullBackup, err)
-		}
+		t.results <- func() { t.finishFull(ctx, o, logBytes, err) }
 	})
+}
+
+// finishFull records the result of the full backup o. logBytes is the value of t.logBytes at its start.
+func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, err error) {
+	if err != nil {
+		pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())
+		t.full = fullState{failed: o, pause: pause, next: time.Now().Add(pause)}
+	} else {
+		t.full = fullState{}
+		t.verified = o
+		t.logBytes -= logBytes
+		t.checks.sizes[o.Name()] = o.Size
+		// A check and an inspection are due at once.
+		t.checks.last = time.Time{}
+		t.inspection.next = time.Time{}
+		t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
+	}
+	if t.complete() {
+		t.report.result(restoring, nil)
+	}
+	t.result(ctx, fullBackup, err)
 }
 
 // createFull stores the backup o and its checksum file. It takes a new snapshot if o has only a branch. After an
 // error, the result is the backup for the next attempt.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
-		if o, err = t.takeSnapshot(ctx, o.Branch); err != nil {
+		o, err = t.takeSnapshot(ctx, o.Branch)
+		if err != nil {
 			return series.Object{}, fmt.Errorf("take a snapshot: %w", err)
 		}
 	}
 	started := o
 	t.results <- func() {
 		if !t.linked && started.Last >= t.needed { // the uploads continue while the backup is stored
-			t.uploaded, t.linked, t.nextUpload = started, true, time.Time{}
+			t.uploaded = started
+			t.linked = true
+			t.nextUpload = time.Time{}
 		}
 	}
 	var sum []byte
@@ -83,6 +100,7 @@ func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object
 	if err != nil {
 		return o, err
 	}
+	// The checksum file marks the backup as verified, so it is written only after put has read the backup back.
 	err = t.Store.Put(ctx, o.Name()+series.ChecksumSuffix, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%x  %s\n", sum, path.Base(o.Name())) // the format of sha256sum
 		return err

@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
-// inspectionState describes the work on the destination that can take long.
+// inspectionState describes the inspection: the slow work of reading an inherited backup and deleting expired objects.
 type inspectionState struct {
 	running bool
 	next    time.Time
@@ -40,8 +40,10 @@ func (t *term) revokeChecksum(ctx context.Context, cause error) {
 
 // startInspection compares the checksum of an inherited backup, and deletes expired objects.
 func (t *term) startInspection(ctx context.Context) {
-	t.inspection.running, t.inspection.next = true, time.Now().Add(t.inspectAfter())
-	base, branch := t.verified, t.branch
+	t.inspection.running = true
+	t.inspection.next = time.Now().Add(t.inspectAfter())
+	base := t.verified
+	branch := t.branch
 	inherited := base.Full && base == t.inspection.inherited
 	t.group.Go(func() {
 		var err error
@@ -49,6 +51,7 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 			t.revokeChecksum(ctx, err)
 		}
+		// If the inherited backup is damaged or unreadable, the older objects may still be needed, and nothing is deleted.
 		compared := err == nil
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {
@@ -61,7 +64,7 @@ func (t *term) startInspection(ctx context.Context) {
 			}
 			if _, damaged := errors.AsType[*damagedError](err); damaged {
 				if t.verified == base {
-					t.discard(err)
+					t.requestFull(err)
 				}
 				err = nil
 			}
@@ -89,7 +92,8 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired ignores other branches. They can belong to the original of which this cluster is a copy.
+// deleteExpired deletes the expired objects of one branch. Other branches stay, because this cluster can be a copy, and they
+// can belong to the original.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

@@ -18,14 +18,16 @@ type markList struct {
 
 // record adds the current state, and returns it.
 func (l *markList) record(ctx context.Context, member Member) (m series.Mark, err error) {
-	if m.Index, m.Hash, err = member.StateHash(ctx); err != nil {
+	m.Index, m.Hash, err = member.StateHash(ctx)
+	if err != nil {
 		return m, err
 	}
 	m.Time = time.UnixMilli(time.Now().UnixMilli() + 1) // later than all writes of the state
 	return l.add(m), nil
 }
 
-// maxClockStep is the largest backward step of the clock that the times of marks do not follow.
+// maxClockStep limits the backward steps of the clock that marks hide. After a smaller step, the times of the marks continue to
+// increase. After a larger step, they follow the clock.
 const maxClockStep = time.Minute
 
 // add adds m unless a concurrent call has added a later state, and returns the last mark.
@@ -41,12 +43,14 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// A full backup can have the millisecond before a mark.
-		if next := last.Time.Add(2 * time.Millisecond); m.Time.Before(next) && next.Sub(m.Time) < maxClockStep {
-			m.Time = next
+		// Marks are at least two milliseconds apart, because timeOf gives a full backup the millisecond before a mark.
+		earliest := last.Time.Add(2 * time.Millisecond)
+		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
+			m.Time = earliest
 		}
-		if n > 1 && m.Index == last.Index && m.Index == l.marks[n-2].Index {
-			l.marks = l.marks[:n-1] // of an idle time, only the start and the end matter
+		extendsIdleTime := n > 1 && m.Index == last.Index && m.Index == l.marks[n-2].Index
+		if extendsIdleTime {
+			l.marks = l.marks[:n-1] // only the start and the end of an idle time are needed
 		}
 	}
 	if len(l.marks) == series.MaxMarks {
@@ -84,21 +88,25 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the marks for the upload after o, which ends with last. They include the end of an idle
-// time after o, with which a restore distinguishes that time from one whose changes no member has recorded.
+// following returns the marks for the upload that follows o and ends with the mark last. If the cluster was idle after o, they
+// include the end of that idle time. A restore needs this mark to distinguish an idle time from a time whose changes no member
+// has recorded.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns the marks after the index after and before the index of last, followed by those of last.
+// between returns the marks whose index is higher than after and that precede last. It appends last to them.
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var marks []series.Mark
 	for _, m := range l.marks {
-		earlier := m.Index < last.Index || m.Index == last.Index && m.Time.Before(last.Time)
+		earlier := m.Index < last.Index
+		if m.Index == last.Index {
+			earlier = m.Time.Before(last.Time)
+		}
 		if m.Index > after && earlier && len(marks) < series.MaxMarks-1 {
 			marks = append(marks, m)
 		}

@@ -17,10 +17,11 @@ type monitor struct {
 	stored kv.StoredBackupSchedule
 }
 
-// run tests at once, when the member has found a leader again, after a failure, and every hour. In between, it only lists
-// the markers.
+// run tests the destination until ctx ends. A complete test writes an object. It runs at the start, when the member has found a
+// leader again, after a failure, and every hour. The tests in between only list the markers.
 func (m *monitor) run(ctx context.Context, cfg Config) {
-	isDirectory, marker := !destination.IsURL(cfg.Store.String()), m.stored.Marker
+	isDirectory := !destination.IsURL(cfg.Store.String())
+	marker := m.stored.Marker
 	period := cfg.maxPause() // requests to a bucket cost money
 	if isDirectory {
 		period = cfg.UploadInterval
@@ -28,10 +29,11 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	var next, nextWrite time.Time
 	connected := true
 	for ok := true; ok; ok = sleep(ctx, cfg.tick()) {
-		was := connected
+		wasConnected := connected
 		connected = m.Host.KnowsLeader()
-		if connected && !was {
-			next, nextWrite = time.Time{}, time.Time{}
+		if connected && !wasConnected {
+			next = time.Time{}
+			nextWrite = time.Time{}
 		}
 		if cluster, _ := m.Host.Leads(); cluster == 0 || time.Now().Before(next) { // a new member may have no state yet
 			continue
@@ -48,7 +50,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 		m.publish(cfg.Store.String(), markers, err)
 		next = time.Now().Add(period)
 		if err != nil {
-			next, nextWrite = time.Now().Add(cfg.firstPause()), time.Time{}
+			next = time.Now().Add(cfg.firstPause())
+			nextWrite = time.Time{}
 			continue
 		}
 		if !p.onlyMarkers {
@@ -60,7 +63,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	}
 }
 
-// attempt reports a test that takes too long, but waits for it, so that blocked calls do not accumulate.
+// attempt runs one test. If the test takes longer than patience, attempt reports a failure. It still waits for the end of the
+// test, so that blocked calls do not accumulate.
 func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -82,10 +86,11 @@ func (m *monitor) publish(location string, markers []string, err error) {
 		test.Failure = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	last := m.test.Swap(test)
-	switch failed := last != nil && last.Version == test.Version && last.Failure != ""; {
-	case err != nil && !failed:
+	failedBefore := last != nil && last.Version == test.Version && last.Failure != ""
+	switch {
+	case err != nil && !failedBefore:
 		m.Logger.Warn("the test of the destination of backups fails on this member", "destination", location, "error", err)
-	case err == nil && failed:
+	case err == nil && failedBefore:
 		m.Logger.Info("the test of the destination of backups succeeds again", "destination", location)
 	}
 }

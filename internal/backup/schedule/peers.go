@@ -18,7 +18,8 @@ import (
 // peers contains the last known settings of all members. Without a stored schedule, the leader needs them, so that
 // it protects the backups at least as well as every other member would.
 type peers struct {
-	removed kv.BackupSchedule // what remains of a removed schedule; it protects like the settings of a member
+	// removed contains the encryption and the retention of a removed schedule. They count like the settings of a member.
+	removed kv.BackupSchedule
 	host    Host
 	started time.Time
 	// patience is the time in which a member that starts is expected to report its settings.
@@ -28,7 +29,7 @@ type peers struct {
 
 	mu      sync.Mutex
 	members []peer // sorted by name
-	listed  bool
+	listed  bool   // the last request for the reports has succeeded
 }
 
 type peer struct {
@@ -37,16 +38,20 @@ type peer struct {
 	settings *kv.BackupSchedule // nil if they are unknown
 }
 
-// follow also runs on followers, so that a new leader knows the settings of the leader that has failed.
+// follow refreshes the settings until ctx ends. It also runs on followers, so that a new leader knows the settings of a leader
+// that has failed.
 func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	for ok := true; ok; ok = sleep(ctx, interval) {
 		p.refresh(ctx)
-		if time.Since(p.started) < interval && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
-			p.refresh(ctx) // the members of a cluster often start together
+		// The members of a cluster often start together, so unknown settings are requested again soon after the start.
+		justStarted := time.Since(p.started) < interval
+		if justStarted && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
+			p.refresh(ctx)
 		}
 	}
 }
 
+// refresh requests the settings of all members. A member that does not respond keeps its last known settings.
 func (p *peers) refresh(ctx context.Context) {
 	o, err := p.host.Reports(ctx)
 	p.mu.Lock()
@@ -67,7 +72,7 @@ func (p *peers) refresh(ctx context.Context) {
 		case r == nil:
 		case r.Backups.Own != nil:
 			next.settings = r.Backups.Own
-		case r.Figures.Backups.Destination != "": // an older version
+		case r.Figures.Backups.Destination != "": // an older version creates backups, but does not report its settings
 			next.settings = nil
 		case r.UpTime > 6*p.patience: // its program creates no backups
 			next.settings = new(kv.BackupSchedule)
@@ -145,27 +150,32 @@ func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known b
 	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
 }
 
-// borrowRecipients gives a leader without recipients those of another member. If a member with unknown settings can
-// have some, the leader waits rather than continue encrypted backups in plain form. The result is false if the term
-// has ended.
+// borrowRecipients gives a leader without recipients the recipients of another member. A member whose settings are unknown can
+// have recipients. The leader then waits, so that it does not continue encrypted backups in plain form. The result is false if
+// the term has ended.
 func (t *term) borrowRecipients(ctx context.Context) bool {
 	for t.borrows {
 		t.peers.refresh(ctx)
 		recipients, err := t.peers.recipients()
-		unknown, pause := t.peers.unknown(), t.firstPause()
-		doubtful := err == nil && len(recipients) == 0 && len(unknown) > 0
-		if doubtful && time.Since(t.peers.started) < t.peers.patience {
+		unknown := t.peers.unknown()
+		noneFound := err == nil && len(recipients) == 0
+		mayExist := noneFound && len(unknown) > 0
+		othersAreStarting := mayExist && time.Since(t.peers.started) < t.peers.patience
+		pause := t.firstPause()
+		if othersAreStarting {
 			pause = t.tick()
 		} else {
-			if err == nil && len(recipients) == 0 && t.peers.wasEncrypted {
+			switch {
+			case noneFound && t.peers.wasEncrypted:
 				err = errors.New("the cluster was restored from encrypted backups, but no member has a recipient; " +
 					"set --backup-recipient, or store a schedule with --no-encryption")
-			} else if doubtful {
+			case mayExist:
 				err = t.checkPlain(ctx, unknown)
 			}
 			t.result(ctx, encrypting, err)
 			if err == nil {
-				t.Recipients, t.keys = recipients, recipients.Fingerprint()
+				t.Recipients = recipients
+				t.keys = recipients.Fingerprint()
 				break
 			}
 		}

@@ -38,8 +38,10 @@ type probe struct {
 	object string
 	// marker must exist, unless it is empty.
 	marker string
-	// onlyMarkers omits the test object. mayDelete is false if the credentials need not permit deletions.
-	onlyMarkers, mayDelete bool
+	// onlyMarkers omits the test object.
+	onlyMarkers bool
+	// mayDelete is false if the schedule deletes nothing. The test then accepts credentials that cannot delete objects.
+	mayDelete bool
 	// renew writes marker again, so that a job that deletes old files does not delete it.
 	renew bool
 }
@@ -69,7 +71,7 @@ func (p probe) run(ctx context.Context) ([]string, error) {
 		if err == nil && !p.onlyMarkers {
 			err = p.roundTrip(ctx)
 		}
-		done <- result{markers, explain(err)}
+		done <- result{markers: markers, err: explain(err)}
 	}()
 	select {
 	case r := <-done:
@@ -101,7 +103,7 @@ func (p probe) markers(ctx context.Context) ([]string, error) {
 	case err != nil:
 		return nil, err
 	case p.marker != "" && !slices.Contains(names, p.marker):
-		return nil, &markerError{p.store, markerDir(p.cluster) + p.marker}
+		return nil, &markerError{store: p.store, name: markerDir(p.cluster) + p.marker}
 	case p.renew && !p.onlyMarkers:
 		return names, p.putMarker(ctx, p.marker)
 	case len(names) > 0:
@@ -110,7 +112,8 @@ func (p probe) markers(ctx context.Context) ([]string, error) {
 	if err := p.putMarker(ctx, strings.ToLower(rand.Text())); err != nil {
 		return nil, err
 	}
-	if names, err = p.listMarkers(ctx); err == nil && len(names) == 0 {
+	names, err = p.listMarkers(ctx)
+	if err == nil && len(names) == 0 {
 		err = fmt.Errorf("%v does not list an object that was just written", p.store)
 	}
 	return names, err
@@ -161,8 +164,9 @@ func (p probe) roundTrip(ctx context.Context) error {
 		}
 		return err
 	})
-	if failed := p.store.Delete(ctx, name); err == nil && failed != nil && p.mayDelete {
-		err = fmt.Errorf("delete a test object in %v: %w", p.store, failed)
+	deleteErr := p.store.Delete(ctx, name)
+	if err == nil && deleteErr != nil && p.mayDelete {
+		err = fmt.Errorf("delete a test object in %v: %w", p.store, deleteErr)
 	}
 	return err
 }
@@ -175,52 +179,4 @@ type markerError struct {
 
 func (e *markerError) Error() string {
 	return fmt.Sprintf("%v lacks the marker file %s, so it is not mounted, is not shared by all members, or was emptied", e.store, e.name)
-}
-
-// guardedStore is the destination of one version of the schedule. It rejects changes as soon as the member has applied
-// another version, which can have other recipients. It also rejects a directory without the marker of the schedule.
-type guardedStore struct {
-	destination.Store
-	host   Host
-	stored kv.StoredBackupSchedule
-}
-
-func (g *guardedStore) check(ctx context.Context) error {
-	if now, _ := g.host.AppliedSchedule(); !sameVersion(&now, &g.stored) {
-		return errReplaced
-	}
-	if g.stored.Marker == "" {
-		return nil
-	}
-	cluster, _ := g.host.Leads()
-	name := markerDir(kv.ClusterID(cluster)) + g.stored.Marker
-	file, err := g.Get(ctx, name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &markerError{g.Store, name}
-	} else if err != nil {
-		return err
-	}
-	return file.Close()
-}
-
-func (g *guardedStore) Put(ctx context.Context, name string, write func(io.Writer) error) error {
-	if err := g.check(ctx); err != nil {
-		return err
-	}
-	return g.Store.Put(ctx, name, write)
-}
-
-func (g *guardedStore) Delete(ctx context.Context, name string) error {
-	if err := g.check(ctx); err != nil {
-		return err
-	}
-	return g.Store.Delete(ctx, name)
-}
-
-// List also fails without the marker, so that the leader does not take its backups for lost.
-func (g *guardedStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
-	if err := g.check(ctx); err != nil {
-		return nil, err
-	}
-	return g.Store.List(ctx, dir, after)
 }

@@ -68,14 +68,29 @@ type Config struct {
 	peers *peers // nil if the schedule is equal on all members
 }
 
-func (c *Config) tick() time.Duration         { return c.UploadInterval / 10 }
-func (c *Config) firstPause() time.Duration   { return c.UploadInterval / 2 }
-func (c *Config) maxPause() time.Duration     { return c.UploadInterval * 6 }
+// The comments of the following durations state their values for the default UploadInterval.
+
+// tick is the time between two steps of the leader, and between two marks: 1 second.
+func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
+
+// firstPause is the pause after a first failure: 5 seconds.
+func (c *Config) firstPause() time.Duration { return c.UploadInterval / 2 }
+
+// maxPause is the longest pause after repeated failures: 1 minute.
+func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
+
+// idleInterval is the time between two uploads of an idle cluster: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
+
+// maxSilence is [series.MaxSilence], scaled like the other durations.
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
-func (c *Config) snapshotAge() time.Duration  { return c.UploadInterval * 60 }
+
+// snapshotAge is the age up to which a failed full backup is repeated with the same snapshot: 10 minutes.
+func (c *Config) snapshotAge() time.Duration { return c.UploadInterval * 60 }
+
+// inspectAfter is the time between two inspections, and between two tests that write to the destination: 1 hour.
 func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
@@ -88,9 +103,11 @@ const (
 	stopTimeout = lastUploadTimeout + 3*time.Second
 )
 
+// scheduler creates the backups of one version of the schedule, in all terms in which the member is the leader.
 type scheduler struct {
 	Config
-	// If borrows is true, the member has no recipients, and the start of each term sets Recipients and keys.
+	// borrows is true if the member has no recipients of its own. At the start of each term, borrowRecipients then sets
+	// Recipients and keys from the settings of the other members.
 	borrows bool
 	keys    uint32 // the fingerprint of the recipients
 	member  Member
@@ -138,20 +155,30 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
+// recordMarks records a mark at every tick, until ctx ends.
 func (s *scheduler) recordMarks(ctx context.Context) {
 	var current time.Time // until this time, the last mark had all writes
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// After a pause or without a leader, only a quorum knows whether the cluster was idle.
-		if now.Sub(current) < 3*s.tick() && s.member.KnowsLeader() && s.marks.extend(applied, now) {
-			current = now
-		} else if m, err := s.mark(ctx); err == nil {
+		// An unchanged index shows that the cluster was idle only if this member has been running and connected. After a
+		// pause or without a leader, only a quorum can confirm that.
+		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
+		if connected {
+			extended := s.marks.extend(applied, now)
+			if extended {
+				current = now
+				continue
+			}
+		}
+		m, err := s.mark(ctx)
+		if err == nil {
 			current = m.Time
 		}
 	}
 }
 
+// mark records and returns a mark that contains all acknowledged writes. It needs a quorum.
 func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -177,7 +204,8 @@ func (s *scheduler) lead(ctx context.Context, cluster kv.ClusterID, number uint6
 	}
 	t.group.Wait()
 	t.receive()
-	if ctx.Err() == nil || errors.Is(context.Cause(ctx), errReplaced) { // the member does not stop
+	memberStops := ctx.Err() != nil && !errors.Is(context.Cause(ctx), errReplaced)
+	if !memberStops {
 		return
 	}
 	if t.leads() && t.linked && !s.report.fails(uploading) {

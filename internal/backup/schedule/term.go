@@ -19,12 +19,12 @@ const (
 	// minLogBytes limits the duration of a restore: a full backup starts early if the uploads since the last one
 	// are larger than both this size and that backup.
 	minLogBytes = 64 << 20
-	// maxResults is the number of results of one full backup and one inspection.
+	// maxResults is the capacity of term.results. A full backup sends two results, and an inspection sends one.
 	maxResults = 3
 )
 
-// term is the work of one leader. A full backup and an inspection run on their own goroutines, so that the
-// uploads continue. They return functions through results.
+// term is the work of a leader during one Raft term. A full backup and an inspection run on their own goroutines, so that the
+// uploads continue. These goroutines do not change the fields. They send functions to results, which the goroutine of lead calls.
 type term struct {
 	// Set by lead, then read only.
 	*scheduler
@@ -38,7 +38,7 @@ type term struct {
 	branch     int           // of new objects
 	verified   series.Object // the newest verified full backup; zero if it is unusable
 	uploaded   series.Object // the next upload follows this object
-	linked     bool          // the log of the member continues uploaded
+	linked     bool          // the log of the member continues the object uploaded, so the next upload is possible
 	logBytes   int64         // size of the uploads since the start of the last full backup
 	needed     uint64        // a full backup at this index or later is necessary to close a gap
 	nextUpload time.Time
@@ -52,11 +52,14 @@ func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.
 
 // publish sets the times in the status. They name only states that the destination can restore.
 func (t *term) publish() {
-	switch s := &t.report.stats; {
+	s := &t.report.stats
+	switch {
 	case !t.verified.Full || t.report.fails(sharing):
-		s.Verified, s.Uploaded = time.Time{}, time.Time{}
+		s.Verified = time.Time{}
+		s.Uploaded = time.Time{}
 	case t.complete():
-		s.Verified, s.Uploaded = t.verified.To, t.uploaded.To
+		s.Verified = t.verified.To
+		s.Uploaded = t.uploaded.To
 		if t.verified.Last >= t.uploaded.Last && s.Verified.After(s.Uploaded) {
 			s.Uploaded = s.Verified
 		}
@@ -69,6 +72,7 @@ func (t *term) leads() bool {
 	return number == t.number
 }
 
+// receive applies the waiting results of the full backup and the inspection.
 func (t *term) receive() {
 	for len(t.results) > 0 {
 		(<-t.results)()
@@ -77,23 +81,32 @@ func (t *term) receive() {
 
 // result reports the result of a task, unless the end of the term caused it.
 func (t *term) result(ctx context.Context, task task, err error) {
-	if err == nil || ctx.Err() == nil && t.leads() && !errors.Is(err, errReplaced) {
+	if err == nil || !t.interrupted(ctx, err) {
 		t.report.result(task, err)
 	}
 	t.publish()
 }
 
+// interrupted reports whether the end of the term or a new schedule can have caused err.
+func (t *term) interrupted(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || !t.leads() || errors.Is(err, errReplaced)
+}
+
 // step starts the work that is due.
 func (t *term) step(ctx context.Context) {
 	t.receive()
-	startFull := t.listed && t.fullDue()
-	// The next snapshot removes the entries before the newest one. A full backup also takes a snapshot.
+	fullWasDue := t.listed && t.fullDue()
+	// The next snapshot removes the entries before the newest snapshot from the log, and a full backup takes a snapshot. The
+	// entries must be uploaded before that, or the backups would have a gap.
 	_, snapshot := t.member.Indexes()
-	urgent := t.linked && (snapshot > t.uploaded.Last || startFull) && !t.report.fails(uploading)
+	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
+	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	if t.listed && (startFull || !t.complete()) && t.fullDue() {
+	// A full backup that has become due during the upload waits for the next step, unless the backups are incomplete.
+	mayStartFull := fullWasDue || !t.complete()
+	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)
 	}
 	if t.listed && !t.inspection.running && !time.Now().Before(t.inspection.next) {
@@ -101,8 +114,10 @@ func (t *term) step(ctx context.Context) {
 	}
 }
 
+// upload examines the destination if that is due, and uploads the new log entries.
 func (t *term) upload(ctx context.Context) {
-	began, failed := time.Now(), t.report.fails(uploading)
+	began := time.Now()
+	failedBefore := t.report.fails(uploading)
 	var err error
 	if !t.listed {
 		err = t.list(ctx)
@@ -114,16 +129,20 @@ func (t *term) upload(ctx context.Context) {
 	}
 	if errors.Is(err, wal.ErrCompacted) {
 		t.report.incomplete(fmt.Errorf("the log no longer has the entry %d for the next upload", t.uploaded.Last+1))
-		t.linked, t.needed, err = false, t.uploaded.Last+1, nil
+		t.linked = false
+		t.needed = t.uploaded.Last + 1
+		err = nil
 	}
 	t.nextUpload = began.Add(t.UploadInterval - t.tick()/2)
-	if err != nil {
+	switch {
+	case err != nil:
 		t.nextUpload = time.Now().Add(t.firstPause())
-	} else if !t.linked {
+	case !t.linked:
 		t.publish()
-		return // only the full backup shows whether the destination works
-	} else if failed {
-		t.inspection.next, t.full.next = time.Time{}, time.Time{}
+		return // nothing was uploaded, so only the full backup shows whether the destination works
+	case failedBefore: // the destination works again, so the other tasks need not wait
+		t.inspection.next = time.Time{}
+		t.full.next = time.Time{}
 	}
 	t.result(ctx, uploading, err)
 }
@@ -137,8 +156,8 @@ func (t *term) entrySum(index uint64) uint32 {
 	return series.EntrySum(&entries[0])
 }
 
-// uploadLog uploads the entries that were applied since the last upload. An idle cluster rarely uploads
-// an object without entries, which shows that the destination works and is complete.
+// uploadLog uploads the entries that were applied since the last upload. An idle cluster uploads an object without entries
+// once per idleInterval. That object shows that the destination works and is complete.
 func (t *term) uploadLog(ctx context.Context) error {
 	applied, _ := t.member.Indexes()
 	if applied == t.uploaded.Last && time.Since(t.uploaded.To).Abs() < t.idleInterval() && !t.report.fails(uploading) {
@@ -168,7 +187,8 @@ func (t *term) uploadLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.uploaded, t.checks.sizes[o.Name()] = o, o.Size
+	t.uploaded = o
+	t.checks.sizes[o.Name()] = o.Size
 	t.logBytes += o.Size
 	t.publish()
 	return nil

@@ -36,7 +36,7 @@ func (b Branches) Latest() *Series {
 	return &Series{}
 }
 
-// ErrConcurrent means that the user must select a branch.
+// ErrConcurrent means that two branches contain the requested time, so the user must select one.
 var ErrConcurrent = errors.New("two copies of the cluster have stored backups at the same time")
 
 // MaxSilence is the time without a new object after which no cluster uses a branch any more.
@@ -48,7 +48,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	for i > 0 && !at.IsZero() && b[i].start().After(at) {
 		i--
 	}
-	s, end := b[i], b[i].Newest().To
+	s := b[i]
+	end := s.Newest().To
 	moment := end
 	if !at.IsZero() && at.Before(end) {
 		moment = at
@@ -67,8 +68,8 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // overlaps reports whether s began while the cluster of an earlier branch still stored backups.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since returns first and the later branches that replaced it, and separately the later ones that are copies, because they ran next
-// to one of these.
+// Since divides first and the later branches into two groups. sequence contains first, and the branches that have replaced
+// it one after the other. copies contains the branches that began while a branch of the sequence still stored backups.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {
@@ -88,7 +89,10 @@ func (s *Series) ID() string { return fmt.Sprintf("%v.%d", s.Cluster, s.Branch) 
 
 // start returns the time of the first object.
 func (s *Series) start() time.Time {
-	if len(s.Fulls) == 0 || len(s.Logs) > 0 && s.Logs[0].Last < s.Fulls[0].Last {
+	if len(s.Fulls) == 0 {
+		return s.Logs[0].From
+	}
+	if len(s.Logs) > 0 && s.Logs[0].Last < s.Fulls[0].Last {
 		return s.Logs[0].From
 	}
 	return s.Fulls[0].From
@@ -97,7 +101,8 @@ func (s *Series) start() time.Time {
 // Follows reports whether the cluster of b began when that of earlier had ended, as after a restore. A copy that ran
 // next to the original does not follow it.
 func (b Branches) Follows(earlier Branches) bool {
-	began, earlierEnd := b[0].start(), earlier.Latest().Newest().To
+	began := b[0].start()
+	earlierEnd := earlier.Latest().Newest().To
 	isNewer := began.After(earlier[0].start()) && b.Latest().Newest().To.After(earlierEnd)
 	return isNewer && earlierEnd.Sub(began) < MaxSilence
 }

@@ -46,7 +46,7 @@ func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) 
 	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)
 }
 
-// recordingReader retains the error of the destination, which a decoder would report as damage.
+// recordingReader records a read error of the destination. A decoder would report that error as damage of the object.
 type recordingReader struct {
 	in       io.Reader
 	progress io.Writer
@@ -59,7 +59,7 @@ func (r *recordingReader) Read(p []byte) (int, error) {
 		r.err = err
 	}
 	if r.progress != nil {
-		_, _ = r.progress.Write(p[:n]) // only a display
+		_, _ = r.progress.Write(p[:n]) // a failed progress display does not affect the read
 	}
 	return n, err
 }

@@ -56,9 +56,13 @@ func EntrySum(e *wal.Entry) uint32 {
 // WriteLog writes the upload o. marks are its marks, and read returns at least one of the entries lo to hi-1.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
-	b = le.AppendUint32(le.AppendUint64(le.AppendUint64(b, uint64(o.Cluster)), o.First), uint32(len(marks)))
+	b = le.AppendUint64(b, uint64(o.Cluster))
+	b = le.AppendUint64(b, o.First)
+	b = le.AppendUint32(b, uint32(len(marks)))
 	for _, m := range marks {
-		b = le.AppendUint64(le.AppendUint64(le.AppendUint64(b, m.Index), m.Hash), uint64(m.Time.UnixMilli()))
+		b = le.AppendUint64(b, m.Index)
+		b = le.AppendUint64(b, m.Hash)
+		b = le.AppendUint64(b, uint64(m.Time.UnixMilli()))
 	}
 	if _, err := w.Write(le.AppendUint32(b, crc32.Checksum(b, castagnoli))); err != nil {
 		return err
@@ -71,8 +75,11 @@ func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]w
 		b = b[:0]
 		for i := range entries {
 			e := &entries[i]
-			b = le.AppendUint64(append(le.AppendUint32(b, uint32(len(e.Data))), e.Type), e.Term)
-			b = le.AppendUint32(append(b, e.Data...), EntrySum(e))
+			b = le.AppendUint32(b, uint32(len(e.Data)))
+			b = append(b, e.Type)
+			b = le.AppendUint64(b, e.Term)
+			b = append(b, e.Data...)
+			b = le.AppendUint32(b, EntrySum(e))
 		}
 		if _, err := w.Write(b); err != nil {
 			return err
@@ -99,30 +106,37 @@ func newLogReader(in io.Reader, o Object) (*logReader, error) {
 		return nil, err
 	}
 	fields := b[len(logMagic):]
-	version, cluster, first, count := le.Uint32(fields), le.Uint64(fields[4:]), le.Uint64(fields[12:]), int(le.Uint32(fields[20:]))
+	version := le.Uint32(fields)
+	cluster := le.Uint64(fields[4:])
+	first := le.Uint64(fields[12:])
+	count := int(le.Uint32(fields[20:]))
 	switch {
 	case !bytes.HasPrefix(b, []byte(logMagic)) || count < 1 || count > MaxMarks:
 		return nil, errors.New("it does not start with a valid header")
 	case version != logVersion:
 		return nil, fmt.Errorf("it has format version %d: %w", version, errVersion)
 	}
-	if b, err = r.fill(count*markSize + 4); err != nil {
+	b, err = r.fill(count*markSize + 4)
+	if err != nil {
 		return nil, err
 	}
 	if crc32.Checksum(b[:len(b)-4], castagnoli) != le.Uint32(b[len(b)-4:]) {
 		return nil, errors.New("the header does not match its checksum")
 	}
 	for b = b[logPrelude:]; len(b) >= markSize; b = b[markSize:] {
-		r.marks = append(r.marks, Mark{le.Uint64(b), le.Uint64(b[8:]), time.UnixMilli(int64(le.Uint64(b[16:])))})
+		r.marks = append(r.marks, Mark{Index: le.Uint64(b), Hash: le.Uint64(b[8:]), Time: time.UnixMilli(int64(le.Uint64(b[16:])))})
 	}
 	last := r.marks[count-1]
-	if cluster != uint64(o.Cluster) || first != o.First || last.Index != o.Last || !r.marks[0].Time.Equal(o.From) || !last.Time.Equal(o.To) {
+	sameEntries := cluster == uint64(o.Cluster) && first == o.First && last.Index == o.Last
+	sameTimes := r.marks[0].Time.Equal(o.From) && last.Time.Equal(o.To)
+	if !sameEntries || !sameTimes {
 		return nil, errors.New("its content belongs to another name")
 	}
 	return r, nil
 }
 
-// fill appends n bytes to the buffer, which grows only with the bytes that exist.
+// fill reads n more bytes into the buffer, and returns the whole buffer. The buffer grows only as the bytes arrive, so a
+// damaged length cannot cause a large allocation.
 func (r *logReader) fill(n int) ([]byte, error) {
 	_, err := io.CopyN(&r.buffer, r.in, int64(n))
 	if err == io.EOF {
@@ -142,7 +156,8 @@ func (r *logReader) entry() (e wal.Entry, err error) {
 	if length > maxEntryBytes {
 		return e, fmt.Errorf("entry %d has an invalid length", r.next)
 	}
-	if b, err = r.fill(int(length) + 4); err != nil {
+	b, err = r.fill(int(length) + 4)
+	if err != nil {
 		return e, err
 	}
 	e = wal.Entry{Index: r.next, Type: b[4], Term: le.Uint64(b[5:]), Data: b[entryPrelude : len(b)-4]}

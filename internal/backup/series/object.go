@@ -53,7 +53,8 @@ const (
 
 // Name returns the name of o in a destination.
 func (o Object) Name() string {
-	to, suffix := o.To.UTC().Format(timeLayout), ".zst"
+	to := o.To.UTC().Format(timeLayout)
+	suffix := ".zst"
 	if o.Keys != 0 {
 		suffix += ".age"
 	}
@@ -91,18 +92,25 @@ func parseName(name string) (o Object, ok bool) {
 	}
 	f := strings.SplitN(path[2], "-", 9)
 	switch len(f) {
-	case 6:
+	case 6: // bBRANCH-LAST-TERM-TIME-SUM-KEYS
 		o = Object{Full: true, Term: number(f[2]), From: moment(f[3]), To: moment(f[3])}
-	case 8:
+	case 8: // bBRANCH-LAST-FIRST-TERM-FROM-TO-SUM-KEYS
 		o = Object{First: number(f[2]), Term: number(f[3]), From: moment(f[4]), To: moment(f[5])}
 	default:
 		return o, false
 	}
 	cluster, _ := strconv.ParseUint(path[0], 16, 64)
 	branch, _ := strconv.ParseUint(strings.TrimPrefix(f[0], "b"), 10, 30)
-	o.Cluster, o.Branch, o.Last = kv.ClusterID(cluster), int(branch), number(f[1])
-	o.Sum, o.Keys = uint32(number(f[len(f)-2])), uint32(number(f[len(f)-1]))
-	return o, o.Name() == name && (o.Full || o.First > 0 && o.First <= o.Last+1)
+	o.Cluster = kv.ClusterID(cluster)
+	o.Branch = int(branch)
+	o.Last = number(f[1])
+	o.Sum = uint32(number(f[len(f)-2]))
+	o.Keys = uint32(number(f[len(f)-1]))
+	if o.Name() != name {
+		return o, false
+	}
+	validRange := o.First > 0 && o.First <= o.Last+1
+	return o, o.Full || validRange
 }
 
 // Series contains the objects of one branch of a cluster.
@@ -184,11 +192,13 @@ func group(objects []destination.Object) map[kv.ClusterID]Branches {
 		if !found {
 			all[o.Cluster] = slices.Insert(all[o.Cluster], i, &Series{Cluster: o.Cluster, Branch: o.Branch})
 		}
-		o.Size, o.Verified = listed.Size, exists[name+ChecksumSuffix]
-		switch s := all[o.Cluster][i]; {
+		o.Size = listed.Size
+		o.Verified = exists[name+ChecksumSuffix]
+		s := all[o.Cluster][i]
+		switch {
 		case partial, checksum && !exists[name]:
-			s.leftovers = append(s.leftovers, leftover{listed.Name, o.Term})
-		case checksum:
+			s.leftovers = append(s.leftovers, leftover{name: listed.Name, term: o.Term})
+		case checksum: // the field Verified of its backup records this file
 		case o.Full:
 			s.Fulls = append(s.Fulls, o)
 		default:
@@ -204,6 +214,7 @@ func group(objects []destination.Object) map[kv.ClusterID]Branches {
 	return all
 }
 
+// compare orders objects by their last log index, then by their time and their term.
 func compare(a, b Object) int {
 	return cmp.Or(cmp.Compare(a.Last, b.Last), a.To.Compare(b.To), cmp.Compare(a.Term, b.Term))
 }

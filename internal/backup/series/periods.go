@@ -15,7 +15,7 @@ type chain struct {
 }
 
 func (s *Series) chain() chain {
-	c := chain{s.Logs, make([]uint64, len(s.Logs))}
+	c := chain{logs: s.Logs, minFirst: make([]uint64, len(s.Logs))}
 	for i, o := range slices.Backward(s.Logs) {
 		c.minFirst[i] = o.First
 		if i+1 < len(s.Logs) {
@@ -36,11 +36,13 @@ func (c chain) next(from Object) (Object, bool) {
 
 // follow returns the uploads that continue from without a gap, until one reaches the index last.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
-	for ok := true; from.Last < last; logs = append(logs, from) {
-		from, ok = c.next(from)
+	for from.Last < last {
+		next, ok := c.next(from)
 		if !ok {
 			break
 		}
+		logs = append(logs, next)
+		from = next
 	}
 	return logs
 }
@@ -55,10 +57,12 @@ func (s *Series) Chain(base Object) []Object {
 
 // End returns the last object of [Series.Chain], and the size of the uploads after base.
 func (s *Series) End(base Object) (end Object, size int64) {
-	for _, end = range s.Chain(base) {
-		size += end.Size
+	end = base
+	for _, upload := range s.chain().follow(base, noLimit) {
+		end = upload
+		size += upload.Size
 	}
-	return end, size - base.Size
+	return end, size
 }
 
 // Period is a time in which every moment can be restored. Without uploads, it is a single moment.
@@ -69,17 +73,18 @@ type Period struct {
 	// Encrypted and Plain report whether at least one object is encrypted, and at least one is not.
 	Encrypted, Plain bool
 
-	end Object
+	end Object // the last object
 }
 
 // Periods returns the periods in the order of the log. It also returns the uploads that follow a gap, and
 // therefore belong to no period. It uses only the names of the objects.
 func (s *Series) Periods() (periods []Period, afterGap []Object) {
 	c := s.chain()
-	var starts []uint64
+	var starts []uint64 // the log index at which each period starts
 	for _, full := range s.Fulls {
 		if len(periods) == 0 || full.Last > periods[len(periods)-1].end.Last {
-			periods, starts = append(periods, Period{From: full.From}), append(starts, full.Last)
+			periods = append(periods, Period{From: full.From})
+			starts = append(starts, full.Last)
 		}
 		p := &periods[len(periods)-1]
 		if compare(full, p.end) > 0 {
@@ -106,5 +111,9 @@ func (s *Series) Periods() (periods []Period, afterGap []Object) {
 
 func (p *Period) add(o Object) {
 	p.Size += o.Size
-	p.Encrypted, p.Plain = p.Encrypted || o.Keys != 0, p.Plain || o.Keys == 0
+	if o.Keys != 0 {
+		p.Encrypted = true
+	} else {
+		p.Plain = true
+	}
 }

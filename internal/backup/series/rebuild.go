@@ -33,7 +33,7 @@ type Rebuilt struct {
 	UnknownUntil time.Time
 	// Ambiguous is true if a clock was wrong, so that another state fits the requested time too.
 	Ambiguous bool
-	// Skipped contains the errors of newer full backups, which an older one and its uploads have replaced.
+	// Skipped contains the errors of newer full backups that could not be loaded. An older backup and its uploads were used instead.
 	Skipped []error
 	// Locked is the number of older full backups that [Reader.Verify] has omitted, because they or their
 	// uploads need another key.
@@ -48,7 +48,7 @@ type LimitError struct {
 	// First is the first time that can be restored. It is set only if Last is zero.
 	First time.Time
 
-	newestIntact bool
+	newestIntact bool // a verification has found damage, but the newest state can be restored
 }
 
 // Unwrap returns the cause.
@@ -103,7 +103,9 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		if base.Last > stop.Index || base.Last >= target.First && !at.IsZero() && base.To.After(at) {
+		// A backup within the target can contain changes after the requested time.
+		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
+		if base.Last > stop.Index || tooLate {
 			continue
 		}
 		b, err := r.load(ctx, base)
@@ -114,8 +116,11 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 			skipped = append(skipped, err)
 			continue
 		}
-		if err = r.advance(ctx, b, base, stop); err == nil && failure == nil {
-			b.Skipped, b.Time, b.UnknownUntil = skipped, stop.Time, r.unknownUntil(ctx, target.Object, stop, at)
+		err = r.advance(ctx, b, base, stop)
+		if err == nil && failure == nil {
+			b.Skipped = skipped
+			b.Time = stop.Time
+			b.UnknownUntil = r.unknownUntil(ctx, target.Object, stop, at)
 			b.Ambiguous = target.ambiguous
 			return b, nil
 		}
@@ -146,12 +151,15 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		rest, failed := *r.Series, r.Series.Newest().Keys
+		// Try again without the objects that have the recipients of the newest full backup.
+		rest := *r.Series
+		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
-			failed = rest.Fulls[len(rest.Fulls)-1].Keys
+			failedKeys = rest.Fulls[len(rest.Fulls)-1].Keys
 		}
-		sameKeys := func(o Object) bool { return o.Keys == failed }
-		rest.Fulls, rest.Logs = slices.DeleteFunc(slices.Clone(rest.Fulls), sameKeys), slices.DeleteFunc(slices.Clone(rest.Logs), sameKeys)
+		sameKeys := func(o Object) bool { return o.Keys == failedKeys }
+		rest.Fulls = slices.DeleteFunc(slices.Clone(rest.Fulls), sameKeys)
+		rest.Logs = slices.DeleteFunc(slices.Clone(rest.Logs), sameKeys)
 		r.Series = &rest
 	}
 	return nil, first
@@ -161,15 +169,16 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the mark in target at which the replay ends. The hash of a full backup is 0. If the state
-// at the time at is unknown, findStop returns the reason, and the index up to which the replay can be tried.
+// findStop returns the mark in target at which the replay ends. If target is a full backup, the hash in the mark is 0. If the
+// state at the time at is unknown, findStop returns the reason, together with the mark up to which the replay can be tried.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
 		var marks []Mark
 		marks, err = r.marks(ctx, target.Object)
 		for _, m := range marks {
-			if at.IsZero() || m.Index <= target.index && !m.Time.After(at) {
+			reached := m.Index <= target.index && !m.Time.After(at)
+			if at.IsZero() || reached {
 				stop = m
 			}
 		}
@@ -177,7 +186,9 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	if logs := r.Series.chain().follow(target.Object, target.Last+1); len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
+	// The requested time is after the end of target. That state is correct only if an upload continues it without a gap.
+	logs := r.Series.chain().follow(target.Object, target.Last+1)
+	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
 	}
 	return stop, nil
@@ -198,15 +209,20 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 // second, and also at the end of an idle time.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil returns the time of the mark after stop if the changes between both can be much older than at.
-// The member that uploaded them was then stopped or disconnected when they happened.
+// unknownUntil returns the value for [Rebuilt].UnknownUntil. If the mark stop is much older than at, the cluster was either
+// idle, or the member that uploaded the next changes was stopped or disconnected when they happened. In the second case,
+// these changes can be older than at, and the result is the time of the next mark.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
 	}
-	var next moment // a clock that was ahead gives the next mark in the log a later time than this one has
+	// next is the earliest moment after at. It is not always the next one in the log, because a clock can have been ahead.
+	var next moment
 	for _, m := range r.timeline(ctx, r.Series.Chain(target), at) {
-		if m.index >= stop.Index && m.time.After(at) && (next.time.IsZero() || m.time.Before(next.time)) {
+		if m.index < stop.Index || !m.time.After(at) {
+			continue
+		}
+		if next.time.IsZero() || m.time.Before(next.time) {
 			next = m
 		}
 	}
@@ -228,7 +244,8 @@ func (r *Reader) gap(index uint64) error {
 func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	b := &Rebuilt{Time: base.To}
 	return b, r.read(base, r.opener(ctx, base), func(content io.Reader) (err error) {
-		if b.State, err = backup.Load(content); err != nil {
+		b.State, err = backup.Load(content)
+		if err != nil {
 			return backup.Reason(err)
 		}
 		if cluster := kv.ClusterID(b.From.Cluster); cluster != base.Cluster {
@@ -243,8 +260,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance applies the uploads after base up to the mark stop. b.Time is then the time of the last mark whose
-// hash was equal, also after an error.
+// advance applies the uploads after base up to the mark stop. Afterwards, also after an error, b.Time is the time of the last
+// mark whose hash has matched the state.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -294,7 +311,9 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	if last < noLimit { // a restore needs only the entries, and must succeed for the time in a LimitError
+	// Only a verification checks the end of the upload. A restore needs only the entries, and must succeed for the time that a
+	// LimitError names.
+	if last < noLimit {
 		return nil
 	}
 	return log.end()
@@ -306,63 +325,4 @@ func (b *Rebuilt) compare(m Mark) error {
 			hash, index, m.Hash, m.Index)
 	}
 	return nil
-}
-
-// Verify rebuilds the states of all periods, and returns the newest state. It returns an error for each
-// damaged full backup, for the first damaged upload after each full backup, and for a gap before the
-// newest object. Only the newest full backup must be readable with r.Keys.
-func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
-	if len(r.Series.Fulls) == 0 {
-		return r.Rebuild(ctx, time.Time{})
-	}
-	c, newest := r.Series.chain(), r.Series.Newest()
-	var errs []error
-	keys, locked := r.Series.Fulls[len(r.Series.Fulls)-1].Keys, 0
-	for i, base := range r.Series.Fulls {
-		until := uint64(noLimit)
-		if i+1 < len(r.Series.Fulls) {
-			until = r.Series.Fulls[i+1].Last
-		}
-		logs := c.follow(base, until)
-		b, err := r.load(ctx, base)
-		if err == nil {
-			err = r.replay(ctx, b, logs, noLimit)
-			if index, _ := b.Hash(); err == nil && until == noLimit && index < newest.Last {
-				err = r.gap(index)
-			}
-			if err == nil && until == noLimit && errs == nil {
-				b.Locked = locked
-				return b, nil
-			}
-			b.Close()
-		}
-		// A damaged header also gives a key error, so the names must confirm that the recipients differ.
-		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
-		switch {
-		case lacksKey && until != noLimit && slices.ContainsFunc(append(logs, base), func(o Object) bool { return o.Keys != keys }):
-			locked++
-		case lacksKey, errors.Is(err, ErrUnreadable):
-			return nil, err
-		case err != nil && until != noLimit:
-			errs = append(errs, fmt.Errorf("%w; this affects the times from %s to %s",
-				err, base.To.Local().Format(time.RFC3339), r.Series.Fulls[i+1].To.Local().Format(time.RFC3339)))
-		case err != nil:
-			errs = append(errs, err)
-		}
-	}
-	return nil, r.withLastTime(ctx, errors.Join(errs...))
-}
-
-// withLastTime adds the last time that can be restored to the errors of a verification. This time can be later
-// than the damage, because a restore does not need all objects.
-func (r *Reader) withLastTime(ctx context.Context, cause error) error {
-	b, err := r.Rebuild(ctx, time.Time{})
-	if err == nil {
-		b.Close()
-		return &LimitError{Cause: cause, Last: b.Time, newestIntact: true}
-	}
-	if limit, ok := errors.AsType[*LimitError](err); ok {
-		return &LimitError{Cause: cause, Last: limit.Last}
-	}
-	return errors.Join(cause, err)
 }

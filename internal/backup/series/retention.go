@@ -29,11 +29,13 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		return names
 	}
 	slices.Reverse(verified)
-	base, kept := oldestBase(verified, r.All, interval), r.calendar(verified)
+	base := oldestBase(verified, r.All, interval)
+	kept := r.calendar(verified)
 	for _, o := range s.Fulls {
 		if compare(o, base) >= 0 || kept[o.Name()] {
 			continue
 		}
+		// The checksum is deleted before its backup, so that no checksum remains without a backup.
 		if o.Verified {
 			names = append(names, o.Name()+ChecksumSuffix)
 		}
@@ -48,9 +50,9 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the backup that starts the period of the length all. The newest backup is the first in
-// verified. The time between two backups counts as at most two intervals, so that an outage or a jump of
-// the clock does not end the period.
+// oldestBase returns the oldest backup that is needed to restore every moment of the last period of the length all. verified
+// is sorted, newest first. The time between two backups counts as at most two intervals. Otherwise, an outage or a jump of
+// the clock would use up the period, and all older objects would expire.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {
@@ -65,8 +67,11 @@ func (r Retention) calendar(verified []Object) map[string]bool {
 	keep := func(count int, unit func(t time.Time) (year, number int)) {
 		seen := map[[2]int]bool{}
 		for _, o := range verified {
-			if year, number := unit(o.To.UTC()); len(seen) < count && !seen[[2]int{year, number}] {
-				seen[[2]int{year, number}], kept[o.Name()] = true, true
+			year, number := unit(o.To.UTC())
+			period := [2]int{year, number}
+			if len(seen) < count && !seen[period] {
+				seen[period] = true
+				kept[o.Name()] = true
 			}
 		}
 	}

@@ -17,8 +17,8 @@ type moment struct {
 	ambiguous bool
 }
 
-// timeline returns the known times of the objects, in the order of the log. It reads the marks only of the uploads
-// whose names do not show on which side of the time at they are.
+// timeline returns the known moments of the objects, in the order of the log. Most moments come from the names of the objects.
+// It reads the marks of an upload only if the name does not show whether the upload is before or after the time at.
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
@@ -27,10 +27,12 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 		if spans || clockWasSetBack {
 			marks, _ = r.marks(ctx, o) // findStop reports the error if the state needs this upload
 		}
-		if marks == nil && !o.To.After(at) {
-			marks = []Mark{{Index: o.Last, Time: o.To}}
-		} else if marks == nil {
+		switch {
+		case marks != nil:
+		case o.To.After(at):
 			marks = []Mark{{Index: o.Last, Time: o.From}, {Index: o.Last, Time: o.To}}
+		default:
+			marks = []Mark{{Index: o.Last, Time: o.To}}
 		}
 		for _, m := range marks {
 			moments = append(moments, moment{Object: o, index: m.Index, time: m.Time})
@@ -43,11 +45,14 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 // maxClockSkew is the difference between the clocks of two members that does not count as a wrong clock.
 const maxClockSkew = time.Minute
 
-// withoutClocksAhead omits the moments that a forward jump of the clock has reached and a backward jump has left.
+// withoutClocksAhead omits the moments that were recorded while a clock was ahead. These are the moments between a forward
+// jump of the time, and a backward jump that is not larger.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	var rising []int // positions in kept, without those of a clock that was behind: its correction is no jump ahead
+	// rising contains positions in kept. It omits the moments of a clock that was behind, so that the correction of that
+	// clock does not look like a forward jump.
+	var rising []int
 	for _, m := range moments {
-		first := len(rising) // the first one that is later than m
+		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
 		for first > 0 && kept[rising[first-1]].time.Sub(m.time) > maxClockSkew {
 			first--
 		}
@@ -55,7 +60,8 @@ func withoutClocksAhead(moments []moment) (kept []moment) {
 			forward := kept[rising[first]].time.Sub(kept[rising[first-1]].time)
 			backward := kept[rising[len(rising)-1]].time.Sub(m.time)
 			if forward >= backward-maxClockSkew {
-				kept, rising = kept[:rising[first]], rising[:first]
+				kept = kept[:rising[first]]
+				rising = rising[:first]
 			}
 		}
 		if first == len(rising) {
@@ -77,12 +83,14 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 		return moments[len(moments)-1], true
 	}
 	target, ok = lastPass(withoutClocksAhead(moments), at)
-	target.ambiguous = ok && (passedEarlier(moments, target, at) || hasRival(moments, target, at))
+	if ok {
+		target.ambiguous = passedEarlier(moments, target, at) || hasRival(moments, target, at)
+	}
 	return target, ok
 }
 
-// passedEarlier reports whether a moment before target is later than at. A time that the log has not reached again does
-// not count, so that a clock that was a year ahead does not cause warnings for a year.
+// passedEarlier reports whether a moment before target in the log has a time after at. It ignores times that are later than
+// the end of the log. Otherwise, a clock that was once a year ahead would cause warnings for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
@@ -90,8 +98,10 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the moment at which the times pass at for the last time. The jump with which a clock that was behind
-// was corrected does not count, because its state has writes after at.
+// lastPass returns the last moment whose time is at or before at, and after which the times exceed at or go backward.
+//
+// It ignores a moment after which a clock that was behind has jumped forward. Such a moment only seems to be before at, and
+// its state contains later writes.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -107,7 +117,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 		jumps := until.Sub(m.time) > MaxSilence
 		wasBehind := ok && target.time.Sub(m.time) > maxClockSkew
 		if !jumps || !wasBehind {
-			target, ok = m, true
+			target = m
+			ok = true
 		}
 	}
 	return target, ok

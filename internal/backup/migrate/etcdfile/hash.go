@@ -17,18 +17,19 @@ import (
 func Hash(img *kv.StoreView, to kv.Revision) (uint32, error) {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	sum := crc32.Checksum([]byte(bucketKey), table)
-	some, err := img.Range(&kv.Range{Key: []byte{0}, End: []byte{0}, Revision: to, CountOnly: true})
+	current, err := img.Range(&kv.Range{Key: []byte{0}, End: []byte{0}, Revision: to, CountOnly: true})
 	if err != nil {
 		return 0, err
 	}
 	var line []byte
 	err = img.Versions(to, func(sub int64, ev kv.Event) bool {
-		k, deleted := &ev.KV, ev.Type == kv.DeleteEvent
+		k := &ev.KV
+		deleted := ev.Type == kv.DeleteEvent
 		switch {
 		case deleted && k.ModRevision == img.Compacted:
 			return true // some etcd versions retain this record and others do not
-		case k.ModRevision <= img.Compacted && some.Count > 0 && !isLatest(img, k, to):
-			return true // etcd includes these records if the store has no keys
+		case k.ModRevision <= img.Compacted && current.Count > 0 && !isLatest(img, k, to):
+			return true // the record is compacted; etcd includes such records only if the store has no keys
 		}
 		line = appendRevision(line[:0], k.ModRevision, sub, deleted)
 		line = appendRecord(line, &ev)

@@ -137,11 +137,14 @@ func (b *bucketWriter) add(key, value []byte) (err error) {
 	if bytes.Compare(key, b.lastKey) <= 0 {
 		return errOrder
 	}
-	size, used := elementBytes+len(key)+len(value), pageHeaderBytes+b.leafBytes
+	size := elementBytes + len(key) + len(value)
+	used := pageHeaderBytes + b.leafBytes
 	if len(b.leaf) >= 2 && pagesFor(used+size) > pagesFor(used) {
 		err = b.writeLeaf()
 	}
-	b.lastKey, b.leaf, b.leafBytes = key, append(b.leaf, element{key: key, value: value}), b.leafBytes+size
+	b.lastKey = key
+	b.leaf = append(b.leaf, element{key: key, value: value})
+	b.leafBytes += size
 	if b.leafBytes >= largeLeaf {
 		err = b.writeLeaf()
 	}
@@ -151,7 +154,9 @@ func (b *bucketWriter) add(key, value []byte) (err error) {
 func (b *bucketWriter) writeLeaf() error {
 	reference, err := b.pages.write(leafPage, 0, b.leaf)
 	clear(b.leaf)
-	b.leaves, b.leaf, b.leafBytes = append(b.leaves, reference), b.leaf[:0], 0
+	b.leaves = append(b.leaves, reference)
+	b.leaf = b.leaf[:0]
+	b.leafBytes = 0
 	return err
 }
 

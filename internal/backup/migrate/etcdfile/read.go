@@ -65,10 +65,12 @@ func Open(path string) (_ *File, err error) {
 			err = fmt.Errorf("open %s: %w", path, err)
 		}
 	}()
-	if f.db, err = bbolt.Open(path, 0o400, &bbolt.Options{ReadOnly: true, Timeout: openTimeout}); err != nil {
+	f.db, err = bbolt.Open(path, 0o400, &bbolt.Options{ReadOnly: true, Timeout: openTimeout})
+	if err != nil {
 		return nil, err
 	}
-	if f.tx, err = f.db.Begin(false); err != nil {
+	f.tx, err = f.db.Begin(false)
+	if err != nil {
 		return nil, err
 	}
 	return f, f.load()
@@ -81,8 +83,9 @@ func (f *File) Close() error {
 		err = f.tx.Rollback()
 	}
 	if f.db != nil {
-		if cerr := f.db.Close(); err == nil {
-			err = cerr
+		closeErr := f.db.Close()
+		if err == nil {
+			err = closeErr
 		}
 	}
 	return err

@@ -165,7 +165,9 @@ func (w *writer) cluster() {
 	w.setJSON(bucketCluster, "downgrade", map[string]any{"target-version": w.img.Downgrade, "enabled": w.img.Downgrade != ""})
 	for i := range w.img.Members {
 		m := &w.img.Members[i]
-		w.setJSON(bucketMembers, memberKey(m.ID), member{uint64(m.ID), m.PeerAddrs, m.Learner, m.Name, m.ClientAddrs})
+		w.setJSON(bucketMembers, memberKey(m.ID), member{
+			ID: uint64(m.ID), PeerURLs: m.PeerAddrs, Learner: m.Learner, Name: m.Name, ClientURLs: m.ClientAddrs,
+		})
 	}
 	for _, id := range w.img.Removed {
 		w.set(bucketRemoved, memberKey(id), []byte("removed"))

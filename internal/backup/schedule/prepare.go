@@ -1,0 +1,127 @@
+package schedule
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/concord-kv/concord/internal/backup/destination"
+	"github.com/concord-kv/concord/internal/backup/series"
+	"github.com/concord-kv/concord/internal/state/machine"
+	"github.com/concord-kv/concord/kv"
+)
+
+// prepareTimeout limits the test of a destination before a schedule is stored.
+const prepareTimeout = 20 * time.Second
+
+// Prepare returns the schedule that results from a change, after it has tested the destination.
+func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
+	next := old
+	confirmed := c.Confirm || c.Destination != nil
+	// From feature level 4 on, a removed schedule retains its interval, its encryption and its retention.
+	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
+	switch {
+	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
+		return old, kv.Errorf(kv.InvalidArgument, "invalid destination: must be s3://BUCKET/PREFIX, or an absolute path on the members")
+	case old.Destination == "" && c.Destination == nil:
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the cluster stores no backup schedule"), "specify a destination")
+	case old.Paused && !confirmed:
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the backup schedule is paused after a restore or a recovery"),
+			"confirm the schedule, or specify a destination")
+	case removedWithoutTrace && !statesProtection(&c):
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
+			"specify the recipients or no encryption, and all four periods of the retention")
+	case old.Destination == "":
+		// The new schedule replaces the settings of the members, and must protect the backups at least as well as they do.
+		p := &peers{host: r.Host}
+		p.refresh(ctx)
+		next.BackupSchedule = p.inherited(r.Own)
+		if removed := old.BackupSchedule; removed.Interval != 0 {
+			removed.Destination = *c.Destination
+			next.BackupSchedule = p.inherited(removed)
+		}
+		if unknown := p.unknown(); len(unknown) > 0 && !statesProtection(&c) {
+			return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+				"the backup settings of %s are unknown, and can require encryption or a longer retention; nothing was changed",
+				strings.Join(unknown, ", ")),
+				"start all members, or specify the recipients and all four periods of the retention")
+		}
+	}
+	c.Apply(&next.BackupSchedule)
+	if err := next.Check(); err != nil {
+		return old, err
+	}
+	wasOtherServer := takeServerMarker(&next)
+	cfg, err := r.config(&next.BackupSchedule, wasOtherServer && c.Destination == nil)
+	if err != nil {
+		return old, kv.Errorf(kv.InvalidArgument, "%w", err)
+	}
+	next.Destination = cfg.Store.String()
+	next.Recipients = cfg.Recipients.Texts()
+	if confirmed {
+		next.Marker = ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	markers, err := r.probe(&cfg, next.Marker, "change").run(ctx)
+	if err != nil {
+		return old, kv.Errorf(kv.FailedPrecondition, "the test of the destination failed, and the schedule was not changed: %v", err)
+	}
+	if c.Recipients == nil && r.wouldEndEncryption(ctx, old, &cfg) {
+		return old, kv.WithNextStep(kv.Errorf(kv.FailedPrecondition,
+			"earlier backups are encrypted for other recipients than this schedule has; nothing was changed"),
+			"specify the recipients (--recipient) or no encryption (--no-encryption), and check the retention")
+	}
+	if next.Marker == "" && !destination.IsURL(next.Destination) {
+		next.Marker = markers[0]
+	}
+	if isBucket, atAWS := destination.AtAWS(cfg.Store); isBucket && !atAWS && r.Host.ClusterLevel() >= machine.Level4 {
+		next.Marker = serverMarker
+	}
+	return next, next.Check()
+}
+
+// statesProtection reports whether c specifies both the encryption and the complete retention. The result of such a change
+// does not depend on the settings of the members.
+func statesProtection(c *kv.BackupScheduleChange) bool {
+	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
+	statesAllPeriods := c.KeepAll != nil && statesCalendar
+	keepsForever := c.KeepForever != nil && *c.KeepForever
+	statesRetention := statesAllPeriods || keepsForever
+	return c.Recipients != nil && statesRetention
+}
+
+// wouldEndEncryption reports whether earlier backups are encrypted for other recipients than next has. The state of a restored
+// cluster can be older than the last change of the encryption. Without this check, such a cluster would continue encrypted
+// backups in plain form, or for former recipients.
+func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
+	hasOtherKeys := func(store destination.Store) bool {
+		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)
+		defer cancel()
+		all, _ := series.ListAll(ctx, store) // a lost destination shows nothing
+		if len(all) == 0 {
+			return false
+		}
+		fulls := all[len(all)-1].Latest().Fulls
+		if len(fulls) == 0 {
+			return false
+		}
+		keys := fulls[len(fulls)-1].Keys
+		return keys != 0 && keys != next.Recipients.Fingerprint()
+	}
+	startsBackups := old.Paused || old.Destination == ""
+	if startsBackups && len(next.Recipients) == 0 {
+		sourceWasEncrypted := takeEncryptedMarker(&old)
+		if sourceWasEncrypted || hasOtherKeys(next.Store) {
+			return true
+		}
+	}
+	if !old.Paused {
+		return false
+	}
+	otherServer := takeServerMarker(&old)
+	former, err := r.config(&old.BackupSchedule, otherServer)
+	return err == nil && hasOtherKeys(former.Store)
+}
