@@ -153,10 +153,11 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 		b.values = append(append(b.values, prev.Value...), now.Value...)
 	}
 	b.changes++
-	if b.changes == b.total {
+	switch {
+	case b.changes == b.total:
 		b.records = append(b.records, endOfChanges)
 		b.endRecord(large)
-	} else if large != nil || b.blockFull() {
+	case large != nil || b.blockFull(): // the record continues in the next block
 		b.records = append(b.records, endOfChanges)
 		b.writeBlock(large)
 	}

@@ -58,7 +58,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is the result of [snapshot.predecessor] for a query of own records.
+	// nameFreed is set for a query of the caller's own records. Up to this record, the name of the caller has belonged to
+	// another user or token.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -304,7 +305,8 @@ func (q *query) copyChange(r *reader, b *block, at *machine.Mark, c *change) (kv
 	deleted := c.now.Version == 0
 	ttlEnded := c.prev.Expires != 0 && c.prev.Expires <= at.Time
 	leaseEnded := c.prev.Lease != 0 && q.author.Interface == kv.InterfaceCluster
-	out.Expired = deleted && (ttlEnded || leaseEnded)
+	lifetimeEnded := ttlEnded || leaseEnded
+	out.Expired = deleted && lifetimeEnded
 	if out.Omitted == 0 {
 		out.PrevSize = c.prev.size
 		out.NewSize = c.now.size

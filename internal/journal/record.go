@@ -164,7 +164,8 @@ func (d *decoder) version(v *version, key []byte, rev kv.Revision) {
 func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	h := b.header
 	d := decoder{data: data, limit: int(h.values.size)}
-	b.records, b.changes = b.records[:0], b.changes[:0]
+	b.records = b.records[:0]
+	b.changes = b.changes[:0]
 	e := machine.Event{Series: series, Mark: h.prev}
 	for len(d.data) > 0 {
 		e.Prev = e.Mark

@@ -123,7 +123,8 @@ func hasDefaultProfile() bool {
 	isCredential := func(name string) bool {
 		return strings.HasPrefix(name, "aws_") || strings.HasPrefix(name, "sso_") || name == "credential_process"
 	}
-	return hasDefaultSetting(inHome("credentials"), func(name string) bool { return name != "region" && name != "output" }) ||
+	mayBeCredential := func(name string) bool { return name != "region" && name != "output" }
+	return hasDefaultSetting(inHome("credentials"), mayBeCredential) ||
 		hasDefaultSetting(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), inHome("config")), isCredential)
 }
 

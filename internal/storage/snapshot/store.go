@@ -62,7 +62,9 @@ func Open(fs vfs.FS, dir string, o Options) (*Store, error) {
 			if err := fs.Remove(path); err != nil {
 				return nil, fmt.Errorf("cannot remove a temporary snapshot file: %w", err)
 			}
-		} else if index, ok := parseFileName(name); ok {
+			continue
+		}
+		if index, ok := parseFileName(name); ok {
 			if err := s.inspect(path, index); err != nil {
 				return nil, err
 			}

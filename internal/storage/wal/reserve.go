@@ -50,9 +50,10 @@ func (p *preparer) useReserve() (*segment, error) {
 		return nil, err
 	}
 	seg, err := p.publishReserve(f, path)
-	if vfs.IsNoSpace(err) {
+	switch {
+	case vfs.IsNoSpace(err):
 		err = errors.Join(err, f.Close(), p.fs.Remove(path))
-	} else if err != nil {
+	case err != nil:
 		return nil, errors.Join(err, f.Close())
 	}
 	p.mu.Lock()
