@@ -6,7 +6,7 @@ root=$PWD image=image.repository=registry.example.com/concord
 manual() {
 	local commands
 	commands=$(awk -v title="$2" '/^##+ / && !code { here = substr($0, index($0, " ") + 1) == title }
-		/^```/ { code = $0 == "```sh"; next } here && code' "$root/docs/$1/kubernetes.md")
+		/^```/ { code = $0 == "```sh" || $0 == "```shell"; next } here && code' "$root/docs/$1.md")
 	echo "== $2 (after $SECONDS s)"
 	timeout 10m bash -euxo pipefail -c "${commands:?the page has no commands below $2}"
 }
@@ -51,7 +51,7 @@ no_write_is_lost() {
 }
 
 install() {
-	manual guides "Start a cluster"
+	manual guides/kubernetes "Start a cluster"
 	voters 3
 	load
 }
@@ -59,7 +59,7 @@ install() {
 # The short version for CI.
 quick() {
 	install
-	manual guides "Connect an application"
+	manual guides/kubernetes "Connect an application"
 	await prints hello kubectl logs web
 	kubectl port-forward service/concord 2379 &
 	local name forwarder=$!
@@ -73,15 +73,15 @@ quick() {
 	await kubectl exec concord-2 -- concord get marker
 	lose concord-0 concord-1
 	rm hold
-	manual guides "Recover from lost volumes"
+	manual guides/repair "Recover on Kubernetes"
 	voters 3
 	no_write_is_lost
 }
 
 # A pod keeps its lock during five TTLs of its login, in which the leader is replaced.
 identity() {
-	manual guides "Start a cluster"
-	manual guides "Log in with a service account"
+	manual guides/kubernetes "Start a cluster"
+	manual guides/kubernetes "Log in with a service account"
 	await prints jobs/report kubectl logs worker
 	voters 3
 	c issuer rule set worker --issuer pods --claim "sub=system:serviceaccount:$namespace:worker" --role worker --ttl 12s
@@ -103,20 +103,20 @@ identity() {
 
 operations() {
 	install
-	manual guides "Add members"
+	manual guides/kubernetes "Add members"
 	voters 5
-	manual guides "Remove members"
+	manual guides/kubernetes "Remove members"
 	voters 3
 	no_write_is_lost
 	local before
 	before=$(wc -l <writes)
-	manual guides Upgrade
+	manual guides/kubernetes Upgrade
 	change --set podLabels.round=second
 	voters 3
 	tail -n +$((before + 1)) writes | awk '$1 == 7 { refused++ } END { print "result:", refused + 0, "of", NR, "refused"; exit refused > 0 }'
-	manual reference "Enlarge the volumes"
+	manual reference/kubernetes "Enlarge the volumes"
 	helm uninstall concord --wait
-	manual guides "Start a cluster"
+	manual guides/kubernetes "Start a cluster"
 	kill "$writer"
 	load # the service has a new address
 	no_write_is_lost
@@ -131,13 +131,13 @@ restores() {
 	voters 3
 	load
 	c put state good
-	manual guides "Back up"
+	manual guides/kubernetes "Back up"
 	await prints good c backup dump /backups
 	minute=$(date -u +%FT%T.%NZ)
 	c put state bad
 	await prints bad c backup dump /backups
 	old=$(kubectl get secret concord -o 'jsonpath={.data.root\.token}' | base64 -d)
-	manual guides "Replace the keys"
+	manual guides/kubernetes "Replace the keys"
 	voters 3
 	await prints 'invalid auth token' c get state --token "$old"
 	no_write_is_lost
@@ -145,11 +145,11 @@ restores() {
 	prints good kubectl exec concord-2 -- concord get state
 	c pod recover --previous --force
 	prints bad c get state
-	manual guides Restore
-	manual guides Restore
+	manual guides/restore "Restore on Kubernetes"
+	manual guides/restore "Restore on Kubernetes"
 	c pod recover --data-dir /var/lib/concord/data --force
 	prints bad c get state
-	manual guides Restore
+	manual guides/restore "Restore on Kubernetes"
 	voters 3
 	prints good c get state
 	await prints 'invalid auth token' c get state --token "$old"
@@ -275,10 +275,10 @@ stays_separate() {
 }
 
 copy() {
-	manual guides "Start a cluster"
+	manual guides/kubernetes "Start a cluster"
 	copy_to drill concord concord-tls
 	load
-	manual guides "Run a drill with a copy"
+	manual guides/kubernetes "Run a drill with a copy"
 	stays_separate drill
 }
 
@@ -310,18 +310,18 @@ released() {
 	helm install concord "$WORK/released/deploy/helm/concord" --set "$image"
 	voters 3
 	load
-	manual guides Upgrade
+	manual guides/kubernetes Upgrade
 	voters 3
 	kubectl get secret concord -o 'jsonpath={.data.secret}' | base64 -d | cmp - kube/secret
-	manual guides "Replace the keys"
+	manual guides/kubernetes "Replace the keys"
 	no_write_is_lost
 }
 
 etcd() {
 	set=store-etcd
-	manual reference "Replace a chart for etcd"
+	manual reference/kubernetes "Replace a chart for etcd"
 	load http
-	manual reference "Add and remove a member of etcd"
+	manual reference/kubernetes "Add and remove a member of etcd"
 	voters 3
 	no_write_is_lost
 	touch hold
@@ -333,11 +333,11 @@ etcd() {
 	await kubectl exec store-etcd-1 -- concord version
 	kubectl wait --for=condition=Ready=false pod/store-etcd-2 --timeout=5m
 	rm hold
-	manual reference "Recover in the mode etcd"
+	manual guides/repair "Recover in the mode etcd"
 	voters 3
 	no_write_is_lost
 	c backup create - >monday.backup
-	manual reference "Restore in the mode etcd"
+	manual guides/restore "Restore in the mode etcd"
 	await c get load/0
 	scale_without_pod0 'waits for the pod' change --set replicas=3
 }

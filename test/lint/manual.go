@@ -14,6 +14,8 @@ var (
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
+	// kubernetesBlock matches the start of an example that test/kubernetes runs, and .ci/manual does not.
+	kubernetesBlock = regexp.MustCompile("(?m)^```shell\n(kubectl|helm) ")
 )
 
 // movedPage is the beginning of a page that only keeps old links working. It needs no entry in an index.
@@ -39,7 +41,7 @@ func checkPages(t *tree) (out []finding) {
 			out = append(out, finding{file.path, 1, "a page needs a lower-case name in one of the parts of the manual"})
 		case !bytes.Contains(index, []byte("]("+name+")")):
 			out = append(out, finding{file.path, 1, "add the page to " + dir + "README.md"})
-		case isGuide && uncheckedBlock.Match(file.data):
+		case isGuide && uncheckedBlock.Match(kubernetesBlock.ReplaceAll(file.data, nil)):
 			out = append(out, finding{file.path, 1, "show commands with their output, in a block of the type console"})
 		}
 	}

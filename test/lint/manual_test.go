@@ -35,6 +35,8 @@ func TestManualRules(t *testing.T) {
 	}{
 		{checkPages, guide, "```console\n$ true\n```", 0},
 		{checkPages, guide, "```sh\ntrue\n```", 1},
+		{checkPages, guide, "```shell\ntrue\n```", 1},
+		{checkPages, guide, "```shell\nkubectl get pods\n```", 0},
 		{checkPages, "docs/guides/c.md", "", 1},
 		{checkPages, "docs/guides/c.md", movedPage, 0},
 		{checkPages, "docs/c.md", "", 1},
