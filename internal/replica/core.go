@@ -387,33 +387,34 @@ func (c *Core) updateLeadership() {
 
 func (c *Core) isLeader() bool { return c.state.Role == Leader }
 
+// leadsTerm reports whether this member is the leader, and term is the current term.
+func (c *Core) leadsTerm(term uint64) bool { return c.isLeader() && term == c.state.Term }
+
 // receive processes a message from another member.
 func (c *Core) receive(from uint64, payload []byte) error {
-	m, err := parsePeerMessage(payload)
+	e, err := parseEnvelope(payload)
 	if err != nil {
 		return err
 	}
 	c.recordContact(from)
-	switch m.kind {
+	switch e.kind {
 	case wireRaft, wireHeartbeat, wireHeartbeatResp:
-		return c.receiveRaft(from, m)
+		return c.receiveRaft(from, decodeRaftHeader(e), e.variable)
 	case wireForward:
-		if m.fields[0] == 0 {
-			return c.receiveHealth(from, m)
+		if isHealthMessage(e) {
+			return c.receiveHealth(from, e)
 		}
-		return c.receiveForward(from, m)
+		return c.receiveForward(from, decodeForward(e))
 	case wireForwardStatus:
-		return c.receiveForwardStatus(from, m)
+		c.receiveForwardStatus(from, decodeForwardStatus(e))
 	case wireChange:
-		return c.receiveChange(from, m)
+		return c.receiveChange(from, decodeChangeMessage(e))
 	case wireChangeRejected:
-		return c.receiveChangeRejected(m)
-	default: // wireTransfer
-		if term, to := m.fields[0], m.fields[1]; c.isLeader() && term == c.state.Term {
-			c.transferLeader(to)
-		}
-		return nil
+		return c.receiveChangeRejected(decodeChangeRejected(e))
+	case wireTransfer:
+		c.receiveTransfer(decodeTransfer(e))
 	}
+	return nil
 }
 
 // send sends a message of raft to another member.
@@ -421,7 +422,8 @@ func (c *Core) send(m *raftpb.Message) {
 	if c.withhold(m) {
 		return
 	}
-	ch, header := transport.Control, peerMessage{kind: wireRaft}
+	ch := transport.Control
+	header := raftHeader{kind: wireRaft}
 	switch m.GetType() {
 	case raftpb.MsgSnap:
 		c.sendSnapshot(m)
@@ -445,12 +447,11 @@ func (c *Core) send(m *raftpb.Message) {
 	}
 	payload := encodeRaft(header, m)
 	c.noteSize(payload)
-	c.out.Messages = append(c.out.Messages, Message{m.GetTo(), ch, payload})
+	c.sendPayload(m.GetTo(), ch, payload)
 }
 
-func (c *Core) sendPeerMessage(to uint64, ch Channel, m peerMessage) {
-	payload := m.append(make([]byte, 0, 48+len(m.rest)))
-	c.out.Messages = append(c.out.Messages, Message{to, ch, payload})
+func (c *Core) sendPayload(to uint64, ch Channel, payload []byte) {
+	c.out.Messages = append(c.out.Messages, Message{To: to, Channel: ch, Payload: payload})
 }
 
 // respond completes a request with an error.

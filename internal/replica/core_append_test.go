@@ -26,7 +26,7 @@ func TestEntriesAreRepeatedForFollowerThatIsAhead(t *testing.T) {
 	ack := &raftpb.Message{
 		Type: raftpb.MsgAppResp.Enum(), From: new(follower), To: new(c.id), Term: new(c.state.Term), Index: new(c.writes.lastIndex + 9),
 	}
-	if err := c.receive(follower, encodeRaft(peerMessage{kind: wireRaft}, ack)); !errors.Is(err, errInvalidMessage) {
+	if err := c.receive(follower, encodeRaft(raftHeader{kind: wireRaft}, ack)); !errors.Is(err, errInvalidMessage) {
 		t.Fatalf("got error %v, want %v", err, errInvalidMessage)
 	}
 	if !hasEntries() {

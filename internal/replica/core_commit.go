@@ -76,7 +76,7 @@ func (c *Core) checkCommits() {
 // sendCommits sends all delayed commit messages.
 func (c *Core) sendCommits() {
 	for _, m := range c.commits.delayed {
-		c.out.Messages = append(c.out.Messages, Message{m.GetTo(), transport.Append, encodeRaft(peerMessage{kind: wireRaft}, m)})
+		c.sendPayload(m.GetTo(), transport.Append, encodeRaft(raftHeader{kind: wireRaft}, m))
 	}
 	c.commits.delayed, c.commits.sendAt = nil, 0
 }

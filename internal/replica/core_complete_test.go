@@ -97,7 +97,7 @@ func TestChangeCompletesWithOlderFollower(t *testing.T) {
 			t.Fatalf("the change is complete after %d heartbeats", heartbeats)
 		}
 		response := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: &older.id, To: &leader.id, Term: new(c.state.Term)}
-		header := peerMessage{kind: wireHeartbeatResp, fields: [5]uint64{uint64(s.now)}}
+		header := raftHeader{kind: wireHeartbeatResp, sentAt: uint64(s.now)}
 		leader.step(Input{Kind: InputMessage, Peer: older.id, Payload: encodeRaft(header, response)})
 		s.run(c.options.HeartbeatInterval)
 	}
@@ -113,7 +113,7 @@ func TestChangeCompletesWithOlderLeader(t *testing.T) {
 	index := leader.appendChange(MemberChange{RemoveMember, followers[1].id})
 	s.runUntil("the follower has stored the commit index", func() bool { return f.core.writes.durableCommit >= index })
 	heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: &leader.id, To: &f.id, Term: new(f.core.state.Term)}
-	f.step(Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(peerMessage{kind: wireHeartbeat}, heartbeat)})
+	f.step(Input{Kind: InputMessage, Peer: leader.id, Payload: encodeRaft(raftHeader{kind: wireHeartbeat}, heartbeat)})
 	if got := f.core.state.Complete; got < index {
 		t.Errorf("the changes are complete up to %d, want %d", got, index)
 	}

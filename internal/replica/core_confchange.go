@@ -186,18 +186,17 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 			return
 		}
 		c.conf.local = append(c.conf.local, localChange{id: id, term: c.state.Term})
-		change := peerMessage{kind: wireChange, fields: [5]uint64{c.state.Term, c.incarnation, id}, rest: data}
-		c.sendPeerMessage(c.state.Leader, transport.Append, change)
+		m := changeMessage{term: c.state.Term, incarnation: c.incarnation, id: id, change: data}
+		c.sendPayload(c.state.Leader, transport.Append, m.encode())
 	}
 }
 
-func (c *Core) receiveChange(from uint64, m peerMessage) error {
-	term, incarnation, id := m.fields[0], m.fields[1], m.fields[2]
-	if !c.isLeader() || term != c.state.Term {
+func (c *Core) receiveChange(from uint64, m changeMessage) error {
+	if !c.isLeader() || m.term != c.state.Term {
 		return nil
 	}
 	cc := &raftpb.ConfChangeV2{}
-	if err := proto.Unmarshal(m.rest, cc); err != nil {
+	if err := proto.Unmarshal(m.change, cc); err != nil {
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
 	if len(cc.GetChanges()) == 0 || cc.GetTransition() != raftpb.ConfChangeTransitionAuto {
@@ -208,7 +207,7 @@ func (c *Core) receiveChange(from uint64, m peerMessage) error {
 			return fmt.Errorf("%w: configuration change with the reserved member ID %x", errInvalidMessage, s.GetNodeId())
 		}
 	}
-	c.acceptChange(&changeProposal{from: from, incarnation: incarnation, id: id, change: cc})
+	c.acceptChange(&changeProposal{from: from, incarnation: m.incarnation, id: m.id, change: cc})
 	return nil
 }
 
@@ -216,13 +215,15 @@ func (c *Core) receiveChange(from uint64, m peerMessage) error {
 // The leader's message to the follower contains the index of the reason in this array.
 var changeErrors = [...]error{1: ErrChangePending, 2: ErrLearnerNotReady, 3: ErrInvalidChange, 4: ErrNotLeader}
 
-func (c *Core) receiveChangeRejected(m peerMessage) error {
-	incarnation, id := m.fields[1], m.fields[2]
-	if m.flag == 0 || int(m.flag) >= len(changeErrors) {
-		return fmt.Errorf("%w: unknown reason %d", errInvalidMessage, m.flag)
+// defaultReason is the index of ErrInvalidChange. The leader sends it for each error that is not in changeErrors.
+const defaultReason = 3
+
+func (c *Core) receiveChangeRejected(m changeRejectedMessage) error {
+	if m.reason == 0 || int(m.reason) >= len(changeErrors) {
+		return fmt.Errorf("%w: unknown reason %d", errInvalidMessage, m.reason)
 	}
-	if incarnation == c.incarnation {
-		c.failLocalChange(id, changeErrors[m.flag])
+	if m.incarnation == c.incarnation {
+		c.failLocalChange(m.id, changeErrors[m.reason])
 	}
 	return nil
 }
@@ -331,13 +332,13 @@ func (c *Core) rejectChange(p *changeProposal, err error) {
 		c.failLocalChange(p.id, err)
 		return
 	}
-	m := peerMessage{kind: wireChangeRejected, fields: [5]uint64{c.state.Term, p.incarnation, p.id}, flag: 3}
+	m := changeRejectedMessage{term: c.state.Term, incarnation: p.incarnation, id: p.id, reason: defaultReason}
 	for i, known := range changeErrors {
 		if known == err {
-			m.flag = uint8(i)
+			m.reason = uint8(i)
 		}
 	}
-	c.sendPeerMessage(p.from, transport.Append, m)
+	c.sendPayload(p.from, transport.Append, m.encode())
 }
 
 func (c *Core) failPendingChange(err error) {

@@ -218,7 +218,7 @@ func (c *Core) transferLeader(peer uint64) {
 	c.observeRaft()
 	if !c.isLeader() {
 		if c.state.Leader != raft.None {
-			c.sendPeerMessage(c.state.Leader, transport.Control, peerMessage{kind: wireTransfer, fields: [5]uint64{c.state.Term, peer}})
+			c.sendPayload(c.state.Leader, transport.Control, transferMessage{term: c.state.Term, newLeader: peer}.encode())
 		}
 		return
 	}
@@ -233,6 +233,12 @@ func (c *Core) transferLeader(peer uint64) {
 	c.tenure.target = peer
 	c.node.TransferLeader(peer)
 	c.observeRaft()
+}
+
+func (c *Core) receiveTransfer(m transferMessage) {
+	if c.isLeader() && m.term == c.state.Term {
+		c.transferLeader(m.newLeader)
+	}
 }
 
 // campaignTransfer is the context of raft's vote requests in a leadership transfer.

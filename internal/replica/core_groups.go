@@ -173,11 +173,8 @@ func (c *Core) forwardGroups() {
 
 func (c *Core) sendGroup(g *Group) {
 	c.noteSize(g.Data)
-	c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{
-		kind:   wireForward,
-		fields: [5]uint64{g.sentTerm, c.incarnation, g.stream, g.Seq, uint64(g.Count)},
-		rest:   g.Data,
-	})
+	m := forwardMessage{term: g.sentTerm, incarnation: c.incarnation, stream: g.stream, seq: g.Seq, count: uint64(g.Count), data: g.Data}
+	c.sendPayload(c.state.Leader, transport.Append, m.encode())
 }
 
 // checkForwardedGroups asks the leader which group of commands it expects next, if no group was
@@ -189,20 +186,21 @@ func (c *Core) checkForwardedGroups() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
-	c.sendPeerMessage(c.state.Leader, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{c.state.Term, c.incarnation}})
+	question := forwardMessage{term: c.state.Term, incarnation: c.incarnation}
+	c.sendPayload(c.state.Leader, transport.Append, question.encode())
 }
 
 // receiveForwardStatus processes the message in which the leader names the forwarded group of
 // commands that it expects next. This follower resends its groups, starting with that one. If the
 // leader expects groups that this follower no longer has, the follower first tells the leader to
 // skip them.
-func (c *Core) receiveForwardStatus(from uint64, m peerMessage) error {
-	term, incarnation, next := m.fields[0], m.fields[1], m.fields[2]
-	if from != c.state.Leader || term != c.state.Term || incarnation != c.incarnation || c.awaitingOldTerm() {
-		return nil
+func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
+	isCurrent := from == c.state.Leader && m.term == c.state.Term && m.incarnation == c.incarnation
+	if !isCurrent || c.awaitingOldTerm() {
+		return
 	}
 	q := &c.queue
-	isLostAndOld := func(g *Group) bool { return g.stream >= next && c.isTooOld(g) }
+	isLostAndOld := func(g *Group) bool { return g.stream >= m.nextStream && c.isTooOld(g) }
 	if slices.ContainsFunc(q.groups[:q.sent], isLostAndOld) {
 		c.abandonSentGroups()
 	}
@@ -210,15 +208,15 @@ func (c *Core) receiveForwardStatus(from uint64, m peerMessage) error {
 	if q.sent > 0 {
 		first = q.groups[0].stream
 	}
-	if next < first && q.streamTerm == term {
-		c.sendPeerMessage(from, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{term, incarnation, first - 1}})
+	if m.nextStream < first && q.streamTerm == m.term {
+		cancel := forwardMessage{term: m.term, incarnation: m.incarnation, stream: first - 1}
+		c.sendPayload(from, transport.Append, cancel.encode())
 	}
 	for _, g := range q.groups[:q.sent] {
-		if g.stream >= next {
+		if g.stream >= m.nextStream {
 			c.sendGroup(g)
 		}
 	}
-	return nil
 }
 
 // forwardedGroups contains the groups of commands that followers have forwarded to this
@@ -240,40 +238,53 @@ const maxStreams = 4096
 
 // receiveForward accepts a group of commands from a follower. The follower gives its groups
 // consecutive stream numbers, so that the leader accepts each group once and in order.
-//
-// A message without commands has a special meaning. If its stream number is 0, it asks which number
-// the leader expects next. Otherwise, it cancels all groups up to its stream number.
-func (c *Core) receiveForward(from uint64, m peerMessage) error {
+func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	c.requestForwarded()
 	c.peer(from).appendAt = c.runTime()
-	term, incarnation, stream, seq, count := m.fields[0], m.fields[1], m.fields[2], m.fields[3], m.fields[4]
-	if !c.isLeader() || term != c.state.Term {
+	if !c.isLeader() || m.term != c.state.Term {
 		return nil // the follower sends its groups again in the next term
 	}
-	f, key := &c.forwarded, streamKey{from, incarnation}
+	f := &c.forwarded
+	key := streamKey{origin: from, incarnation: m.incarnation}
 	next, known := f.nextStream[key]
 	next = max(next, 1)
+	isExpectedGroup := m.count > 0 && m.stream == next
+	isCancellation := m.count == 0 && m.stream >= next
+	followsGap := m.count > 0 && m.stream > next
+	isQuestion := m.stream == 0
+	// A full leader has caused the gap itself. Its response would make the follower send all groups again, in an endless loop.
+	reportsGap := followsGap && !f.full
 	switch {
-	case stream == next && count > 0:
-		g := encodedGroup{origin: from, incarnation: incarnation, seq: seq, count: int(min(count, math.MaxInt32)), data: m.rest}
-		if err := checkGroup(g, c.options.MaxCommandBytes); err != nil {
-			return err
-		}
-		if f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes) || len(f.nextStream) >= maxStreams && next == 1 {
-			f.full = true
-			return nil // the follower sends it again later
-		}
-		f.setNext(key, next+1)
-		f.groups = append(f.groups, g)
-		f.count += g.count
-		f.bytes += int64(len(g.data))
-	case stream >= next && count == 0:
+	case isExpectedGroup:
+		return c.acceptForwarded(key, m)
+	case isCancellation:
 		if known || len(f.nextStream) < maxStreams {
-			f.setNext(key, stream+1)
+			f.setNext(key, m.stream+1)
 		}
-	case stream >= next && !f.full || stream == 0: // each response to a gap makes the follower send all its groups again
-		c.sendPeerMessage(from, transport.Append, peerMessage{kind: wireForwardStatus, fields: [5]uint64{term, incarnation, next}})
+	case reportsGap, isQuestion:
+		status := forwardStatusMessage{term: m.term, incarnation: m.incarnation, nextStream: next}
+		c.sendPayload(from, transport.Append, status.encode())
 	}
+	return nil
+}
+
+// acceptForwarded queues the group that this leader has expected from a follower, unless the queue is full.
+func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
+	f := &c.forwarded
+	g := encodedGroup{origin: key.origin, incarnation: key.incarnation, seq: m.seq, count: int(min(m.count, math.MaxInt32)), data: m.data}
+	if err := checkGroup(g, c.options.MaxCommandBytes); err != nil {
+		return err
+	}
+	tooManyBytes := f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes)
+	tooManyStreams := m.stream == 1 && len(f.nextStream) >= maxStreams
+	if tooManyBytes || tooManyStreams {
+		f.full = true
+		return nil // the follower sends it again later
+	}
+	f.setNext(key, m.stream+1)
+	f.groups = append(f.groups, g)
+	f.count += g.count
+	f.bytes += int64(len(g.data))
 	return nil
 }
 

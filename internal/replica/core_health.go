@@ -164,9 +164,9 @@ func (c *Core) noteSize(payload []byte) {
 }
 
 func (c *Core) sendReports() {
-	notice := peerMessage{kind: wireForward, fields: [5]uint64{0, kindNotice, c.health.own.encode(), c.state.Applied, c.announcedMemory()}}
+	notice := noticeMessage{condition: c.health.own.condition, applied: c.state.Applied, memory: c.announcedMemory()}.encode()
 	if leader := c.state.Leader; c.state.Paused && leader != raft.None && !c.conf.isVoter(leader) { // the configuration is outdated
-		c.sendPeerMessage(leader, transport.Control, notice)
+		c.sendPayload(leader, transport.Control, notice)
 	}
 	if !slices.Contains(c.conf.members, c.id) {
 		return
@@ -179,8 +179,8 @@ func (c *Core) sendReports() {
 			if *probe == nil {
 				*probe = c.encodeProbe(votes && c.conf.isVoter(c.id))
 			}
-			c.sendPeerMessage(id, transport.Control, notice)
-			c.sendPeerMessage(id, transport.Append, peerMessage{kind: wireForward, fields: [5]uint64{1: kindPing}})
+			c.sendPayload(id, transport.Control, notice)
+			c.sendPayload(id, transport.Append, encodePing())
 			c.out.Messages = append(c.out.Messages, Message{id, transport.Bulk, *probe})
 		}
 	}
@@ -188,21 +188,18 @@ func (c *Core) sendReports() {
 
 // encodeProbe returns a probe with the reports of this member, of the absent members, and optionally of the voters.
 func (c *Core) encodeProbe(withVoters bool) []byte {
-	m := peerMessage{kind: wireForward, fields: [5]uint64{1: kindProbe, 4: 1}, rest: c.health.own.append(nil, c.runTime())}
+	m := probeMessage{reports: []report{c.health.own}, minSize: probeBytes}
 	for _, id := range c.conf.members {
 		r := c.peer(id).report
 		absent := !c.within(workLimit, r.at) || r.departure == Stopping
 		if r.member != 0 && (absent || withVoters && c.conf.isVoter(id)) {
-			m.rest = r.append(m.rest, c.runTime())
-			m.fields[4]++
+			m.reports = append(m.reports, r)
 		}
 	}
-	size := probeBytes
 	if c.options.JumboFrames || c.within(jumboTime, c.health.largeAt) {
-		size = jumboProbeBytes
+		m.minSize = jumboProbeBytes
 	}
-	b := m.append(make([]byte, 0, size))
-	return b[:max(size, len(b))]
+	return m.encode(c.runTime())
 }
 
 // isLate reports whether a message was probably sent before the connection was closed.
@@ -210,19 +207,20 @@ func (c *Core) isLate(p *peerHealth) bool {
 	return c.runTime()-p.downAt < int64(c.options.HeartbeatInterval)
 }
 
-func (c *Core) receiveHealth(from uint64, m peerMessage) error {
+func (c *Core) receiveHealth(from uint64, e envelope) error {
 	p, now := c.peer(from), c.runTime()
-	switch m.fields[1] {
+	switch e.readHealthKind() {
 	case kindNotice:
-		p.notice, p.applied, p.noticeAt = decodeCondition(m.fields[2]), m.fields[3], now
-		c.recordMemory(from, int64(min(m.fields[4], maxNumber)))
+		m := decodeNotice(e)
+		p.notice, p.applied, p.noticeAt = m.condition, m.applied, now
+		c.recordMemory(from, int64(min(m.memory, maxNumber)))
 	case kindPing:
 		if !c.within(workLimit, p.appendAt) {
 			c.health.checkAt = never
 		}
 		p.appendAt = now
 	case kindProbe:
-		reports, err := parseReports(m.rest, m.fields[4], now)
+		reports, err := decodeProbe(e, now)
 		if err != nil {
 			return err
 		}

@@ -20,8 +20,9 @@ type readLease struct {
 
 // leasePromise is a follower's promise not to vote during the leader's read lease.
 type leasePromise struct {
-	leader, term, round uint64 // of the last heartbeat
-	until               int64  // end of the promise
+	leader, term uint64 // of the last heartbeat
+	sentAt       uint64 // of the last heartbeat; see raftHeader
+	until        int64  // end of the promise
 }
 
 // leaseDuration returns the duration of a read lease. It is the election timeout minus two safety
@@ -31,15 +32,15 @@ func (c *Core) leaseDuration() int64 {
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
 
-func (c *Core) heartbeatHeader(m *raftpb.Message) peerMessage {
-	l, header := &c.lease, peerMessage{kind: wireHeartbeat}
+func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
+	l := &c.lease
 	l.lastSent = c.now
 	if ctx := m.GetContext(); len(ctx) == 8 {
 		l.lastReadPosition = max(l.lastReadPosition, readPosition(ctx))
 	}
-	header.fields[0] = uint64(c.now)
+	header := raftHeader{kind: wireHeartbeat, sentAt: uint64(c.now)}
 	if c.options.ReadLease && !l.ended && !c.state.DiskStalled {
-		header.fields[1] = uint64(c.leaseDuration())
+		header.lease = uint64(c.leaseDuration())
 	}
 	return header
 }
@@ -47,33 +48,36 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) peerMessage {
 // heartbeatReceived processes a heartbeat of the leader. This follower then votes for no other
 // member until the read lease of the leader expires. It limits this time to its own result of
 // leaseDuration.
-func (c *Core) heartbeatReceived(m *raftpb.Message, header peerMessage) {
-	round, duration := header.fields[0], int64(header.fields[1])
-	c.promise.leader, c.promise.term, c.promise.round = m.GetFrom(), m.GetTerm(), round
-	if header.fields[1] > 0 && c.options.ReadLease {
-		c.promise.until = max(c.promise.until, c.now+min(duration, c.leaseDuration()))
+func (c *Core) heartbeatReceived(m *raftpb.Message, header raftHeader) {
+	c.promise.leader = m.GetFrom()
+	c.promise.term = m.GetTerm()
+	c.promise.sentAt = header.sentAt
+	if header.lease > 0 && c.options.ReadLease {
+		c.promise.until = max(c.promise.until, c.now+min(int64(header.lease), c.leaseDuration()))
 	}
 }
 
-func (c *Core) heartbeatRespHeader(m *raftpb.Message) peerMessage {
-	header := peerMessage{kind: wireHeartbeatResp}
+func (c *Core) heartbeatRespHeader(m *raftpb.Message) raftHeader {
+	header := raftHeader{kind: wireHeartbeatResp}
 	if m.GetTo() == c.promise.leader && m.GetTerm() == c.promise.term {
-		header.fields[0] = c.promise.round
-		if c.options.ReadLease {
-			header.flag = 1
-		}
+		header.sentAt = c.promise.sentAt
+		header.promised = c.options.ReadLease
 	}
 	return header
 }
 
-func (c *Core) heartbeatRespReceived(m *raftpb.Message, header peerMessage) {
-	l, round := &c.lease, int64(header.fields[0])
-	if header.flag == 1 && c.isLeader() && m.GetTerm() == c.state.Term && round <= l.lastSent {
-		if l.acks == nil {
-			l.acks = make(map[uint64]int64)
-		}
-		l.acks[m.GetFrom()] = max(l.acks[m.GetFrom()], round)
+// heartbeatRespReceived records the promise of a follower to respect the read lease of this leader.
+func (c *Core) heartbeatRespReceived(m *raftpb.Message, header raftHeader) {
+	l := &c.lease
+	sentAt := int64(header.sentAt)
+	answersOwnHeartbeat := c.leadsTerm(m.GetTerm()) && sentAt <= l.lastSent
+	if !header.promised || !answersOwnHeartbeat {
+		return
 	}
+	if l.acks == nil {
+		l.acks = make(map[uint64]int64)
+	}
+	l.acks[m.GetFrom()] = max(l.acks[m.GetFrom()], sentAt)
 }
 
 // updateLease computes the end of this leader's read lease, c.state.LeaseUntil.

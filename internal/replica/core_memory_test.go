@@ -41,7 +41,7 @@ func TestOnlySizeOfLeaderPauses(t *testing.T) {
 	if c.state.Leader != raft.None {
 		t.Fatalf("the leader is %d, want none", c.state.Leader)
 	}
-	if err := c.receiveHealth(2, peerMessage{kind: wireForward, fields: [5]uint64{1: kindNotice, 3: last.Index + 9, 4: 120}}); err != nil {
+	if err := c.receive(2, noticeMessage{applied: last.Index + 9, memory: 120}.encode()); err != nil {
 		t.Fatal(err)
 	}
 	c.Take()

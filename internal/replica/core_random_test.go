@@ -64,21 +64,17 @@ func FuzzReceive(f *testing.F) {
 		for _, n := range []uint64{0, 1, 2, 5, 1<<64 - 1} {
 			m := &raftpb.Message{Type: typ.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(n), Index: new(n), LogTerm: new(n), Commit: new(n), RejectHint: new(n), Context: []byte{1, 2, 3, 4, 5, 6, 7, 8}[:n%9]}
 			m.Entries = []*raftpb.Entry{{Index: new(n + 1), Term: new(n), Data: make([]byte, n%32)}}
-			kind := wireRaft
-			if typ == raftpb.MsgHeartbeat {
-				kind = wireHeartbeat
-			} else if typ == raftpb.MsgHeartbeatResp {
-				kind = wireHeartbeatResp
-			}
-			f.Add(encodeRaft(peerMessage{kind: kind}, m), uint8(n))
+			f.Add(encodeRaft(raftHeader{kind: wireKindOf(typ)}, m), uint8(n))
 		}
 	}
-	for kind := wireForward; kind <= wireTransfer; kind++ {
-		m := peerMessage{kind: kind, fields: [5]uint64{3, 4, 1, 1, 1}, flag: 1}
-		if kind == wireForward || kind == wireChange {
-			m.rest = []byte{1, 'x'}
-		}
-		f.Add(m.append(nil), uint8(0))
+	for _, payload := range [][]byte{
+		forwardMessage{term: 3, incarnation: 4, stream: 1, seq: 1, count: 1, data: []byte{1, 'x'}}.encode(),
+		forwardStatusMessage{term: 3, incarnation: 4, nextStream: 1}.encode(),
+		changeMessage{term: 3, incarnation: 4, id: 1, change: []byte{1, 'x'}}.encode(),
+		changeRejectedMessage{term: 3, incarnation: 4, id: 1, reason: 1}.encode(),
+		transferMessage{term: 3, newLeader: 4}.encode(),
+	} {
+		f.Add(payload, uint8(0))
 	}
 	// Bit 0 of flags: there is no leader yet. Bit 1: the leader receives the message.
 	f.Fuzz(func(t *testing.T, data []byte, flags uint8) {

@@ -39,7 +39,7 @@ func TestReadOfAFollower(t *testing.T) {
 		if test.laterTerm {
 			third := 6 - leader.id - follower.id
 			m := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(leader.state.Term + 1), From: new(third), To: new(follower.id)}
-			follower.Step(Input{Kind: InputMessage, Peer: third, Now: follower.now, Payload: encodeRaft(peerMessage{kind: wireRaft}, m)})
+			follower.Step(Input{Kind: InputMessage, Peer: third, Now: follower.now, Payload: encodeRaft(raftHeader{kind: wireRaft}, m)})
 		}
 		got := exchange(leader, follower, responses).Responses
 		if answered := len(got) == 1 && got[0].Err == nil && got[0].Index == leader.state.Commit; answered != test.want || !answered && len(got) > 0 {

@@ -139,7 +139,7 @@ func (c *Core) sendSnapshot(m *raftpb.Message) {
 		m.Context = encodeSizes(s) // raft ignores the context of a snapshot
 	}
 	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index})
-	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(peerMessage{kind: wireRaft}, m)})
+	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(raftHeader{kind: wireRaft}, m)})
 }
 
 // snapshotSent reports to raft whether a snapshot transfer succeeded. Without a report,
@@ -161,17 +161,17 @@ func (c *Core) snapshotSent(to uint64, ok bool) {
 // snapshotReceived validates a snapshot that was received from the leader and is on
 // disk, and offers it to raft.
 func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) error {
-	pm, err := parsePeerMessage(header)
+	e, err := parseEnvelope(header)
 	if err != nil {
 		return err
 	}
 	m := &raftpb.Message{}
-	if err := proto.Unmarshal(pm.rest, m); err != nil {
+	if err := proto.Unmarshal(e.variable, m); err != nil {
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
 	md := m.GetSnapshot().GetMetadata()
 	switch {
-	case pm.kind != wireRaft || m.GetType() != raftpb.MsgSnap || m.GetFrom() != from || m.GetTo() != c.id:
+	case e.kind != wireRaft || m.GetType() != raftpb.MsgSnap || m.GetFrom() != from || m.GetTo() != c.id:
 		return fmt.Errorf("%w: the snapshot header of type %v names the sender %x and the receiver %x, but it was received from member %x",
 			errInvalidMessage, m.GetType(), m.GetFrom(), m.GetTo(), from)
 	case s.Index == 0 || s.Term == 0 || md.GetIndex() != s.Index || md.GetTerm() != s.Term:

@@ -14,7 +14,7 @@ import (
 func deliver(t *testing.T, c *Core, from uint64, m *raftpb.Message) []Task {
 	t.Helper()
 	m.From, m.To = new(from), new(c.id)
-	c.Step(Input{Kind: InputMessage, Peer: from, Payload: encodeRaft(peerMessage{kind: wireRaft}, m)})
+	c.Step(Input{Kind: InputMessage, Peer: from, Payload: encodeRaft(raftHeader{kind: wireRaft}, m)})
 	return finishWrites(t, c)
 }
 
@@ -126,7 +126,7 @@ func TestLateResponsesAreAccepted(t *testing.T) {
 		wireRaft:          {Type: raftpb.MsgAppResp.Enum(), Index: new(uint64(992))},
 	} {
 		m.From, m.To, m.Term = new(uint64(2)), new(uint64(1)), new(c.state.Term)
-		c.Step(Input{Kind: InputMessage, Peer: 2, Payload: encodeRaft(peerMessage{kind: kind}, m)})
+		c.Step(Input{Kind: InputMessage, Peer: 2, Payload: encodeRaft(raftHeader{kind: kind}, m)})
 		for _, r := range c.Take().Rejected {
 			t.Errorf("%v was rejected: %v", m.GetType(), r.Err)
 		}
@@ -187,7 +187,7 @@ func TestSnapshotWaitsForConfChanges(t *testing.T) {
 // receivedSnapshot returns the input for a snapshot that member 2 has sent to c.
 func receivedSnapshot(c *Core, term uint64, s SnapshotInfo) Input {
 	m := &raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(uint64(2)), To: new(c.id), Term: new(term), Snapshot: raftSnapshot(s)}
-	return Input{Kind: InputSnapshotReceived, Peer: 2, Payload: encodeRaft(peerMessage{kind: wireRaft}, m), Snapshot: s}
+	return Input{Kind: InputSnapshotReceived, Peer: 2, Payload: encodeRaft(raftHeader{kind: wireRaft}, m), Snapshot: s}
 }
 
 // twoSnapshots returns a follower and two inputs: a snapshot that it has created, and a

@@ -12,19 +12,20 @@ import (
 // maxNumber is the greatest valid term or index in a message. It prevents overflows.
 const maxNumber = 1 << 62
 
-func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
+func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error {
 	m := &raftpb.Message{}
-	if err := proto.Unmarshal(pm.rest, m); err != nil {
+	if err := proto.Unmarshal(encoded, m); err != nil {
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
 	if m.GetFrom() != from || m.GetTo() != c.id || from == c.id || from == raft.None || raft.IsLocalMsgTarget(from) {
 		return fmt.Errorf("%w: the connection is from member %x to member %x, but the message names the sender %x and the receiver %x",
 			errInvalidMessage, from, c.id, m.GetFrom(), m.GetTo())
 	}
-	switch t := m.GetType(); {
-	case (t == raftpb.MsgHeartbeat) != (pm.kind == wireHeartbeat), (t == raftpb.MsgHeartbeatResp) != (pm.kind == wireHeartbeatResp):
-		return fmt.Errorf("%w: a raft message of type %v is not allowed in a transport message of kind %d", errInvalidMessage, t, pm.kind)
-	case t == raftpb.MsgSnap:
+	if header.kind != wireKindOf(m.GetType()) {
+		return fmt.Errorf("%w: a raft message of type %v is not allowed in a transport message of kind %d",
+			errInvalidMessage, m.GetType(), header.kind)
+	}
+	if m.GetType() == raftpb.MsgSnap {
 		return fmt.Errorf("%w: snapshot message outside of a snapshot stream", errInvalidMessage)
 	}
 	if from == c.election.lostLeader && c.now < c.election.lostUntil && m.GetTerm() <= c.state.Term {
@@ -48,15 +49,15 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 		}
 	case raftpb.MsgHeartbeat:
 		if currentTerm {
-			if err := c.receiveHeartbeat(m, pm); err != nil {
+			if err := c.receiveHeartbeat(m, header); err != nil {
 				return err
 			}
 		}
 	case raftpb.MsgTimeoutNow:
 		c.state.Campaign = "the previous leader has handed over"
 	case raftpb.MsgHeartbeatResp:
-		c.heartbeatRespReceived(m, pm)
-		c.recordStoredCommit(m, int64(pm.fields[0]))
+		c.heartbeatRespReceived(m, header)
+		c.recordStoredCommit(m, int64(header.sentAt))
 		c.recordAck(m)
 	case raftpb.MsgAppResp:
 		c.recordAck(m)
@@ -84,7 +85,7 @@ func (c *Core) receiveRaft(from uint64, pm peerMessage) error {
 }
 
 // receiveHeartbeat processes a heartbeat of the current leader, before raft does.
-func (c *Core) receiveHeartbeat(m *raftpb.Message, pm peerMessage) error {
+func (c *Core) receiveHeartbeat(m *raftpb.Message, header raftHeader) error {
 	c.election.timerStart = c.runTime()
 	// The commit index in a heartbeat never exceeds the last index that this
 	// member has acknowledged, so its log must contain that entry.
@@ -92,7 +93,7 @@ func (c *Core) receiveHeartbeat(m *raftpb.Message, pm peerMessage) error {
 		return fmt.Errorf("%w: this member has acknowledged entry %d, but its log ends at entry %d",
 			ErrLostEntries, m.GetCommit(), c.writes.lastIndex)
 	}
-	c.heartbeatReceived(m, pm)
+	c.heartbeatReceived(m, header)
 	c.recordCompletion(m)
 	return nil
 }

@@ -16,7 +16,7 @@ func TestDeposedLeader(t *testing.T) {
 	leader := s.find(Leader)
 	candidate := leader.core.id%3 + 1
 	m := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(leader.core.state.Term + 1), From: new(candidate), To: new(leader.core.id)}
-	leader.core.Step(Input{Kind: InputMessage, Peer: candidate, Now: s.now, Payload: encodeRaft(peerMessage{kind: wireRaft}, m)})
+	leader.core.Step(Input{Kind: InputMessage, Peer: candidate, Now: s.now, Payload: encodeRaft(raftHeader{kind: wireRaft}, m)})
 	leader.handle(leader.core.Take())
 	if role := leader.core.state.Role; role != Follower {
 		t.Fatalf("role after a message of a later term: %v, want %v", role, Follower)

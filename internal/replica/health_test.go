@@ -86,7 +86,7 @@ func TestFullLeaderRequestsNoGroups(t *testing.T) {
 	c, g := s.find(Leader).core, new(Group)
 	g.Add(make([]byte, 100))
 	for stream := range uint64(4) {
-		m := peerMessage{kind: wireForward, fields: [5]uint64{c.state.Term, 1, stream + 1, stream + 1, 1}, rest: g.Data}
+		m := forwardMessage{term: c.state.Term, incarnation: 1, stream: stream + 1, seq: stream + 1, count: 1, data: g.Data}
 		if err := c.receiveForward(s.find(Follower).id, m); err != nil || len(c.out.Messages) > 0 {
 			t.Fatalf("group %d: %d responses (%v), want none", stream+1, len(c.out.Messages), err)
 		}

@@ -28,7 +28,7 @@ func TestRemovalIsNotSavedAsCommitted(t *testing.T) {
 	}
 	later := appendMessage(end, term+1)
 	later.From, later.To = new(uint64(2)), new(c.id)
-	c.Step(Input{Kind: InputMessage, Peer: 2, Payload: encodeRaft(peerMessage{kind: wireRaft}, later)})
+	c.Step(Input{Kind: InputMessage, Peer: 2, Payload: encodeRaft(raftHeader{kind: wireRaft}, later)})
 	writes := c.Take().Writes
 	if len(writes) != 1 {
 		t.Fatalf("the new term caused %d log writes, want 1", len(writes))

@@ -265,7 +265,7 @@ func encodeSizes(s SnapshotInfo) []byte {
 // announcedSizes returns the fields Size and Memory from the header of a snapshot. Older programs send neither.
 func announcedSizes(header []byte) SnapshotInfo {
 	m := &raftpb.Message{}
-	if pm, err := parsePeerMessage(header); err != nil || proto.Unmarshal(pm.rest, m) != nil {
+	if e, err := parseEnvelope(header); err != nil || proto.Unmarshal(e.variable, m) != nil {
 		return SnapshotInfo{}
 	}
 	size, n := binary.Uvarint(m.GetContext())

@@ -9,17 +9,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// wireKind is the first byte of a message between members. Fields follow as
+// wireKind is the first byte of a message between members. Fields of a fixed size follow as
 // little-endian integers, then the variable part. This is version 1 of the format.
 //
 //	raft            raftpb.Message
-//	heartbeat       round u64 | lease u64 ns | raftpb.Message
-//	heartbeatResp   round u64 | lease promised u8 | raftpb.Message
+//	heartbeat       sent at u64 | lease u64 ns | raftpb.Message
+//	heartbeatResp   sent at u64 | lease promised u8 | raftpb.Message
 //	forward         term u64 | incarnation u64 | stream u64 | sequence u64 | count u64 | data
 //	forwardStatus   term u64 | incarnation u64 | next stream u64
 //	change          term u64 | incarnation u64 | id u64 | raftpb.ConfChangeV2
 //	changeRejected  term u64 | incarnation u64 | id u64 | reason u8
 //	transfer        term u64 | new leader u64
+//
+// A forward message with the term 0 is a message of the failure detector; see [healthKind].
 //
 // Heartbeats and their responses use two more fields of raftpb.Message than raft does; see Core.addCompletion.
 // So do votes; see Core.addAppliedEntry.
@@ -36,63 +38,214 @@ const (
 	wireTransfer
 )
 
-// fieldCounts contains the number of u64 fields in each kind of message.
-var fieldCounts = [...]int{
-	wireRaft: 0, wireHeartbeat: 2, wireHeartbeatResp: 1, wireForward: 5, wireForwardStatus: 3,
-	wireChange: 3, wireChangeRejected: 3, wireTransfer: 2,
+// wireLayout describes the bytes that follow the kind.
+type wireLayout struct {
+	fixedBytes      int
+	hasVariablePart bool
+}
+
+var wireLayouts = [...]wireLayout{
+	wireRaft:           {fixedBytes: 0, hasVariablePart: true},
+	wireHeartbeat:      {fixedBytes: 2 * 8, hasVariablePart: true},
+	wireHeartbeatResp:  {fixedBytes: 8 + 1, hasVariablePart: true},
+	wireForward:        {fixedBytes: 5 * 8, hasVariablePart: true},
+	wireForwardStatus:  {fixedBytes: 3 * 8},
+	wireChange:         {fixedBytes: 3 * 8, hasVariablePart: true},
+	wireChangeRejected: {fixedBytes: 3*8 + 1},
+	wireTransfer:       {fixedBytes: 2 * 8},
 }
 
 var errInvalidMessage = errors.New("replica: invalid message")
 
-type peerMessage struct {
-	kind   wireKind
-	fields [5]uint64 // the u64 fields, in the order of the format
-	flag   uint8     // the u8 field
-	rest   []byte    // the variable part
+// envelope is a received message whose kind and length are valid. The decode function of its kind therefore cannot fail.
+type envelope struct {
+	kind     wireKind
+	fixed    []byte // the fixed fields that were not read yet
+	variable []byte
 }
 
-func (k wireKind) hasFlag() bool { return k == wireHeartbeatResp || k == wireChangeRejected }
-
-func (m *peerMessage) append(dst []byte) []byte {
-	dst = append(dst, byte(m.kind))
-	for _, v := range m.fields[:fieldCounts[m.kind]] {
-		dst = binary.LittleEndian.AppendUint64(dst, v)
+func parseEnvelope(payload []byte) (envelope, error) {
+	if len(payload) == 0 || payload[0] == 0 || int(payload[0]) >= len(wireLayouts) {
+		return envelope{}, fmt.Errorf("%w: unknown kind", errInvalidMessage)
 	}
-	if m.kind.hasFlag() {
-		dst = append(dst, m.flag)
+	kind, body := wireKind(payload[0]), payload[1:]
+	layout := wireLayouts[kind]
+	if len(body) < layout.fixedBytes {
+		return envelope{}, fmt.Errorf("%w: truncated", errInvalidMessage)
 	}
-	return append(dst, m.rest...)
+	e := envelope{kind: kind, fixed: body[:layout.fixedBytes], variable: body[layout.fixedBytes:]}
+	if len(e.variable) > 0 && !layout.hasVariablePart {
+		return envelope{}, fmt.Errorf("%w: %d unexpected bytes after the message", errInvalidMessage, len(e.variable))
+	}
+	return e, nil
 }
 
-func parsePeerMessage(b []byte) (m peerMessage, err error) {
-	if len(b) == 0 || int(b[0]) >= len(fieldCounts) || b[0] == 0 {
-		return m, fmt.Errorf("%w: unknown kind", errInvalidMessage)
-	}
-	m.kind, b = wireKind(b[0]), b[1:]
-	n := fieldCounts[m.kind]
-	if len(b) < 8*n || m.kind.hasFlag() && len(b) == 8*n {
-		return m, fmt.Errorf("%w: truncated", errInvalidMessage)
-	}
-	for i := range n {
-		m.fields[i] = binary.LittleEndian.Uint64(b[8*i:])
-	}
-	b = b[8*n:]
-	if m.kind.hasFlag() {
-		m.flag, b = b[0], b[1:]
-	}
-	if (m.kind == wireForwardStatus || m.kind == wireChangeRejected || m.kind == wireTransfer) && len(b) != 0 {
-		return m, fmt.Errorf("%w: %d unexpected bytes after the message", errInvalidMessage, len(b))
-	}
-	m.rest = b
-	return m, nil
+func (e *envelope) readUint64() uint64 {
+	v := binary.LittleEndian.Uint64(e.fixed)
+	e.fixed = e.fixed[8:]
+	return v
 }
 
-func encodeRaft(header peerMessage, m *raftpb.Message) []byte {
-	dst := make([]byte, 0, 32+proto.Size(m))
-	dst = header.append(dst)
-	dst, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(dst, m)
+func (e *envelope) readUint8() uint8 {
+	v := e.fixed[0]
+	e.fixed = e.fixed[1:]
+	return v
+}
+
+// startPayload encodes the kind and the u64 fields of a message. The result has the capacity for the rest of the message.
+func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
+	b := make([]byte, 0, 1+wireLayouts[kind].fixedBytes+variableBytes)
+	b = append(b, byte(kind))
+	for _, v := range fields {
+		b = binary.LittleEndian.AppendUint64(b, v)
+	}
+	return b
+}
+
+// raftHeader precedes a message of raft. The kind wireRaft uses no other field.
+type raftHeader struct {
+	kind wireKind
+	// sentAt is the time at which the leader has sent a heartbeat, on its own clock. The response repeats it.
+	sentAt uint64
+	// lease is the duration in nanoseconds of the read lease that a heartbeat requests, or 0.
+	lease uint64
+	// promised means that the sender of a heartbeat response respects the read lease.
+	promised bool
+}
+
+// wireKindOf returns the kind of the header that a message of raft must have.
+func wireKindOf(t raftpb.MessageType) wireKind {
+	switch t {
+	case raftpb.MsgHeartbeat:
+		return wireHeartbeat
+	case raftpb.MsgHeartbeatResp:
+		return wireHeartbeatResp
+	}
+	return wireRaft
+}
+
+func encodeRaft(h raftHeader, m *raftpb.Message) []byte {
+	size := proto.Size(m)
+	var b []byte
+	switch h.kind {
+	case wireHeartbeat:
+		b = startPayload(h.kind, size, h.sentAt, h.lease)
+	case wireHeartbeatResp:
+		b = startPayload(h.kind, size, h.sentAt)
+		b = append(b, uint8(oneIf(h.promised)))
+	default:
+		b = startPayload(h.kind, size)
+	}
+	b, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, m)
 	if err != nil {
 		panic(fmt.Sprintf("replica: encode raft message: %v", err))
 	}
-	return dst
+	return b
+}
+
+func decodeRaftHeader(e envelope) raftHeader {
+	switch e.kind {
+	case wireHeartbeat:
+		return raftHeader{kind: e.kind, sentAt: e.readUint64(), lease: e.readUint64()}
+	case wireHeartbeatResp:
+		return raftHeader{kind: e.kind, sentAt: e.readUint64(), promised: e.readUint8() == 1}
+	}
+	return raftHeader{kind: e.kind}
+}
+
+// forwardMessage carries a [Group] from a follower to the leader of a term.
+//
+// A message without commands has a special meaning. If its stream number is 0, it asks which number the leader expects
+// next. Otherwise, it cancels all groups up to its stream number.
+type forwardMessage struct {
+	term        uint64
+	incarnation uint64 // of the follower
+	stream      uint64 // numbers the groups that this incarnation forwards in this term, from 1
+	seq         uint64 // see Group.Seq
+	count       uint64 // see Group.Count
+	data        []byte // see Group.Data
+}
+
+func (m forwardMessage) encode() []byte {
+	b := startPayload(wireForward, len(m.data), m.term, m.incarnation, m.stream, m.seq, m.count)
+	return append(b, m.data...)
+}
+
+func decodeForward(e envelope) forwardMessage {
+	return forwardMessage{
+		term:        e.readUint64(),
+		incarnation: e.readUint64(),
+		stream:      e.readUint64(),
+		seq:         e.readUint64(),
+		count:       e.readUint64(),
+		data:        e.variable,
+	}
+}
+
+// forwardStatusMessage names the forwarded group that the leader expects next from a follower.
+type forwardStatusMessage struct {
+	term        uint64
+	incarnation uint64 // of the follower
+	nextStream  uint64
+}
+
+func (m forwardStatusMessage) encode() []byte {
+	return startPayload(wireForwardStatus, 0, m.term, m.incarnation, m.nextStream)
+}
+
+func decodeForwardStatus(e envelope) forwardStatusMessage {
+	return forwardStatusMessage{term: e.readUint64(), incarnation: e.readUint64(), nextStream: e.readUint64()}
+}
+
+// changeMessage carries a configuration change from a follower to the leader of a term.
+type changeMessage struct {
+	term        uint64
+	incarnation uint64 // of the follower
+	id          uint64 // of the follower's request
+	change      []byte // an encoded raftpb.ConfChangeV2
+}
+
+func (m changeMessage) encode() []byte {
+	b := startPayload(wireChange, len(m.change), m.term, m.incarnation, m.id)
+	return append(b, m.change...)
+}
+
+func decodeChangeMessage(e envelope) changeMessage {
+	return changeMessage{term: e.readUint64(), incarnation: e.readUint64(), id: e.readUint64(), change: e.variable}
+}
+
+// changeRejectedMessage is the response to a changeMessage that the leader has not appended to its log.
+type changeRejectedMessage struct {
+	term        uint64
+	incarnation uint64 // of the follower
+	id          uint64 // of the follower's request
+	reason      uint8  // an index of changeErrors
+}
+
+func (m changeRejectedMessage) encode() []byte {
+	b := startPayload(wireChangeRejected, 0, m.term, m.incarnation, m.id)
+	return append(b, m.reason)
+}
+
+func decodeChangeRejected(e envelope) changeRejectedMessage {
+	return changeRejectedMessage{term: e.readUint64(), incarnation: e.readUint64(), id: e.readUint64(), reason: e.readUint8()}
+}
+
+// transferMessage requests that the leader of a term transfers the leadership.
+type transferMessage struct {
+	term      uint64
+	newLeader uint64 // 0 lets the leader select the voter
+}
+
+func (m transferMessage) encode() []byte { return startPayload(wireTransfer, 0, m.term, m.newLeader) }
+
+func decodeTransfer(e envelope) transferMessage {
+	return transferMessage{term: e.readUint64(), newLeader: e.readUint64()}
+}
+
+func oneIf(b bool) int64 {
+	if b {
+		return 1
+	}
+	return 0
 }
