@@ -41,7 +41,6 @@ type Core struct {
 	id, incarnation uint64
 	options         Options
 	rank            func(voter uint64) int // may be nil
-	receiving       func(from uint64) bool
 	node            *raft.RawNode
 	storage         *raftStorage
 	logger          *slog.Logger
@@ -49,6 +48,8 @@ type Core struct {
 	now      int64 // time of the last input
 	wall     int64 // Input.Wall of the last tick
 	lastTick int64
+	// processPaused is the total time for which this process was paused; see runTime.
+	processPaused int64
 	// emptyCacheAt is the time at which the core empties its cache of log entries, or 0.
 	emptyCacheAt int64
 	// nextTick is the last result of NextTick.
@@ -58,8 +59,8 @@ type Core struct {
 	out                 Output // of the next Take
 
 	conf       configuration
-	contacts   contacts
-	health     health
+	detector   *detector
+	peers      map[uint64]*peerState
 	memory     memoryState
 	writes     logWrites
 	comparison diskComparison
@@ -92,7 +93,16 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if cfg.ID == raft.None || raft.IsLocalMsgTarget(cfg.ID) {
 		return nil, fmt.Errorf("replica: invalid member ID %x: 0 and the largest IDs are reserved", cfg.ID)
 	}
-	c := &Core{id: cfg.ID, incarnation: cfg.Incarnation, now: cfg.Now, lastTick: cfg.Now, options: opt, rank: cfg.Rank, termStart: noIndex}
+	c := &Core{
+		id:          cfg.ID,
+		incarnation: cfg.Incarnation,
+		options:     opt,
+		rank:        cfg.Rank,
+		now:         cfg.Now,
+		lastTick:    cfg.Now,
+		peers:       map[uint64]*peerState{},
+		termStart:   noIndex,
+	}
 	if c.storage, err = newStorage(cfg.Log, cfg.Snapshot, opt.CacheBytes); err != nil {
 		return nil, err
 	}
@@ -115,7 +125,14 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if c.clock.logged, err = c.lastLogTime(); err != nil {
 		return nil, err
 	}
-	c.startHealth(cfg.Receiving)
+	c.detector = newDetector(detectorConfig{
+		id:                cfg.ID,
+		incarnation:       cfg.Incarnation,
+		heartbeatInterval: opt.HeartbeatInterval,
+		electionTimeout:   opt.ElectionTimeout,
+		jumboFrames:       opt.JumboFrames,
+		receiving:         cfg.Receiving,
+	}, c.conf.roster(), cfg.Now)
 	c.startElections(cfg.Seed)
 	return c, nil
 }
@@ -197,7 +214,7 @@ func (c *Core) Step(in Input) {
 	case InputSetReadLease:
 		c.options.ReadLease = in.OK
 	case InputFault:
-		c.health.fault, c.health.checkAt = Fault(in.ID), never
+		c.detector.setExternalFault(Fault(in.ID))
 	case InputMemory:
 		c.setMemory(*in.Memory)
 	case InputSnapshotMeasured:
@@ -205,7 +222,7 @@ func (c *Core) Step(in Input) {
 	case InputSnapshotRefused:
 		c.snapshotRefused(in.Snapshot.neededMemory())
 	case InputDeparture:
-		c.health.departure, c.health.checkAt = Departure(in.ID), never
+		c.detector.setDeparture(Departure(in.ID))
 	case InputAdvanceTime:
 		c.clock.advance(c.now, in.Time)
 	default:
@@ -247,13 +264,11 @@ func (c *Core) Take() Output {
 func (c *Core) advance(now int64) {
 	c.now = max(c.now, now)
 	tick := int64(c.options.TickInterval)
-	if late := c.now - max(c.lastTick+int64(c.options.HeartbeatInterval), c.nextTick); late > tick {
-		c.lastTick += late / tick * tick
-		c.contacts.paused += late / tick * tick
-		for i := range c.writes.pending { // the disk is not to blame for this time
-			c.writes.pending[i].started += late / tick * tick
-		}
+	expected := max(c.lastTick+int64(c.options.HeartbeatInterval), c.nextTick)
+	if late := c.now - expected; late > tick {
+		c.skipPause(late / tick * tick)
 	}
+	c.detector.setTime(c.now, c.processPaused)
 	for c.lastTick+tick <= c.now {
 		c.lastTick += tick
 		if c.isLeader() { // other members use checkElectionTimeout instead of raft's timer
@@ -271,6 +286,18 @@ func (c *Core) advance(now int64) {
 	c.checkCommits()
 	c.checkCache()
 }
+
+// skipPause excludes a pause of this process from the timers.
+func (c *Core) skipPause(duration int64) {
+	c.lastTick += duration
+	c.processPaused += duration
+	for i := range c.writes.pending { // the disk is not to blame for this time
+		c.writes.pending[i].started += duration
+	}
+}
+
+// runTime returns the time on a clock that stops while this process is paused.
+func (c *Core) runTime() int64 { return c.now - c.processPaused }
 
 // ready processes the output of raft.
 func (c *Core) ready(rd raft.Ready) {
@@ -340,7 +367,7 @@ func (c *Core) leaderChanged(old State) {
 	transferred := c.lease.ended
 	c.lease = readLease{}
 	c.state.TermCommitted, c.state.SlowWrite = false, 0
-	c.contacts.leaderSince = c.runTime()
+	c.detector.roleChanged()
 	c.comparison = diskComparison{}
 	c.termStart = noIndex
 	c.ticksSinceHeartbeat = 0
@@ -396,7 +423,7 @@ func (c *Core) receive(from uint64, payload []byte) error {
 	if err != nil {
 		return err
 	}
-	c.recordContact(from)
+	c.detector.messageReceived(from)
 	switch e.kind {
 	case wireRaft, wireHeartbeat, wireHeartbeatResp:
 		return c.receiveRaft(from, decodeRaftHeader(e), e.variable)
@@ -446,7 +473,7 @@ func (c *Core) send(m *raftpb.Message) {
 		c.addAppliedEntry(m)
 	}
 	payload := encodeRaft(header, m)
-	c.noteSize(payload)
+	c.detector.observeSize(len(payload))
 	c.sendPayload(m.GetTo(), ch, payload)
 }
 

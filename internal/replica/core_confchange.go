@@ -72,6 +72,10 @@ func (c *Core) setConfiguration(cs *raftpb.ConfState, index uint64) {
 	c.conf.index, c.conf.setAt = index, c.now
 }
 
+func (f *configuration) roster() roster {
+	return roster{members: f.members, voters: f.state.GetVoters(), outgoingVoters: f.state.GetVotersOutgoing()}
+}
+
 func (f *configuration) isJoint() bool { return len(f.voters[1]) > 0 }
 
 func (f *configuration) isVoter(id uint64) bool {
@@ -309,18 +313,23 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 }
 
 // checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
-// raft does not check this, and a check before the request misses concurrent changes.
+// The cluster could then commit nothing more, not even a change that undoes cc. raft does not check this, and a check
+// before the request misses concurrent changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := c.votersAfter(cc)
+	if !takesVote {
+		return nil
+	}
+	d := c.detector
+	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
 	// A change that does not make a bad state worse is allowed, because a repair can need several steps.
-	if !takesVote || len(filter(voters, c.stores)) > len(voters)/2 && c.margin(voters) >= min(0, c.margin(c.conf.state.GetVoters())) {
+	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
+	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
 	// After a start or an election, the voters need a moment to connect and to test their links. The caller therefore tries
 	// again, unless too many voters are absent.
-	present := filter(voters, func(id uint64) bool {
-		return id == c.id || c.responds(id) || c.within(1, max(c.peer(id).workedAt, c.contacts.leaderSince))
-	})
+	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
 	}
@@ -359,7 +368,7 @@ func (c *Core) proposeChange() {
 		return
 	}
 	if !c.isConfirmed(p) {
-		if !c.within(workLimit, p.acceptedAt) {
+		if !c.detector.within(workLimit, p.acceptedAt) {
 			c.failPendingChange(ErrChangePending)
 		}
 		return

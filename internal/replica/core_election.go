@@ -92,8 +92,7 @@ func (c *Core) checkElectionTimeout() {
 
 // peerUp resends requests to the leader when the connection to the leader is open again.
 func (c *Core) peerUp(peer uint64) {
-	c.peer(peer).downAt = never
-	c.reportSoon()
+	c.detector.connectionOpened(peer)
 	if peer == c.election.lostLeader {
 		c.election.lostLeader = raft.None
 	}
@@ -108,8 +107,7 @@ func (c *Core) peerUp(peer uint64) {
 // runs, the members that are connected to it ignore the pre-vote. If this member has promised to
 // respect a read lease of the leader, it campaigns only after the lease has expired.
 func (c *Core) peerDown(peer uint64) {
-	p := c.peer(peer)
-	p.downAt, p.probeAt, p.stores, c.health.checkAt = c.runTime(), never, unknownPeer.stores, never
+	c.detector.connectionClosed(peer)
 	c.observeRaft()
 	if peer != c.state.Leader || peer == c.id || !c.conf.isVoter(c.id) {
 		return
@@ -162,6 +160,37 @@ func (c *Core) checkCampaign() {
 	c.planRetry()
 }
 
+// These times are in election timeouts.
+const (
+	campaignDelay = 4  // for which a voter that would be a bad leader leaves the election to the others
+	resignMemory  = 20 // for which a leader that has resigned counts as a bad leader
+)
+
+// campaign starts an election. A voter that would be a bad leader first gives the others time; otherwise it could win, and
+// would have to give up the leadership again. It cannot abstain for good, because it may have the only complete log.
+func (c *Core) campaign() {
+	if c.wouldBeBadLeader() {
+		_ = c.node.ForgetLeader()
+		c.observeRaft()
+		if c.now-c.election.leaderlessSince < campaignDelay*int64(c.options.ElectionTimeout) {
+			return
+		}
+	}
+	_ = c.node.Campaign()
+}
+
+// wouldBeBadLeader reports whether this voter has recently resigned, or is not eligible while another voter is.
+func (c *Core) wouldBeBadLeader() bool {
+	if c.conf.isOnlyVoter(c.id) {
+		return false
+	}
+	hasResigned := c.state.Resigned != 0 && c.now-c.state.Resigned < resignMemory*int64(c.options.ElectionTimeout)
+	if hasResigned {
+		return true
+	}
+	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
+}
+
 // planRetry schedules the next campaign, in case the current one does not succeed. The
 // delay is long enough for members with slow disks to write their votes. Voters that have split
 // a vote retry in ID order: random delays would often end in the same tick, and split it again.
@@ -178,7 +207,7 @@ func (c *Core) planRetry() {
 func (c *Core) replaying() bool { return c.state.Applied < c.election.replayTo }
 
 func (c *Core) replayDone() {
-	c.health.checkAt = never
+	c.detector.checkSoon()
 	c.resetElectionTimeout()
 	if !c.conf.isOnlyVoter(c.id) && c.election.campaignAt != 0 {
 		c.election.campaignAt = max(c.election.campaignAt, c.now+c.campaignOrder(raft.None)*int64(c.options.HeartbeatInterval)/2)

@@ -172,7 +172,7 @@ func (c *Core) forwardGroups() {
 }
 
 func (c *Core) sendGroup(g *Group) {
-	c.noteSize(g.Data)
+	c.detector.observeSize(len(g.Data))
 	m := forwardMessage{term: g.sentTerm, incarnation: c.incarnation, stream: g.stream, seq: g.Seq, count: uint64(g.Count), data: g.Data}
 	c.sendPayload(c.state.Leader, transport.Append, m.encode())
 }
@@ -240,7 +240,7 @@ const maxStreams = 4096
 // consecutive stream numbers, so that the leader accepts each group once and in order.
 func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	c.requestForwarded()
-	c.peer(from).appendAt = c.runTime()
+	c.detector.appendReceived(from)
 	if !c.isLeader() || m.term != c.state.Term {
 		return nil // the follower sends its groups again in the next term
 	}

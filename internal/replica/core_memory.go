@@ -87,7 +87,7 @@ type peerMemory struct {
 
 func (c *Core) setMemory(m Memory) {
 	if m.Full != c.memory.Full || m.Scarce != c.memory.Scarce {
-		c.health.checkAt = never
+		c.detector.checkSoon()
 	}
 	c.memory.Memory = m
 }
@@ -101,7 +101,7 @@ func (c *Core) snapshotRefused(size int64) {
 	}
 	c.memory.peakSize = max(c.memory.peakSize, size)
 	c.state.Paused = true
-	c.health.checkAt = never
+	c.detector.checkSoon()
 }
 
 // snapshotMeasured corrects the memory of the newest snapshot, which may have included compacted data that was not yet freed.
@@ -132,9 +132,10 @@ func (c *Core) announcedMemory() uint64 {
 }
 
 // recordMemory processes the size in a notice. Older programs send 0.
-func (c *Core) recordMemory(from uint64, size int64) {
+func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
-	if p.notice.paused {
+	size := int64(min(m.memory, maxNumber))
+	if m.condition.paused {
 		p.memory.room = size
 		return
 	}
@@ -158,27 +159,22 @@ func (c *Core) followLeaderSize() {
 }
 
 func (c *Core) recordLeaderSize() {
-	p, m := c.peer(c.state.Leader), &c.memory
-	size := p.memory.size
-	isKnown := size != 0 && !p.notice.paused && c.within(workLimit, p.noticeAt)
+	m := &c.memory
+	leader := c.state.Leader
+	size := c.peer(leader).memory.size
+	notice, isRecent := c.detector.noticeOf(leader)
+	isKnown := size != 0 && isRecent && !notice.paused
 	if !isKnown {
 		return
 	}
-	hasBacklog := p.applied > c.state.Applied
+	hasBacklog := c.detector.appliedBy(leader) > c.state.Applied
 	if !c.state.Paused || !hasBacklog {
 		m.peakSize = 0
 	}
 	m.leaderSize, m.peakSize = size, max(m.peakSize, size)
 	if m.Limit > 0 && size > m.Limit {
-		c.health.checkAt = never
+		c.detector.checkSoon()
 	}
-}
-
-// hasRoom reports whether this member could store and apply more data. A slow member counts, because it only delays writes.
-func (c *Core) hasRoom() bool {
-	fault := c.health.own.fault
-	storesEntries := fault == NoFault || fault == FaultApply
-	return storesEntries && !c.memory.Scarce && c.health.departure != Stopping
 }
 
 // isMajority reports whether the selected voters are a majority, in both halves of a joint configuration.
@@ -194,9 +190,9 @@ func (c *Core) isMajority(selected func(id uint64) bool) bool {
 func (c *Core) checkRoom() {
 	withRoom := filter(c.conf.members, func(id uint64) bool {
 		if id == c.id {
-			return c.hasRoom()
+			return c.detector.hasRoom(c.memory.Scarce)
 		}
-		r := c.reportOf(id)
+		r := c.detector.reportOf(id)
 		return r != nil && r.room
 	})
 	if c.state.withRoom == nil || !slices.Equal(*c.state.withRoom, withRoom) {
@@ -223,23 +219,17 @@ func (c *Core) checkPause() {
 	}
 }
 
-// isPaused reports whether another member has announced a pause.
-func (c *Core) isPaused(id uint64) bool {
-	p := c.peer(id)
-	return id != c.id && p.notice.paused && c.within(workLimit, p.noticeAt)
-}
-
 // commitsWithoutPaused reports whether this leader needs no paused follower. A new leader assumes so until it knows better.
 func (c *Core) commitsWithoutPaused() bool {
-	isNewLeader := c.within(1, c.contacts.leaderSince)
-	storesWithoutPause := func(id uint64) bool { return !c.isPaused(id) && c.stores(id) }
+	isNewLeader := c.detector.isNewLeader()
+	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
 // withhold drops entries and snapshots for a paused member, and reports whether it has dropped m. Raft repeats them later.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to, isSnapshot := m.GetTo(), m.GetType() == raftpb.MsgSnap
-	if m.GetType() != raftpb.MsgApp && !isSnapshot || !c.isPaused(to) {
+	if m.GetType() != raftpb.MsgApp && !isSnapshot || !c.detector.isPaused(to) {
 		return false
 	}
 	if c.conf.isVoter(to) && !c.commitsWithoutPaused() {
@@ -257,7 +247,7 @@ func (c *Core) checkPausedPeers() {
 	if !c.isLeader() || c.state.Paused {
 		return
 	}
-	for _, id := range filter(c.conf.members, c.isPaused) {
+	for _, id := range filter(c.conf.members, c.detector.isPaused) {
 		c.sendFittingSnapshot(id)
 		if !c.conf.isVoter(id) {
 			continue
@@ -276,14 +266,14 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 	sending := slices.ContainsFunc(c.snapshots.sending, func(o outgoingSnapshot) bool { return o.to == id })
 	isTaken := p.memory.snapshotFrom != 0 && s.Index >= p.memory.snapshotFrom
 	switch {
-	case sending || c.memory.Size > p.memory.room || p.applied >= c.state.Applied:
+	case sending || c.memory.Size > p.memory.room || c.detector.appliedBy(id) >= c.state.Applied:
 		p.memory.snapshotFrom = 0
 	case isTaken && s.neededMemory() <= p.memory.room:
 		p.memory.snapshotFrom = 0
 		c.sendSnapshot(&raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
 		})
-	case !c.within(fittingPause, p.memory.requestedAt):
+	case !c.detector.within(fittingPause, p.memory.requestedAt):
 		p.memory.snapshotFrom, p.memory.requestedAt = c.state.Applied, c.runTime()
 		c.snapshots.requested = true
 	}

@@ -137,7 +137,7 @@ func (p *entryPacker) addLocal(c *Core, groups []*Group) (n int) {
 
 func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	for _, e := range ents {
-		c.noteSize(e.GetData())
+		c.detector.observeSize(len(e.GetData()))
 		proposed := c.isLeader() && e.GetTerm() == c.state.Term // by this leader
 		if proposed {
 			c.termStart = min(c.termStart, e.GetIndex())

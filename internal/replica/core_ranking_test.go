@@ -9,15 +9,15 @@ func TestOrderOfTheRanking(t *testing.T) {
 	t.Parallel()
 	// Each voter is worse than the one before it in one field, and better in all less important ones.
 	ranking := []Standing{
-		{responds: true, grade: reachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 2},
-		{responds: true, grade: reachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 1},
-		{responds: true, grade: reachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 2, match: 9},
-		{responds: true, grade: reachesAll, stays: true, keepsUp: true, match: 9},
-		{responds: true, grade: reachesAll, stays: true, keepsUp: true, Pause: 1, fasterDisk: true, match: 9},
-		{responds: true, grade: reachesAll, stays: true, fasterDisk: true, match: 9},
-		{responds: true, grade: reachesAll, keepsUp: true, fasterDisk: true, match: 9},
-		{responds: true, grade: commits, stays: true, keepsUp: true, fasterDisk: true, match: 9},
-		{grade: reachesAll, stays: true, keepsUp: true, fasterDisk: true, match: 9},
+		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 2},
+		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 1, match: 1},
+		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, Rank: 2, match: 9},
+		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, match: 9},
+		{responds: true, grade: gradeReachesAll, stays: true, keepsUp: true, Pause: 1, fasterDisk: true, match: 9},
+		{responds: true, grade: gradeReachesAll, stays: true, fasterDisk: true, match: 9},
+		{responds: true, grade: gradeReachesAll, keepsUp: true, fasterDisk: true, match: 9},
+		{responds: true, grade: gradeReachesMajority, stays: true, keepsUp: true, fasterDisk: true, match: 9},
+		{grade: gradeReachesAll, stays: true, keepsUp: true, fasterDisk: true, match: 9},
 	}
 	for i, better := range ranking {
 		for _, worse := range ranking[i+1:] {
@@ -41,7 +41,7 @@ func (s *simulation) moveLeader(m *simMember) {
 // requirePause checks the pause of m at the leader, which has led for a second.
 func (s *simulation) requirePause(m *simMember, want time.Duration) {
 	s.t.Helper()
-	if got := s.find(Leader).core.remainingPause(m.id); got > want || got < want-2*time.Second {
+	if got := s.find(Leader).core.detector.remainingPause(m.id); got > want || got < want-2*time.Second {
 		s.t.Fatalf("the pause of member %d is %v, want almost %v", m.id, got, want)
 	}
 }

@@ -71,6 +71,6 @@ func (c *Core) finishComparison(seq uint64) {
 			continue
 		}
 		d.scores[id] = min(d.scores[id]+1, slowDiskScore)
-		c.health.checkAt = never // the next write may lower the score again
+		c.detector.checkSoon() // the next write may lower the score again
 	}
 }

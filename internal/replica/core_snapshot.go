@@ -93,7 +93,7 @@ func (c *Core) neededEntries() (indexes []uint64) {
 	}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		switch {
-		case id == c.id || !c.responds(id) || c.isPaused(id):
+		case id == c.id || !c.detector.responds(id) || c.detector.isPaused(id):
 		case pr.State == tracker.StateReplicate:
 			indexes = append(indexes, pr.Match+1)
 		default: // Match is outdated until the follower has acknowledged a snapshot
@@ -107,8 +107,8 @@ func (c *Core) neededEntries() (indexes []uint64) {
 // members need, up to a total size of catchUpBytes, unless the disk is damaged or full.
 func (c *Core) truncateLog() {
 	first := c.snapshots.oldest + 1
-	damaged := c.health.fault == FaultDamaged
-	lacksSpace := c.health.fault == FaultFull || c.snapshots.failed
+	damaged := c.detector.externalFault() == FaultDamaged
+	lacksSpace := c.detector.externalFault() == FaultFull || c.snapshots.failed
 	if !damaged && !lacksSpace {
 		for _, i := range c.neededEntries() {
 			if i >= c.storage.first && c.storage.bytesFrom(i) <= c.catchUpBytes() {
@@ -254,7 +254,7 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.snapshots.failed = false
 	c.writes.committed, c.writes.removal = s.Index, 0
 	c.setConfiguration(s.ConfState, s.Index)
-	c.updateContacts()
+	c.updatePeers()
 	c.clock.logged = max(c.clock.logged, s.Time)
 	c.tasks.waiting = append(c.tasks.waiting, Task{Install: s})
 	c.snapshots.newBytes, c.snapshots.lastSize, c.snapshots.oldest = 0, s.Size, s.Index

@@ -94,12 +94,13 @@ func (c *Core) taskDone(done *Applied) {
 	q.issued[0] = Task{}
 	q.issued = q.issued[1:]
 	replaying := c.replaying()
-	c.health.appliedAt, c.state.Stuck = c.runTime(), false
+	c.detector.taskApplied()
+	c.state.Stuck = false
 	switch n := len(task.Entries); {
 	case task.Install.Index != 0:
 		c.state.Applied = task.Install.Index
 		c.abandonRequests()
-		c.reportSoon()
+		c.detector.sendSoon()
 	case n > 0:
 		last := task.Entries[n-1]
 		if done.Index != last.GetIndex() {
@@ -110,7 +111,7 @@ func (c *Core) taskDone(done *Applied) {
 			if done.ConfChanged {
 				c.setConfiguration(c.node.ApplyConfChange(decodeChange(last)), last.GetIndex())
 				c.saveConfiguration()
-				c.updateContacts()
+				c.updatePeers()
 				if c.conf.isOnlyVoter(c.id) && !c.isLeader() { // the leader has handed over the only vote
 					c.election.campaignAt = max(c.now, 1)
 				}

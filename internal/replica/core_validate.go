@@ -42,7 +42,7 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	currentTerm := m.GetTerm() >= c.state.Term
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		c.peer(from).appendAt = c.runTime()
+		c.detector.appendReceived(from)
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)

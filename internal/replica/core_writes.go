@@ -162,6 +162,14 @@ func (c *Core) FinalWrite() (b Batch, necessary bool) {
 	return b, true
 }
 
+// writeDuration returns for how long the oldest log write has been in progress, or 0.
+func (c *Core) writeDuration() time.Duration {
+	if len(c.writes.pending) == 0 {
+		return 0
+	}
+	return time.Duration(c.now - c.writes.pending[0].started)
+}
+
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))

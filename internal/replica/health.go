@@ -3,7 +3,7 @@ package replica
 import "fmt"
 
 // Fault is the reason why a member does not work. A member works if it receives, stores and applies the entries of the
-// leader in time, and has its data directory.
+// leader in time, and has its data directory. The comment of the type detector has the exact rules.
 type Fault uint8
 
 // A member reports FaultMemory and the faults up to FaultApply itself, so do not change their numbers.

@@ -11,7 +11,7 @@ import (
 )
 
 func FuzzReports(f *testing.F) {
-	f.Add((&report{condition: condition{FaultFull, Leaving, true, true, true, true}, member: 1, hears: []uint64{2, 3}}).append(nil, 5), uint64(1))
+	f.Add((&report{condition: condition{FaultFull, Leaving, true, true, true, true}, member: 1, receivesFrom: []uint64{2, 3}}).append(nil, 5), uint64(1))
 	f.Add([]byte{0xff}, uint64(1<<60))
 	f.Fuzz(func(t *testing.T, data []byte, count uint64) {
 		reports, err := parseReports(data, count, 0)
@@ -28,45 +28,45 @@ func FuzzReports(f *testing.F) {
 	})
 }
 
-// eachNetwork calls check for all sets of links between n voters. Bit b of links[a] is a link, and each group is a set of bits.
-func eachNetwork(n int, check func(links, groups []uint)) {
-	links, groups := make([]uint, n), []uint(nil)
+// eachNetwork calls check for all sets of links between n voters. Bit b of links[a] is a link, and each clique is a set of bits.
+func eachNetwork(n int, check func(links, cliques []uint)) {
+	links, cliques := make([]uint, n), []uint(nil)
 	for set := range uint(1) << (n * (n - 1) / 2) {
-		groups = append(groups[:0], 0)
+		cliques = append(cliques[:0], 0)
 		for a := range n {
 			links[a] = 1 << a
 			for b := range a {
 				links[a], links[b], set = links[a]|set&1<<b, links[b]|set&1<<a, set>>1
 			}
-			for _, g := range groups {
+			for _, g := range cliques {
 				if g&^links[a] == 0 {
-					groups = append(groups, g|1<<a)
+					cliques = append(cliques, g|1<<a)
 				}
 			}
 		}
-		check(links, groups)
+		check(links, cliques)
 	}
 }
 
-func TestLargestGroup(t *testing.T) {
-	eachNetwork(5, func(links, groups []uint) {
+func TestLargestClique(t *testing.T) {
+	eachNetwork(5, func(links, cliques []uint) {
 		want := 0
-		for _, g := range groups {
+		for _, g := range cliques {
 			want = max(want, bits.OnesCount(g))
 		}
-		if got := largestGroup([]uint64{0, 1, 2, 3, 4}, func(a, b uint64) bool { return links[a]>>b&1 == 1 }); got != want {
+		if got := largestClique([]uint64{0, 1, 2, 3, 4}, func(a, b uint64) bool { return links[a]>>b&1 == 1 }); got != want {
 			t.Fatalf("links %05b: got %d, want %d", links, got, want)
 		}
 	})
 }
 
-// The grade reachesAll depends on this fact.
-func TestOneVoterReachesAllMajorityGroups(t *testing.T) {
+// The grade gradeReachesAll depends on this fact.
+func TestOneVoterReachesAllMajorityCliques(t *testing.T) {
 	need.Long(t)
 	for n := 2; n <= 7; n++ {
-		eachNetwork(n, func(links, groups []uint) {
+		eachNetwork(n, func(links, cliques []uint) {
 			var served uint
-			for _, g := range groups {
+			for _, g := range cliques {
 				if bits.OnesCount(g) > n/2 {
 					served |= g
 				}

@@ -219,7 +219,8 @@ func (r *Replica) publishState(s State) {
 			"check the network of this member, in particular its MTU")
 	}
 	if s.Yielded != old.Yielded {
-		r.cfg.Logger.Warn("leadership is transferred, because this member " + cmp.Or(r.core.health.own.fault.String(), "cannot reach all voters"))
+		reason := cmp.Or(r.core.detector.ownCondition().fault.String(), "cannot reach all voters")
+		r.cfg.Logger.Warn("leadership is transferred, because this member " + reason)
 	}
 	if s.LostIndex != old.LostIndex {
 		r.cfg.Logger.Error("acknowledged writes were lost: this member has committed entries that the leader lacks; keep its data directory",

@@ -88,37 +88,73 @@ func decodeProbe(e envelope, now int64) ([]report, error) {
 type condition struct {
 	fault     Fault
 	departure Departure
-	// fit means that the member has no fault, and has links to a majority of the voters.
-	fit bool
+	// eligible means that the member could work as the leader: it has no fault, and has links to a majority of the voters.
+	eligible bool
 	// busy means that the member needs long for a log write or for the receipt of entries.
 	busy bool
-	// room means that the member could apply more data. Older programs never say so. For paused, see State.Paused.
-	room, paused bool
+	// room means that the member could apply more data. Older programs never say so.
+	room bool
+	// paused is State.Paused.
+	paused bool
 }
 
+// An encoded condition has the fault in its lowest byte, then the departure, then these bits.
+const (
+	departureShift = 8
+
+	eligibleBit = 1 << 16
+	busyBit     = 1 << 17
+	roomBit     = 1 << 18
+	pausedBit   = 1 << 19
+)
+
 func (c condition) encode() uint64 {
-	return uint64(c.fault) | uint64(c.departure)<<8 | uint64(oneIf(c.fit))<<16 | uint64(oneIf(c.busy))<<17 |
-		uint64(oneIf(c.room))<<18 | uint64(oneIf(c.paused))<<19
+	v := uint64(c.fault) | uint64(c.departure)<<departureShift
+	if c.eligible {
+		v |= eligibleBit
+	}
+	if c.busy {
+		v |= busyBit
+	}
+	if c.room {
+		v |= roomBit
+	}
+	if c.paused {
+		v |= pausedBit
+	}
+	return v
 }
 
 func decodeCondition(v uint64) condition {
 	return condition{
-		fault: Fault(v), departure: Departure(v >> 8), fit: v&(1<<16) != 0, busy: v&(1<<17) != 0, room: v&(1<<18) != 0, paused: v&(1<<19) != 0,
+		fault:     Fault(v),
+		departure: Departure(v >> departureShift),
+		eligible:  v&eligibleBit != 0,
+		busy:      v&busyBit != 0,
+		room:      v&roomBit != 0,
+		paused:    v&pausedBit != 0,
 	}
 }
 
-// report lists the members whose probes a member receives. Members pass reports on, so that the leader also knows the
+// report describes a member and its incoming links. Members pass reports on, so that the leader also knows the
 // voters that it cannot reach, and the members that stopped before it joined.
 type report struct {
 	condition
-	member, incarnation, number uint64
-	at                          int64 // in run time
-	hears                       []uint64
+	member, incarnation uint64   // of the author
+	number              uint64   // rises with each report of an incarnation
+	at                  int64    // when the author made the report, in the run time of this member; a probe has its age
+	receivesFrom        []uint64 // the members whose probes and pings reach the author
 }
 
 func (r *report) append(dst []byte, now int64) []byte {
-	for _, v := range append([]uint64{r.member, r.incarnation, r.number, uint64(now - r.at), r.encode(), uint64(len(r.hears))}, r.hears...) {
-		dst = binary.AppendUvarint(dst, v)
+	dst = binary.AppendUvarint(dst, r.member)
+	dst = binary.AppendUvarint(dst, r.incarnation)
+	dst = binary.AppendUvarint(dst, r.number)
+	dst = binary.AppendUvarint(dst, uint64(now-r.at))
+	dst = binary.AppendUvarint(dst, r.condition.encode())
+	dst = binary.AppendUvarint(dst, uint64(len(r.receivesFrom)))
+	for _, id := range r.receivesFrom {
+		dst = binary.AppendUvarint(dst, id)
 	}
 	return dst
 }
@@ -132,11 +168,16 @@ func parseReports(b []byte, count uint64, now int64) (reports []report, err erro
 		b = b[max(n, 0):]
 		return v
 	}
-	for count = min(count, maxContacts); count > 0 && err == nil; count-- {
-		r := report{member: next(), incarnation: next(), number: next(), at: now - int64(min(next(), maxNumber))}
+	for count = min(count, maxPeers); count > 0 && err == nil; count-- {
+		var r report
+		r.member = next()
+		r.incarnation = next()
+		r.number = next()
+		age := int64(min(next(), maxNumber))
+		r.at = now - age
 		r.condition = decodeCondition(next())
-		for n := min(next(), maxContacts); n > 0 && err == nil; n-- {
-			r.hears = append(r.hears, next())
+		for n := min(next(), maxPeers); n > 0 && err == nil; n-- {
+			r.receivesFrom = append(r.receivesFrom, next())
 		}
 		reports = append(reports, r)
 	}

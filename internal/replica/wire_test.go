@@ -20,8 +20,8 @@ var (
 	exampleTransfer  = transferMessage{term: 1, newLeader: 2}
 	exampleNotice    = noticeMessage{condition: condition{busy: true, paused: true}, applied: 4, memory: 5}
 	exampleProbe     = probeMessage{reports: []report{{
-		condition: condition{fault: FaultFull, departure: Leaving, fit: true, room: true},
-		member:    1, incarnation: 2, number: 3, at: 6, hears: []uint64{5, 6},
+		condition: condition{fault: FaultFull, departure: Leaving, eligible: true, room: true},
+		member:    1, incarnation: 2, number: 3, at: 6, receivesFrom: []uint64{5, 6},
 	}}}
 )
 

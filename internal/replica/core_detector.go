@@ -1,0 +1,358 @@
+package replica
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// detector is the failure detector of one member. It decides which members work. It knows neither Raft nor the core: its
+// results depend only on the calls in core_detector_inputs.go and core_detector_self.go.
+//
+// # Why Raft is not enough
+//
+// For Raft, a member is alive if it answers heartbeats. Heartbeats are small and need no disk. A member with a blocked
+// disk, or with a link that loses large packets, answers them although it stores no entries. Such a leader would keep its
+// role and stop a working majority for good. Such a follower would count in the status and in the checks of a removal.
+//
+// # Evidence
+//
+// Twice per election timeout, each voter exchanges three messages with each other member; see [healthKind]:
+//
+//   - A notice is small. It contains the fault that its sender has found in itself.
+//   - A ping uses the channel of the log entries, and so shows that this channel is not blocked.
+//   - A probe is larger than a packet. It contains reports. A report lists the members whose pings and probes its author
+//     receives. Two members are linked if each is in the report of the other.
+//
+// The leader also measures how long each member takes to acknowledge the committed entries.
+//
+// # When a member works
+//
+// The leader counts another member as working if all of this is true; see [detector.faultOf]:
+//
+//  1. The leader has received a message from it within two election timeouts, and its connection was not closed since.
+//  2. It reports no fault of its own; see [detector.findOwnFault].
+//  3. It is linked to the leader.
+//  4. It has stored all entries that were committed two election timeouts ago.
+//
+// For the leader itself, only the second rule applies.
+//
+// # Users of the result
+//
+// [Core.checkLeadership] moves the leadership, and [Core.checkMajorityAfter] rejects unsafe membership changes. The status
+// and the autopilot read [Peers].
+//
+// # Time
+//
+// Timestamps are run times unless their comment says otherwise. The run time stops while this process is paused, for
+// example by SIGSTOP. Otherwise, all other members would seem to have failed after a pause.
+type detector struct {
+	detectorConfig
+	roster roster
+
+	now         int64 // the run time
+	realNow     int64 // as Input.Now, which includes the pauses of this process
+	roleSince   int64 // when the term or the role of this member last changed; on a leader, the start of its leadership
+	nextCheckAt int64
+	nextSendAt  int64 // of the notice, the ping and the probe
+
+	self     ownHealth
+	peers    map[uint64]*peerHealth
+	contacts map[uint64]contact // the last message from each sender
+}
+
+// detectorConfig is the constant input of a detector.
+type detectorConfig struct {
+	id, incarnation   uint64 // of this member
+	heartbeatInterval time.Duration
+	electionTimeout   time.Duration
+	jumboFrames       bool // see Options.JumboFrames
+	// receiving is [Config.Receiving]. It may be nil.
+	receiving func(from uint64) bool
+}
+
+// roster contains the member IDs of a Raft configuration.
+type roster struct {
+	members        []uint64 // voters and learners, sorted
+	voters         []uint64 // in a joint configuration, the new voters
+	outgoingVoters []uint64 // the previous voters of a joint configuration
+}
+
+func (r *roster) isVoter(id uint64) bool {
+	return slices.Contains(r.voters, id) || slices.Contains(r.outgoingVoters, id)
+}
+
+// These limits are in election timeouts.
+const (
+	workLimit  = 2  // for messages to arrive, and for a committed entry to be stored
+	applyLimit = 3  // for a committed entry to be applied
+	stuckLimit = 5  // see State.Stuck
+	jumboTime  = 60 // for which probes fill a jumbo frame after a large message; an idle cluster saves this traffic
+)
+
+// never is the timestamp of an event that has not happened. It lies far in the past, and now-never does not overflow.
+const never = -maxNumber
+
+// maxPeers limits the number of senders for which a member keeps records. Processes that are not members can also
+// connect and send messages.
+const maxPeers = 1 << 12
+
+// peerHealth is the evidence about one member.
+type peerHealth struct {
+	notice   condition // from its last notice
+	applied  uint64    // its applied index, from the same notice
+	noticeAt int64
+	probeAt  int64 // of its last probe
+	appendAt int64 // of its last ping or entries; entries count, because a ping can wait behind them
+	closedAt int64 // when the connection to it was closed; never after the connection is open again
+	report   report
+	setbacks setbacks
+
+	// Only the leader uses these fields.
+	stored   lagMeter // of the index that the member has acknowledged
+	workedAt int64    // when it last worked, or became a member
+}
+
+// contact is the arrival time of a message, on the clocks detector.now and detector.realNow.
+type contact struct{ at, realAt int64 }
+
+// lagMeter measures the time by which an index follows the commit index. An index that only rises is no evidence that a
+// member keeps up, because the commit index can rise faster.
+type lagMeter struct {
+	// target is the commit index at the time targetAt. It remains until the index reaches it.
+	target   uint64
+	targetAt int64
+	// currentAsOf is the latest time whose commit index the index is known to have reached.
+	currentAsOf int64
+}
+
+// unknownLag is the lagMeter of a member that has acknowledged nothing yet.
+var unknownLag = lagMeter{targetAt: never, currentAsOf: never}
+
+func (m *lagMeter) observe(index, commit uint64, now int64) {
+	switch {
+	case index >= commit:
+		m.currentAsOf = now
+	case index >= m.target:
+		m.currentAsOf = m.targetAt
+	default:
+		return
+	}
+	m.target = commit
+	m.targetAt = now
+}
+
+func newDetector(cfg detectorConfig, r roster, now int64) *detector {
+	return &detector{
+		detectorConfig: cfg,
+		roster:         r,
+		now:            now,
+		realNow:        now,
+		self: ownHealth{
+			report:         report{member: cfg.id, incarnation: cfg.incarnation},
+			slowAt:         never,
+			stalledAt:      never,
+			largeMessageAt: never,
+			appliedAt:      now,
+			applied:        lagMeter{targetAt: now, currentAsOf: now},
+		},
+		peers:    map[uint64]*peerHealth{},
+		contacts: map[uint64]contact{},
+	}
+}
+
+// peer returns the record of a member, and creates it if necessary. Beyond maxPeers, a new record is not retained.
+func (d *detector) peer(id uint64) *peerHealth {
+	if p := d.peers[id]; p != nil {
+		return p
+	}
+	p := &peerHealth{
+		noticeAt: never, probeAt: never, appendAt: never, closedAt: never, workedAt: never,
+		report: report{at: never}, stored: unknownLag,
+	}
+	if len(d.peers) < maxPeers {
+		d.peers[id] = p
+	}
+	return p
+}
+
+// track creates the record of a member if necessary, and reports whether the detector retains it.
+func (d *detector) track(id uint64) bool {
+	p := d.peer(id)
+	return d.peers[id] == p
+}
+
+// timeouts returns the duration of n election timeouts in nanoseconds.
+func (d *detector) timeouts(n int64) int64 { return n * int64(d.electionTimeout) }
+
+// within reports whether fewer than n election timeouts have passed since a run time.
+func (d *detector) within(n, since int64) bool { return d.now-since < d.timeouts(n) }
+
+// faultOf is the definition of a working member: the result is NoFault if the member works. Only the leader can call it,
+// because only the leader receives acknowledgements.
+func (d *detector) faultOf(id uint64) Fault {
+	if id == d.id {
+		return d.self.report.fault
+	}
+	// The member has crashed, is paused, or is cut off.
+	if !d.responds(id) {
+		return FaultSilent
+	}
+	// The member has found a fault itself. In an idle cluster, no missing acknowledgement would reveal its full disk.
+	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
+		return notice.fault
+	}
+	// Heartbeats pass, but the next large write would not.
+	if !d.linked(d.id, id) {
+		return FaultLink
+	}
+	// The probes pass and the member knows no fault, but commits cannot rely on it.
+	if !d.storesInTime(id) {
+		return FaultLog
+	}
+	return NoFault
+}
+
+// works reports whether a member has no fault. Only the leader can call it.
+func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
+
+// responds reports whether a message of any kind has arrived from a member within workLimit. After the connection was
+// closed, the messages of the next heartbeat interval do not count, because the member has probably sent them before.
+func (d *detector) responds(id uint64) bool {
+	last, ok := d.contacts[id]
+	if !ok || !d.within(workLimit, last.at) {
+		return false
+	}
+	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
+}
+
+// storesInTime reports whether a member has stored the entries that this leader had committed workLimit ago. After a
+// pause of this process, the result is false until the next message, because the member may have stopped in the pause.
+func (d *detector) storesInTime(id uint64) bool {
+	if id == d.id {
+		return true
+	}
+	isCurrent := d.within(workLimit, d.peer(id).stored.currentAsOf)
+	sentRecently := d.realNow-d.contacts[id].realAt < d.timeouts(workLimit)
+	return isCurrent && sentRecently
+}
+
+// noticeOf returns the last notice of another member, and whether it has arrived within workLimit.
+func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
+	p := d.peer(id)
+	return p.notice, d.within(workLimit, p.noticeAt)
+}
+
+// appliedBy returns the applied index in the last notice of another member.
+func (d *detector) appliedBy(id uint64) uint64 { return d.peer(id).applied }
+
+// isPaused reports whether another member has announced that it applies no entries for lack of memory.
+func (d *detector) isPaused(id uint64) bool {
+	notice, isRecent := d.noticeOf(id)
+	return id != d.id && isRecent && notice.paused
+}
+
+// declinesVote reports whether another member has announced a fault or its departure.
+func (d *detector) declinesVote(id uint64) bool {
+	notice, isRecent := d.noticeOf(id)
+	if !isRecent {
+		return false
+	}
+	return notice.fault != NoFault || notice.departure != Staying
+}
+
+// departureOf returns the last announcement of a member, also after the member has stopped.
+func (d *detector) departureOf(id uint64) Departure {
+	p := d.peer(id)
+	switch {
+	case id == d.id:
+		return d.self.departure
+	case d.isOlderProgram(id):
+		return Staying
+	case p.noticeAt+d.timeouts(1) > p.report.at: // the report, which others pass on, counts only if it is much newer
+		return p.notice.departure
+	default:
+		return p.report.departure
+	}
+}
+
+// hasRecentMessage reports whether a member has sent a message within the last election timeout. A pause of this process
+// counts towards that time, because the member may have stopped during the pause.
+func (d *detector) hasRecentMessage(id uint64) bool {
+	last, ok := d.contacts[id]
+	return ok && d.realNow-last.realAt < d.timeouts(1)
+}
+
+// silentFor returns the time since the last message from a member. Before this member became
+// leader, the others sent their messages to the previous leader, so an older time has no meaning.
+// The result is therefore limited to the time since this member became leader, or to the election
+// timeout if that is longer.
+func (d *detector) silentFor(id uint64) time.Duration {
+	silent := int64(math.MaxInt64)
+	if last, ok := d.contacts[id]; ok {
+		silent = d.now - last.at
+	}
+	limit := max(d.now-d.roleSince, d.timeouts(1))
+	return time.Duration(min(silent, limit))
+}
+
+// failedFor returns the time since a member last worked, but at most the time since this member became leader.
+func (d *detector) failedFor(id uint64) time.Duration {
+	return time.Duration(d.now - max(d.peer(id).workedAt, d.roleSince))
+}
+
+// absentFor returns the age of the newest report of a member, or 0 if none is known.
+func (d *detector) absentFor(id uint64) time.Duration {
+	r := &d.peer(id).report
+	if r.member == 0 {
+		return 0
+	}
+	return time.Duration(d.now - r.at)
+}
+
+// isPresent reports whether a member responds, or has had less than an election timeout to do so. Only the leader can call it.
+func (d *detector) isPresent(id uint64) bool {
+	return id == d.id || d.responds(id) || d.failedFor(id) < d.electionTimeout
+}
+
+// isNewLeader reports whether this leader has had its role for less than an election timeout.
+func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
+
+// othersAreSlow reports whether another leader would also have to wait for a busy voter: one of the other voters is busy,
+// and those that are not are no majority. A change of the leader would then only add an election to the overload.
+func (d *detector) othersAreSlow() bool {
+	busy, ready := 0, 0
+	for _, id := range d.roster.voters {
+		isAbsent := !d.responds(id) && d.reportOf(id) == nil
+		switch {
+		case id == d.id, isAbsent:
+		case d.isBusy(id):
+			busy++
+		default:
+			ready++
+		}
+	}
+	return busy > 0 && ready <= len(d.roster.voters)/2
+}
+
+// isBusy reports whether another member says that it is busy, or is still sending a large message to this member.
+func (d *detector) isBusy(id uint64) bool {
+	if notice, ok := d.noticeOf(id); ok && notice.busy {
+		return true
+	}
+	if r := d.reportOf(id); r != nil && r.busy {
+		return true
+	}
+	return d.isReceiving(id)
+}
+
+// isReceiving reports whether parts of a large message from a member are arriving. Its link is then slow, not broken.
+func (d *detector) isReceiving(from uint64) bool { return d.receiving != nil && d.receiving(from) }
+
+// knowsEligibleVoter reports whether another voter says that it could work as the leader; see condition.eligible.
+func (d *detector) knowsEligibleVoter() bool {
+	return slices.ContainsFunc(d.roster.voters, func(id uint64) bool {
+		notice, isRecent := d.noticeOf(id)
+		return d.responds(id) && isRecent && notice.eligible
+	})
+}

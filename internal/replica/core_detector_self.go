@@ -1,0 +1,213 @@
+package replica
+
+import (
+	"slices"
+	"time"
+)
+
+// This file contains the inputs of the detector about this member, the periodic check, and the content of the probes.
+
+// ownHealth is the evidence about this member.
+type ownHealth struct {
+	externalFault Fault // found outside of the core
+	departure     Departure
+	report        report // the result of the last check
+
+	slowAt         int64    // when a log write last took longer than half an election timeout
+	stalledAt      int64    // when a log write last took longer than an election timeout
+	appliedAt      int64    // when this member last applied an entry, or had none to wait for
+	applied        lagMeter // of the applied index
+	largeMessageAt int64    // when this member last sent or received a message that is larger than a normal probe
+}
+
+// ownFacts is the state of this member at the time of a check.
+type ownFacts struct {
+	leader                     uint64 // 0 if none is known
+	isLeader                   bool
+	applied, commit, lastIndex uint64
+	replaying                  bool // it has not yet applied all entries that were committed before its start
+	paused                     bool // see State.Paused
+	memoryScarce               bool // see Memory.Scarce
+}
+
+func (d *detector) setExternalFault(f Fault) {
+	d.self.externalFault = f
+	d.checkSoon()
+}
+
+func (d *detector) setDeparture(departure Departure) {
+	d.self.departure = departure
+	d.checkSoon()
+}
+
+// observeWrite records for how long the oldest log write has been in progress, and reports whether the disk is stalled.
+func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
+	if duration > d.electionTimeout/2 {
+		d.self.slowAt = d.now
+	}
+	stalled = duration > d.electionTimeout
+	if stalled {
+		d.self.stalledAt = d.now
+	}
+	return stalled
+}
+
+// taskApplied records that the state machine has finished a task.
+func (d *detector) taskApplied() { d.self.appliedAt = d.now }
+
+// observeSize records the size of a message. A network can pass normal probes and lose jumbo frames, so the probes
+// become larger when the messages do.
+func (d *detector) observeSize(bytes int) {
+	if bytes > probeBytes {
+		d.self.largeMessageAt = d.now
+	}
+}
+
+// checkSoon makes a check due.
+func (d *detector) checkSoon() { d.nextCheckAt = never }
+
+// sendSoon makes a check due, after which this member sends its notice, ping and probe.
+func (d *detector) sendSoon() {
+	d.nextCheckAt = never
+	d.nextSendAt = never
+}
+
+// startCheck reports whether a check is due, and then schedules the next one. A check is due once per heartbeat interval,
+// and after an input that can change its result.
+func (d *detector) startCheck() bool {
+	if d.now < d.nextCheckAt {
+		return false
+	}
+	d.nextCheckAt = d.now + int64(d.heartbeatInterval)
+	return true
+}
+
+// check updates the report of this member. It reports whether the caller must now send the notice, ping and probe: twice
+// per election timeout, and at once if the report has changed.
+func (d *detector) check(f ownFacts) (send bool) {
+	d.self.applied.observe(f.applied, f.commit, d.now)
+	if f.applied >= f.lastIndex {
+		d.self.appliedAt = d.now
+	}
+
+	r := &d.self.report
+	old := *r
+	r.at = d.now
+	r.fault = d.findOwnFault(f)
+	r.departure = d.self.departure
+	d.checkIncomingLinks()
+	r.eligible = r.fault == NoFault && d.reachesMajority()
+	r.room = d.hasRoom(f.memoryScarce)
+	r.paused = f.paused
+	r.busy = d.within(1, d.self.slowAt) || d.isReceivingFromLeader(f.leader)
+
+	if f.isLeader {
+		for _, id := range d.roster.members {
+			if d.works(id) {
+				d.peer(id).workedAt = d.now
+			}
+		}
+	}
+
+	changed := r.condition != old.condition || !slices.Equal(r.receivesFrom, old.receivesFrom)
+	if !changed && d.now < d.nextSendAt {
+		return false
+	}
+	d.nextSendAt = d.now + d.timeouts(1)/2
+	return true
+}
+
+// findOwnFault returns the fault that this member announces in its notices and reports.
+func (d *detector) findOwnFault(f ownFacts) Fault {
+	switch {
+	case d.self.externalFault != NoFault: // a missing directory, a full or damaged disk, or a quarantine
+		return d.self.externalFault
+	case f.paused:
+		return FaultMemory
+	case d.within(workLimit, d.self.stalledAt): // it outlasts the write, so a very slow disk does not work between two writes
+		return FaultStalled
+	}
+	// A leader that still applies entries is only overloaded. Its clients would overload the next leader too.
+	if f.isLeader && d.within(applyLimit, d.self.appliedAt) {
+		return NoFault
+	}
+	// A member that stores entries but does not apply them can serve no client.
+	if f.replaying || !d.within(applyLimit, d.self.applied.currentAsOf) {
+		return FaultApply
+	}
+	return NoFault
+}
+
+// checkIncomingLinks lists the members whose probes and pings arrive, in the report of this member.
+func (d *detector) checkIncomingLinks() {
+	r := &d.self.report
+	r.receivesFrom = nil
+	for _, id := range d.roster.members {
+		if d.receivesAllFrom(id) {
+			r.receivesFrom = append(r.receivesFrom, id)
+		}
+		// While a link fails with large probes, they remain large. Smaller ones would pass, and hide the fault.
+		if d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id) {
+			d.self.largeMessageAt = d.now
+		}
+	}
+}
+
+// receivesAllFrom reports whether the probes of a member arrive, and its channel for log entries is not blocked.
+func (d *detector) receivesAllFrom(id uint64) bool {
+	p := d.peer(id)
+	if !d.within(workLimit, p.probeAt) {
+		return false
+	}
+	return d.within(workLimit, p.appendAt) || d.isReceiving(id)
+}
+
+func (d *detector) hadLargeMessage() bool { return d.within(jumboTime, d.self.largeMessageAt) }
+
+func (d *detector) isReceivingFromLeader(leader uint64) bool {
+	return leader != d.id && d.isReceiving(leader)
+}
+
+// hasRoom reports whether this member could store and apply more data. A slow member counts, because it only delays writes.
+func (d *detector) hasRoom(memoryScarce bool) bool {
+	fault := d.self.report.fault
+	storesEntries := fault == NoFault || fault == FaultApply
+	return storesEntries && !memoryScarce && d.self.departure != Stopping
+}
+
+// ownCondition returns the result of the last check.
+func (d *detector) ownCondition() condition { return d.self.report.condition }
+
+// externalFault returns the argument of the last setExternalFault.
+func (d *detector) externalFault() Fault { return d.self.externalFault }
+
+// isStuck returns [State.Stuck].
+func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
+
+// nextProbes numbers the report of this member, and returns the probes that carry it.
+//
+// Both pass on the reports of the absent and the stopping members, so that a later leader knows since when they are absent.
+// Between two voters, a probe also has the reports of all voters, so that the leader knows the voters that it cannot reach.
+func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
+	d.self.report.number++
+	size := probeBytes
+	if d.jumboFrames || d.hadLargeMessage() {
+		size = jumboProbeBytes
+	}
+	betweenVoters = probeMessage{reports: []report{d.self.report}, minSize: size}
+	withLearner = probeMessage{reports: []report{d.self.report}, minSize: size}
+	for _, id := range d.roster.members {
+		r := d.peer(id).report
+		if r.member == 0 { // none has arrived
+			continue
+		}
+		isAbsent := !d.within(workLimit, r.at) || r.departure == Stopping
+		if isAbsent {
+			withLearner.reports = append(withLearner.reports, r)
+		}
+		if isAbsent || d.roster.isVoter(id) {
+			betweenVoters.reports = append(betweenVoters.reports, r)
+		}
+	}
+	return betweenVoters, withLearner
+}

@@ -1,0 +1,148 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// This file decides when a leader gives up the leadership. Raft itself keeps a leader for as long as its heartbeats are answered.
+
+// These times are in election timeouts.
+const (
+	commitLimit   = 3 // for a leader to commit an entry
+	stallLimit    = 2 // for a leader to finish a log write or to transfer the leadership
+	retryInterval = 3 // between two transfers to a higher grade, because each attempt delays the writes
+)
+
+// tenure describes the work of this leader in its term. The times are run times.
+type tenure struct {
+	commit         uint64 // the commit index at the time progressAt
+	progressAt     int64  // when the leader last committed an entry, or had a reason to wait
+	unchallengedAt int64  // when it was last neither cut off nor outranked
+	transferAt     int64  // when it last began a transfer because it was outranked
+	target         uint64 // of the transfer in progress
+}
+
+func (c *Core) startTenure() {
+	c.tenure = tenure{progressAt: c.runTime(), unchallengedAt: c.runTime(), transferAt: never}
+	c.detector.becameLeader()
+}
+
+// checkLeadership gives up the leadership if another voter would serve better. It runs with each check of the detector.
+//
+// The leader has two means. A transfer makes its [Core.successor] the leader without an election timeout, but needs a
+// working link to that voter. Stepping down needs nothing, and leaves the choice to an election. The first rule that
+// applies decides:
+//
+//  1. A log write has taken two election timeouts: step down, because the transfer of rule 4 has not succeeded.
+//  2. The leader is cut off: it has had no links to a majority for an election timeout, and another voter has them. Step
+//     down. Its heartbeats can still pass, so the others would never campaign.
+//  3. The leader has committed none of its waiting entries for three election timeouts: step down. This covers the
+//     failures that no probe shows, such as a link that loses only the entries.
+//  4. A log write has taken one election timeout: transfer. A leader applies only entries that are on its own disk.
+//  5. The leader is outranked: its successor has a higher [grade]. Transfer, because the leader has a fault, or lacks a
+//     link to a working voter, whose clients cannot write.
+//  6. The disk of the successor has repeatedly been much faster: transfer; see [diskComparison].
+//
+// Rules 1, 3, 4 and 5 do not apply if the other voters are slow too (see [detector.othersAreSlow]), so an overloaded cluster
+// keeps its leader. Rule 5 still applies then if the fault of the leader is local. Only rule 6 waits for [Standing.Pause]:
+// in the other cases, some clients cannot write until the leader changes.
+//
+// The leadership also moves without this function: by an election when the leader is silent or its connection closes (see
+// [election]), and by [InputTransferLeader], which an operator, a clean stop and the autopilot cause.
+func (c *Core) checkLeadership() {
+	t, d := &c.tenure, c.detector
+	now := c.runTime()
+	c.updateTenure()
+	if c.conf.otherVoter(c.id) == raft.None {
+		t.unchallengedAt = now
+		return
+	}
+	stalled := c.state.DiskStalled && !d.othersAreSlow()
+	cutOff := !d.reachesMajority() && d.knowsEligibleVoter()
+	outranked := c.isOutranked()
+	if !cutOff && !outranked {
+		t.unchallengedAt = now
+	}
+
+	stalledTooLong := stalled && c.writeDuration() > stallLimit*c.options.ElectionTimeout
+	cutOffLimit := int64(1)
+	if outranked {
+		cutOffLimit++ // the transfer of rule 5 gets one election timeout
+	}
+	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
+	cannotCommit := !d.within(commitLimit, t.progressAt)
+	// The reports about one event arrive at different times. Acting on the first could select the wrong voter.
+	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
+	mayTryAgain := !d.within(retryInterval, t.transferAt)
+
+	switch {
+	case stalledTooLong: // rule 1
+		c.stepDown()
+	case cutOffTooLong, cannotCommit: // rules 2 and 3
+		c.state.Resigned = max(c.now, 1)
+		c.stepDown()
+	case c.conf.transferring: // wait for the result
+	case stalled: // rule 4
+		c.transferLeader(raft.None)
+	case outranked && isCertain && mayTryAgain: // rule 5
+		t.transferAt = now
+		c.state.Yielded = max(c.now, 1)
+		c.transferLeader(raft.None)
+	case c.successorHasFasterDisk(): // rule 6
+		c.state.SlowWrite = c.comparison.took
+		c.transferLeader(raft.None)
+	}
+}
+
+// updateTenure records the progress of this leader, and the failure of a transfer.
+func (c *Core) updateTenure() {
+	t := &c.tenure
+	hasCommitted := c.state.Commit != t.commit
+	isIdle := c.state.Commit >= c.writes.lastIndex
+	waitsForOwnDisk := len(c.writes.pending) > 0 // rules 1 and 4 of checkLeadership limit this time
+	hasReasonToWait := isIdle || waitsForOwnDisk
+	if hasCommitted || hasReasonToWait || c.detector.othersAreSlow() {
+		t.commit = c.state.Commit
+		t.progressAt = c.runTime()
+	}
+	transferFailed := t.target != raft.None && !c.conf.transferring
+	if transferFailed {
+		c.recordSetback(t.target)
+		t.target = raft.None
+	}
+}
+
+// hasLocalFault reports whether this member has a fault that neither load nor a late report can explain.
+func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
+
+// isOutranked reports whether the successor has a higher grade than this leader. Load lowers grades too, so the leader
+// of a cluster that is only slow is not outranked.
+func (c *Core) isOutranked() bool {
+	own := c.detector.gradeOf(c.id)
+	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()
+	if own == gradeReachesAll || mayBeLoad {
+		return false
+	}
+	_, best := c.successor()
+	return best.grade > own
+}
+
+// successorHasFasterDisk reports whether a voluntary transfer would make the writes much faster.
+func (c *Core) successorHasFasterDisk() bool {
+	if !slices.ContainsFunc(c.conf.state.GetVoters(), c.comparison.isFaster) { // the usual case needs no ranking
+		return false
+	}
+	id, best := c.successor()
+	return best.fasterDisk && best.Pause == 0 && c.detector.wouldKeepLeadership(id)
+}
+
+// stepDown makes this leader a follower. The raft library has no call for that, so stepDown passes it an artificial message
+// with a higher term. The term becomes durable before this member votes.
+func (c *Core) stepDown() {
+	from := c.conf.otherVoter(c.id)
+	_ = c.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: &from, To: new(c.id), Term: new(c.state.Term + 1)})
+	c.observeRaft()
+}

@@ -1,0 +1,152 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+)
+
+// Peers is the state of the other members, as known to the leader.
+type Peers struct {
+	// Term is the term of this leader. It is 0 if this member is not the leader, has not applied an
+	// entry of its term, or has a stalled disk. If Term is 0, the other fields are empty.
+	Term uint64
+	// ChangePending means that no configuration change can be proposed now, because
+	// another change or a leadership transfer is in progress.
+	ChangePending bool
+	// Settled means that the last configuration change is complete, and that all working voters have applied it.
+	Settled bool
+	// Tolerance is the number of voters that can stop, whichever they are, so that the others still commit entries.
+	// It is -1 if this leader cannot commit.
+	Tolerance int
+	// Self describes the leader. List contains the other members, ordered by ID.
+	Self Peer
+	List []Peer
+}
+
+// Peer is the state of another member, as known to the leader.
+type Peer struct {
+	ID uint64
+	// SilentFor is the time since the last message from the member. Pauses of this
+	// process and the time before this member became leader do not count.
+	SilentFor time.Duration
+	// Lag is the number of committed entries that the member has not acknowledged.
+	Lag uint64
+	// CaughtUp means that the member would not delay commits if it were a voter.
+	CaughtUp bool
+	// Fault is NoFault if the member works. FailedFor is the time since it last worked for this leader.
+	Fault     Fault
+	FailedFor time.Duration
+	// AbsentFor is the time since the last report of the member reached any member, or 0 if it is unknown. It includes the
+	// time before the term of this leader.
+	AbsentFor time.Duration
+	Departure Departure
+	// Unlinked contains the working voters to which this working member has no link.
+	Unlinked []uint64
+	// CanLead means that the member would be as good a leader as this one.
+	CanLead  bool
+	Standing Standing
+}
+
+// Peers returns the state of the other members after the last Step.
+func (c *Core) Peers() (p Peers) {
+	if c.state.LeaderSince == 0 || c.state.DiskStalled {
+		return p
+	}
+	d := c.detector
+	p = Peers{
+		Term:          c.state.Term,
+		ChangePending: c.changePending(),
+		Settled:       c.state.Complete >= c.conf.index,
+		Tolerance:     d.tolerance(c.state.Stuck),
+	}
+	workingVoters := filter(c.conf.state.GetVoters(), d.works)
+	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if id == c.id {
+			p.Self = Peer{ID: id, Fault: d.faultOf(id), Departure: d.departureOf(id)}
+			return
+		}
+		peer := c.describePeer(id, &pr, workingVoters)
+		isWorkingVoter := peer.Fault == NoFault && !pr.IsLearner
+		hasConfiguration := d.appliedBy(id) >= c.conf.index || d.isOlderProgram(id) // an older program reports no index
+		if isWorkingVoter && !hasConfiguration {
+			p.Settled = false
+		}
+		p.List = append(p.List, peer)
+	})
+	slices.SortFunc(p.List, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
+	return p
+}
+
+func (c *Core) describePeer(id uint64, pr *tracker.Progress, workingVoters []uint64) Peer {
+	d := c.detector
+	peer := Peer{
+		ID:        id,
+		SilentFor: d.silentFor(id),
+		Lag:       c.state.Commit - min(pr.Match, c.state.Commit),
+		CaughtUp:  c.isCaughtUp(id, pr),
+		Fault:     d.faultOf(id),
+		AbsentFor: d.absentFor(id),
+		Departure: d.departureOf(id),
+	}
+	if !pr.IsLearner {
+		peer.Standing = c.standing(id, pr)
+	}
+	if peer.Fault != NoFault {
+		peer.FailedFor = d.failedFor(id)
+		return peer
+	}
+	peer.Unlinked = filter(workingVoters, func(voter uint64) bool { return !d.linked(id, voter) })
+	peer.CanLead = d.wouldKeepLeadership(id)
+	return peer
+}
+
+// isCaughtUp returns [Peer.CaughtUp]: the member lacks at most maxLag committed entries, and is still running.
+func (c *Core) isCaughtUp(id uint64, pr *tracker.Progress) bool {
+	const maxLag = 16
+	followsLog := pr.State == tracker.StateReplicate && pr.Match+maxLag >= c.state.Commit
+	return followsLog && c.detector.hasRecentMessage(id)
+}
+
+// learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is about to stop would
+// enlarge the majority without helping to reach it.
+func (c *Core) learnerReady(id uint64) bool {
+	caughtUp := false
+	c.node.WithProgress(func(peer uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if peer == id {
+			caughtUp = c.isCaughtUp(id, &pr)
+		}
+	})
+	if !caughtUp {
+		return false
+	}
+	return c.options.UncheckedRemovals || !c.detector.declinesVote(id)
+}
+
+// peerState is what the core records about another member, in addition to the evidence in the detector.
+type peerState struct {
+	storedCommit uint64 // the commit index on its disk; only the leader knows it
+	memory       peerMemory
+}
+
+// peer returns the record of a member. It is retained only if the detector retains one too, which limits their number.
+func (c *Core) peer(id uint64) *peerState {
+	if p := c.peers[id]; p != nil {
+		return p
+	}
+	p := &peerState{memory: peerMemory{requestedAt: never}}
+	if c.detector.track(id) {
+		c.peers[id] = p
+	}
+	return p
+}
+
+// updatePeers follows a change of the configuration, and forgets all senders that are not members.
+func (c *Core) updatePeers() {
+	c.detector.setRoster(c.conf.roster())
+	maps.DeleteFunc(c.peers, func(id uint64, _ *peerState) bool { return !slices.Contains(c.conf.members, id) })
+}
