@@ -45,7 +45,11 @@ func NewApplier(m Machine, id, incarnation uint64, s SnapshotInfo) *Applier {
 }
 
 // Reset must be called after the state machine was restored from snapshot s.
-func (a *Applier) Reset(s SnapshotInfo) { a.index, a.term, a.time = s.Index, s.Term, s.Time }
+func (a *Applier) Reset(s SnapshotInfo) {
+	a.index = s.Index
+	a.term = s.Term
+	a.time = s.Time
+}
 
 // Snapshot returns the index, term and cluster time of the current state. The other
 // fields are not set.
@@ -67,21 +71,23 @@ func (a *Applier) Apply(t Task, resolve func(Result)) (Applied, error) {
 		case raftpb.EntryNormal:
 			err = a.applyNormal(e, &done, resolve)
 		case raftpb.EntryConfChangeV2:
-			err = a.applyChange(e, t.RejectChange && i == len(t.Entries)-1, &done, resolve)
+			reject := t.RejectChange && i == len(t.Entries)-1
+			err = a.applyChange(e, reject, &done, resolve)
 		default:
 			err = fmt.Errorf("%w: type %v", errInvalidEntry, e.GetType())
 		}
 		if err != nil {
 			return done, fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
-		a.index, a.term = e.GetIndex(), e.GetTerm()
+		a.index = e.GetIndex()
+		a.term = e.GetTerm()
 	}
 	done.Index = a.index
 	return done, nil
 }
 
 func (a *Applier) position(e *raftpb.Entry, wall int64) Position {
-	return Position{e.GetIndex(), e.GetTerm(), a.time, wall}
+	return Position{Index: e.GetIndex(), Term: e.GetTerm(), Now: a.time, Wall: wall}
 }
 
 func (a *Applier) applyNormal(e *raftpb.Entry, done *Applied, resolve func(Result)) error {
@@ -94,7 +100,8 @@ func (a *Applier) applyNormal(e *raftpb.Entry, done *Applied, resolve func(Resul
 		return err
 	}
 	a.time = max(a.time, time)
-	a.commands, a.groups = a.commands[:0], a.groups[:0]
+	a.commands = a.commands[:0]
+	a.groups = a.groups[:0]
 	for len(rest) > 0 {
 		var g encodedGroup
 		if g, rest, err = parseGroup(rest); err != nil {

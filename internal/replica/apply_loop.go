@@ -17,7 +17,7 @@ type applyWork struct {
 // second, because running reads can delay the cleanup.
 func (r *Replica) runTasks() error {
 	idle := wakeup.After(time.Second)
-	more := true // of the machine's cleanup
+	more := true // the machine has more to clean up
 	for {
 		for _, work := range r.tasks.take() {
 			began := time.Now()
@@ -78,7 +78,7 @@ func (r *Replica) runTask(work applyWork) (Applied, error) {
 	times.committed = work.queued
 	return r.applier.Apply(t, func(res Result) {
 		if res.Change {
-			r.changes = append(r.changes, changeResult{res.Seq, res.Values[0]})
+			r.changes = append(r.changes, changeResult{id: res.Seq, value: res.Values[0]})
 			return
 		}
 		timing := times.Of(res.Index)

@@ -52,14 +52,14 @@ func IsDamage(err error) bool {
 // ErrOtherCluster means that a snapshot was copied from the data directory of another cluster.
 var ErrOtherCluster = errors.New("the snapshot belongs to another cluster")
 
-// fit is the relation of a snapshot to the log.
-type fit int
+// logRelation is the relation of a snapshot to the log.
+type logRelation int
 
 const (
-	inLog        fit = iota // the log contains its last entry, or starts directly after it
-	beforeLog               // entries between it and the log are missing
-	afterLog                // it continues the committed entries, but the log ends before it or has an entry of another term
-	contradicted            // it does not continue the committed entries
+	inLog        logRelation = iota // the log contains its last entry, or starts directly after it
+	beforeLog                       // entries between it and the log are missing
+	afterLog                        // it continues the committed entries, but the log ends before it or has an entry of another term
+	contradicted                    // it does not continue the committed entries
 )
 
 // ChooseSnapshot selects the snapshot and the log entries that form the state of a member. It writes nothing. It calls load
@@ -75,7 +75,7 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 			failed = errors.Join(failed, fmt.Errorf("snapshot %d of cluster %x: %w", m.Index, m.Cluster, ErrOtherCluster))
 			continue
 		}
-		relation, err := fitOf(m, s.Log)
+		relation, err := relationToLog(m, s.Log)
 		if err != nil {
 			return c, err
 		}
@@ -87,7 +87,9 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 			failed = errors.Join(failed, fmt.Errorf("snapshot %d: %w", m.Index, err))
 			continue
 		}
-		c.Snapshot, c.Commit, c.Last = m, m.Index, m.Index
+		c.Snapshot = m
+		c.Commit = m.Index
+		c.Last = m.Index
 		c.ReplacesLog = relation != inLog
 		if relation == inLog {
 			c.Last = s.Log.LastIndex()
@@ -110,7 +112,7 @@ func commitInLog(log LogReader) uint64 {
 	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
 }
 
-func fitOf(m SnapshotMeta, log LogReader) (fit, error) {
+func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if m.Index == 0 { // a new member of a release up to 0.4.0 wrote such a snapshot on a full disk; it has no content
 		return contradicted, nil
 	}
@@ -119,8 +121,12 @@ func fitOf(m SnapshotMeta, log LogReader) (fit, error) {
 	}
 	if m.Index <= log.LastIndex() {
 		term, err := log.Term(m.Index)
-		if err != nil || term == m.Term {
-			return inLog, err
+		if err != nil {
+			return 0, err
+		}
+		// An equal index is not enough. A former leader can have an uncommitted entry there, which the snapshot replaces.
+		if term == m.Term {
+			return inLog, nil
 		}
 	}
 	commit := commitInLog(log)

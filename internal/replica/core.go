@@ -90,7 +90,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.ID == raft.None || raft.IsLocalMsgTarget(cfg.ID) {
+	if isReservedID(cfg.ID) {
 		return nil, fmt.Errorf("replica: invalid member ID %x: 0 and the largest IDs are reserved", cfg.ID)
 	}
 	c := &Core{
@@ -121,7 +121,8 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	c.writes.savedCommit = max(cfg.Log.State().Commit, cfg.Snapshot.Index)
 	c.writes.durableCommit = c.writes.savedCommit
 	c.state = State{Term: hs.GetTerm(), Commit: hs.GetCommit(), Applied: cfg.Snapshot.Index, confState: c.conf.state}
-	c.snapshots.lastSize, c.snapshots.oldest = cfg.Snapshot.Size, cfg.Snapshot.Index
+	c.snapshots.lastSize = cfg.Snapshot.Size
+	c.snapshots.oldest = cfg.Snapshot.Index
 	if c.clock.logged, err = c.lastLogTime(); err != nil {
 		return nil, err
 	}
@@ -170,14 +171,12 @@ func (c *Core) startRaft() (err error) {
 // Step processes one input.
 func (c *Core) Step(in Input) {
 	c.advance(in.Now)
-	if in.Kind == InputTick {
-		c.wall = in.Wall
-	}
 	switch in.Kind {
 	case InputTick:
+		c.wall = in.Wall
 	case InputMessage:
 		if err := c.receive(in.Peer, in.Payload); err != nil {
-			c.out.Rejected = append(c.out.Rejected, Rejected{in.Peer, err})
+			c.out.Rejected = append(c.out.Rejected, Rejected{From: in.Peer, Err: err})
 		}
 	case InputPropose:
 		c.enqueueGroup(in.Group)
@@ -209,7 +208,7 @@ func (c *Core) Step(in Input) {
 		c.snapshotSent(in.Peer, in.OK)
 	case InputSnapshotReceived:
 		if err := c.snapshotReceived(in.Peer, in.Payload, in.Snapshot); err != nil {
-			c.out.Rejected = append(c.out.Rejected, Rejected{in.Peer, err})
+			c.out.Rejected = append(c.out.Rejected, Rejected{From: in.Peer, Err: err})
 		}
 	case InputSetReadLease:
 		c.options.ReadLease = in.OK
@@ -333,23 +332,35 @@ func (c *Core) ready(rd raft.Ready) {
 	c.observeTermCommit()
 }
 
+var roleOfRaftState = [...]Role{
+	raft.StateFollower:     Follower,
+	raft.StateCandidate:    Candidate,
+	raft.StateLeader:       Leader,
+	raft.StatePreCandidate: PreCandidate,
+}
+
+// observeRaft copies the state of raft to c.state, and reacts to a change of the term, the leader or the role.
 func (c *Core) observeRaft() {
 	s := c.node.BasicStatus()
 	old := c.state
-	c.state.Term, c.state.Leader, c.state.Commit = s.GetTerm(), s.Lead, s.GetCommit()
+	c.state.Term = s.GetTerm()
+	c.state.Leader = s.Lead
+	c.state.Commit = s.GetCommit()
 	if c.state.Commit < old.Commit || c.state.Term < old.Term {
 		panic(fmt.Sprintf("replica: term %d and commit index %d changed to %d and %d", old.Term, old.Commit, c.state.Term, c.state.Commit))
 	}
-	c.state.Role = [...]Role{Follower, Candidate, Leader, PreCandidate}[s.RaftState]
+	c.state.Role = roleOfRaftState[s.RaftState]
 	c.conf.transferring = s.LeadTransferee != raft.None
 	if c.state.Term != old.Term || c.state.Leader != old.Leader || c.state.Role != old.Role {
 		c.leaderChanged(old)
 	}
 }
 
+// leaderChanged is called after a change of the term, the leader or the role.
 func (c *Core) leaderChanged(old State) {
 	if c.state.Leader != raft.None {
-		c.election.campaignAt, c.election.attempts = 0, 0
+		c.election.campaignAt = 0
+		c.election.attempts = 0
 		c.state.Leaderless = false
 	} else if old.Leader != raft.None {
 		c.election.leaderlessSince = c.now
@@ -357,31 +368,40 @@ func (c *Core) leaderChanged(old State) {
 	c.observeLeader()
 	c.sendCommits()
 	c.reads.sent = false // repeat the request, to the new leader
-	if c.state.Term == old.Term && c.state.Role == old.Role {
-		return
+	if c.state.Term != old.Term || c.state.Role != old.Role {
+		c.roleChanged(old)
 	}
+}
+
+// roleChanged discards all state that belongs to the previous term or role, and begins the new role.
+func (c *Core) roleChanged(old State) {
 	c.failPendingChange(ErrNotLeader)
 	c.forwarded = forwardedGroups{}
 	c.appends = map[uint64]sentAppend{}
 	c.flow.reset()
 	transferred := c.lease.ended
 	c.lease = readLease{}
-	c.state.TermCommitted, c.state.SlowWrite = false, 0
+	c.state.TermCommitted = false
+	c.state.SlowWrite = 0
 	c.detector.roleChanged()
 	c.comparison = diskComparison{}
 	c.termStart = noIndex
 	c.ticksSinceHeartbeat = 0
 	c.resetElectionTimeout()
+
+	campaignsAfterTimeout := c.state.Role == Candidate && c.election.campaignAt == 0
+	lostLeadership := old.Role == Leader && c.state.Leader == raft.None
+	mayLeadAgain := !transferred && !c.state.DiskStalled && c.conf.isVoter(c.id)
 	switch {
 	case c.isLeader():
-		c.conf.lastChange, c.conf.takesOwnVote = c.writes.lastIndex, false
+		c.conf.lastChange = c.writes.lastIndex
+		c.conf.takesOwnVote = false
 		c.startClock()
 		c.startTenure()
-	case c.state.Role == Candidate && c.election.campaignAt == 0 && !c.conf.isOnlyVoter(c.id):
-		// This campaign follows an election timeout. Schedule a retry now, so that a split vote
-		// does not cost another election timeout.
+	case campaignsAfterTimeout && !c.conf.isOnlyVoter(c.id):
+		// Schedule a retry now, so that a split vote does not cost another election timeout.
 		c.planRetry()
-	case old.Role == Leader && c.state.Leader == raft.None && !transferred && !c.state.DiskStalled && c.conf.isVoter(c.id):
+	case lostLeadership && mayLeadAgain:
 		// A candidate has made this leader step down, but that candidate might lose the election.
 		// Schedule a campaign, so that the cluster does not wait for a full election timeout.
 		c.election.attempts = 1
@@ -402,13 +422,15 @@ func (c *Core) observeTermCommit() {
 	}
 }
 
+// updateLeadership publishes since when this member leads, its cluster time and its configuration.
 func (c *Core) updateLeadership() {
 	if !c.isLeader() || c.state.Applied < c.termStart {
 		c.state.LeaderSince = 0
 	} else if c.state.LeaderSince == 0 {
 		c.state.LeaderSince = max(c.now, 1)
 	}
-	c.state.minTime, c.state.timeOffset = c.clock.logged, c.clock.base*1e6-c.clock.since
+	c.state.minTime = c.clock.logged
+	c.state.timeOffset = c.clock.base*1e6 - c.clock.since
 	c.state.confState = c.conf.state
 }
 
@@ -486,6 +508,7 @@ func (c *Core) respond(kind ResponseKind, id uint64, err error) {
 	c.out.Responses = append(c.out.Responses, Response{Kind: kind, ID: id, Err: err})
 }
 
+// unreachable processes the loss of a message. If it was for the leader, the forwarded groups are checked at the next tick.
 func (c *Core) unreachable(peer uint64) {
 	c.node.ReportUnreachable(peer)
 	if peer == c.state.Leader {

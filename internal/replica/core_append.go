@@ -22,8 +22,8 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a MsgAppResp. A rejection permits no copy: all empty probes can be rejected, and raft tries
-// another position anyway.
+// appendAnswered processes a MsgAppResp. After an acknowledgement, the same entries may be sent again. A rejection does not
+// permit that, because the follower can reject each of the empty messages, and raft tries another position anyway.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	if !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index {

@@ -47,6 +47,9 @@ func (c *Core) observeTime(e *raftpb.Entry) {
 // created, which has no time.
 func entryTime(e *raftpb.Entry) (int64, bool) {
 	data := e.GetData()
+	if len(data) == 0 {
+		return 0, false
+	}
 	if e.GetType() != raftpb.EntryNormal {
 		var cc raftpb.ConfChangeV2
 		if proto.Unmarshal(data, &cc) != nil {

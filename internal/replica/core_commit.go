@@ -51,7 +51,9 @@ func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s.lastCommit = c.now
 	// Do not delay the message during a configuration change. The change may remove a member, which
 	// must learn of the commit before the leader closes the connection to it.
-	if !s.sequential || c.now < s.forwardedUntil || c.state.Applied < c.conf.lastChange {
+	changeInProgress := c.state.Applied < c.conf.lastChange
+	followerWaits := c.now < s.forwardedUntil
+	if !s.sequential || followerWaits || changeInProgress {
 		return false
 	}
 	s.delayed = append(s.delayed, m)
@@ -78,5 +80,6 @@ func (c *Core) sendCommits() {
 	for _, m := range c.commits.delayed {
 		c.sendPayload(m.GetTo(), transport.Append, encodeRaft(raftHeader{kind: wireRaft}, m))
 	}
-	c.commits.delayed, c.commits.sendAt = nil, 0
+	c.commits.delayed = nil
+	c.commits.sendAt = 0
 }

@@ -28,7 +28,7 @@ func (c *Core) addCompletion(m *raftpb.Message) {
 
 // recordStoredCommit processes a response to the heartbeat that this leader sent at the time sentAt.
 func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
-	if !c.isLeader() || m.GetTerm() != c.state.Term {
+	if !c.leadsTerm(m.GetTerm()) {
 		return
 	}
 	p := c.peer(m.GetFrom())
@@ -36,6 +36,7 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 		p.storedCommit = m.GetCommit()
 		return
 	}
+	// An older program does not report the index.
 	hadTime := sentAt-c.conf.setAt >= olderStoreTime*int64(c.options.HeartbeatInterval)
 	if hadTime && p.storedCommit < c.conf.index {
 		p.storedCommit = min(c.node.Status().Progress[m.GetFrom()].Match, c.conf.index)
@@ -47,11 +48,12 @@ func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:
 		c.conf.complete = max(c.conf.complete, m.GetIndex())
-	case !c.conf.isJoint() && c.writes.durableCommit >= c.conf.index: // an older leader never reports more
+	case !c.conf.isJoint() && c.writes.durableCommit >= c.conf.index: // an older leader reports nothing, so the own disk must suffice
 		c.conf.complete = max(c.conf.complete, c.conf.index)
 	}
 }
 
+// updateCompletion sets State.Complete.
 func (c *Core) updateCompletion() {
 	if c.conf.complete < c.conf.index && c.isLeader() && c.isConfigurationStored() {
 		c.conf.complete = c.conf.index

@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/confchange"
-	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
@@ -14,149 +12,22 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-type configuration struct {
-	state   *raftpb.ConfState
-	voters  quorum.JointConfig
-	members []uint64 // voters and learners, sorted
-	index   uint64   // of the change or the snapshot that contains this configuration
-	setAt   int64    // when this member switched to it
-	// complete is an index up to which all changes are known to be complete. It can exceed the applied index.
-	complete uint64
-	// local contains the configuration changes that were requested on this member and
-	// are not applied yet.
-	local []localChange
+// This file takes a configuration change from its request to the log of the leader.
 
-	// The following fields are only used by the leader.
-
-	proposal *changeProposal // accepted, but not in the log yet
-	// lastChange is the index of the last configuration change in the log. When a
-	// member becomes leader, it sets lastChange to its last index, as raft does.
-	lastChange   uint64
-	takesOwnVote bool // this member is no voter after the change at lastChange
-	transferring bool // a leadership transfer is in progress
-}
-
+// localChange is a change that was requested on this member, and sent to the leader of a term.
 type localChange struct {
 	id, term uint64
 }
 
+// changeProposal is a configuration change that the leader has accepted.
 type changeProposal struct {
 	from, incarnation, id uint64
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
-	// The change waits until a majority of the new voters has stored an empty entry, which proves that they work. probed is true
-	// once the leader has proposed this entry, and probe is the log index that they must reach.
-	probed bool
-	probe  uint64
-}
-
-func (f *configuration) set(cs *raftpb.ConfState) {
-	if cs == nil {
-		cs = &raftpb.ConfState{}
-	}
-	f.state = cs
-	f.members = slices.Compact(slices.Sorted(slices.Values(slices.Concat(cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing()))))
-	majority := func(ids []uint64) quorum.MajorityConfig {
-		m := make(quorum.MajorityConfig, len(ids))
-		for _, id := range ids {
-			m[id] = struct{}{}
-		}
-		return m
-	}
-	f.voters = quorum.JointConfig{majority(cs.GetVoters()), majority(cs.GetVotersOutgoing())}
-}
-
-func (c *Core) setConfiguration(cs *raftpb.ConfState, index uint64) {
-	c.conf.set(cs)
-	c.conf.index, c.conf.setAt = index, c.now
-}
-
-func (f *configuration) roster() roster {
-	return roster{members: f.members, voters: f.state.GetVoters(), outgoingVoters: f.state.GetVotersOutgoing()}
-}
-
-func (f *configuration) isJoint() bool { return len(f.voters[1]) > 0 }
-
-func (f *configuration) isVoter(id uint64) bool {
-	_, in := f.voters[0][id]
-	_, out := f.voters[1][id]
-	return in || out
-}
-
-func (f *configuration) isOnlyVoter(id uint64) bool {
-	_, in := f.voters[0][id]
-	return in && len(f.voters[0]) == 1 && !f.isJoint()
-}
-
-func (f *configuration) otherVoter(id uint64) uint64 {
-	for _, ids := range [...][]uint64{f.state.GetVoters(), f.state.GetVotersOutgoing()} {
-		for _, v := range ids {
-			if v != id {
-				return v
-			}
-		}
-	}
-	return raft.None
-}
-
-func (f *configuration) hasMemberNotIn(cs *raftpb.ConfState) bool {
-	known := func(id uint64) bool {
-		return slices.Contains(cs.GetVoters(), id) || slices.Contains(cs.GetLearners(), id) || slices.Contains(cs.GetVotersOutgoing(), id)
-	}
-	return !slices.Equal(filter(f.members, known), f.members)
-}
-
-func checkConfState(cs *raftpb.ConfState) error {
-	if cs == nil || len(cs.GetVoters()) == 0 {
-		return fmt.Errorf("%w: no voters", ErrInvalidChange)
-	}
-	for _, ids := range [...][]uint64{cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing(), cs.GetLearnersNext()} {
-		sorted := slices.Sorted(slices.Values(ids))
-		if len(slices.Compact(sorted)) < len(ids) || slices.Contains(ids, raft.None) {
-			return fmt.Errorf("%w: invalid member IDs %x: one ID is 0, or two IDs are equal", ErrInvalidChange, ids)
-		}
-	}
-	changer, err := changerFor(cs)
-	if err != nil {
-		return err
-	}
-	if err := cs.Equivalent(changer.Tracker.ConfState()); err != nil {
-		return fmt.Errorf("%w: %w", ErrInvalidChange, err)
-	}
-	return nil
-}
-
-// checkChange returns an error if raft could not apply cc in the configuration cs. raft
-// itself would panic. The result depends only on the arguments, so that all members
-// reject the same changes.
-func checkChange(cs *raftpb.ConfState, cc *raftpb.ConfChangeV2) error {
-	changer, err := changerFor(cs)
-	if err != nil {
-		return err
-	}
-	switch autoLeave, joint := cc.EnterJoint(); {
-	case cc.LeaveJoint():
-		_, _, err = changer.LeaveJoint()
-	case joint:
-		_, _, err = changer.EnterJoint(autoLeave, cc.GetChanges()...)
-	default:
-		_, _, err = changer.Simple(cc.GetChanges()...)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrInvalidChange, err)
-	}
-	return nil
-}
-
-func changerFor(cs *raftpb.ConfState) (confchange.Changer, error) {
-	changer := confchange.Changer{Tracker: tracker.MakeProgressTracker(1, 0), LastIndex: 1}
-	cfg, progress, err := confchange.Restore(changer, cs)
-	if err != nil {
-		return changer, fmt.Errorf("%w: %w", ErrInvalidChange, err)
-	}
-	changer.Tracker.Config, changer.Tracker.Progress = cfg, progress
-	return changer, nil
+	// The change waits until a majority of the new voters has stored an empty entry, which proves that they work.
+	testProposed bool   // the leader has proposed this entry
+	testIndex    uint64 // the first index that the leader has appended since acceptedAt, or 0
 }
 
 func (c *Core) requestChange(id uint64, change *ConfChange) {
@@ -165,7 +36,7 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 	}
 	cc := &raftpb.ConfChangeV2{Context: change.Context}
 	for _, m := range change.Members {
-		if int(m.Kind) >= len(types) || m.ID == raft.None || raft.IsLocalMsgTarget(m.ID) {
+		if int(m.Kind) >= len(types) || isReservedID(m.ID) {
 			c.respond(ResponseConfChange, id, ErrInvalidChange)
 			return
 		}
@@ -176,7 +47,7 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 	}
 	c.observeRaft()
 	switch {
-	case change.Term != 0 && !(c.isLeader() && change.Term == c.state.Term):
+	case change.Term != 0 && !c.leadsTerm(change.Term):
 		c.respond(ResponseConfChange, id, ErrNotLeader)
 	case c.state.Leader == raft.None:
 		c.respond(ResponseConfChange, id, ErrNoLeader)
@@ -196,7 +67,7 @@ func (c *Core) requestChange(id uint64, change *ConfChange) {
 }
 
 func (c *Core) receiveChange(from uint64, m changeMessage) error {
-	if !c.isLeader() || m.term != c.state.Term {
+	if !c.leadsTerm(m.term) {
 		return nil
 	}
 	cc := &raftpb.ConfChangeV2{}
@@ -207,7 +78,7 @@ func (c *Core) receiveChange(from uint64, m changeMessage) error {
 		return fmt.Errorf("%w: configuration change without members", errInvalidMessage)
 	}
 	for _, s := range cc.GetChanges() {
-		if s.GetNodeId() == raft.None || raft.IsLocalMsgTarget(s.GetNodeId()) {
+		if isReservedID(s.GetNodeId()) {
 			return fmt.Errorf("%w: configuration change with the reserved member ID %x", errInvalidMessage, s.GetNodeId())
 		}
 	}
@@ -258,12 +129,15 @@ func (c *Core) acceptChange(p *changeProposal) {
 		c.rejectChange(p, err)
 		return
 	}
-	c.conf.proposal, p.acceptedAt = p, c.runTime()
+	p.acceptedAt = c.runTime()
+	c.conf.proposal = p
 }
 
+// changePending reports whether this leader must reject a new configuration change for now.
 func (c *Core) changePending() bool {
-	// raft accepts no new configuration change until the entry at lastChange is applied.
-	return c.conf.proposal != nil || c.state.Applied < c.conf.lastChange || c.conf.isJoint() || c.conf.transferring
+	awaitsApply := c.state.Applied < c.conf.lastChange // raft accepts no new change until that entry is applied
+	inProgress := c.conf.proposal != nil || awaitsApply || c.conf.isJoint()
+	return inProgress || c.conf.transferring
 }
 
 func (c *Core) checkProposal(p *changeProposal) error {
@@ -276,20 +150,30 @@ func (c *Core) checkProposal(p *changeProposal) error {
 			return ErrLearnerNotReady
 		}
 	}
-	if err := checkChange(c.conf.state, p.change); err != nil || c.options.UncheckedRemovals {
+	if err := checkChange(c.conf.state, p.change); err != nil {
 		return err
+	}
+	if c.options.UncheckedRemovals {
+		return nil
 	}
 	return c.checkMajorityAfter(p.change)
 }
 
+// votersAfter returns the voters after cc, and whether cc removes or demotes a voter.
 func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote bool) {
 	voters = slices.Clone(c.conf.state.GetVoters())
 	for _, s := range cc.GetChanges() {
-		switch at := slices.Index(voters, s.GetNodeId()); {
-		case s.GetType() == raftpb.ConfChangeAddNode && at < 0:
-			voters = append(voters, s.GetNodeId())
-		case at >= 0 && (s.GetType() == raftpb.ConfChangeRemoveNode || s.GetType() == raftpb.ConfChangeAddLearnerNode):
-			voters, takesVote = slices.Delete(voters, at, at+1), true
+		at := slices.Index(voters, s.GetNodeId())
+		switch s.GetType() {
+		case raftpb.ConfChangeAddNode:
+			if at < 0 {
+				voters = append(voters, s.GetNodeId())
+			}
+		case raftpb.ConfChangeRemoveNode, raftpb.ConfChangeAddLearnerNode:
+			if at >= 0 {
+				voters = slices.Delete(voters, at, at+1)
+				takesVote = true
+			}
 		}
 	}
 	return voters, takesVote
@@ -302,14 +186,16 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
 		return true
 	}
-	p.probed = p.probed || c.node.Propose(nil) == nil
+	if !p.testProposed {
+		p.testProposed = c.node.Propose(nil) == nil
+	}
 	missing := 0
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if slices.Contains(voters, id) && pr.Match < p.probe {
+		if slices.Contains(voters, id) && pr.Match < p.testIndex {
 			missing++
 		}
 	})
-	return p.probe != 0 && len(voters)-missing > len(voters)/2
+	return p.testIndex != 0 && len(voters)-missing > len(voters)/2
 }
 
 // checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
@@ -375,7 +261,9 @@ func (c *Core) proposeChange() {
 	}
 	cc := &raftpb.ConfChangeV2{Changes: p.change.GetChanges()}
 	c.clock.logged = c.clock.time(c.now)
-	cc.Context = appendChange(nil, encodedChange{c.clock.logged, c.wall, p.from, p.incarnation, p.id, p.change.GetContext()})
+	cc.Context = appendChange(nil, encodedChange{
+		time: c.clock.logged, wall: c.wall, origin: p.from, incarnation: p.incarnation, id: p.id, context: p.change.GetContext(),
+	})
 	if c.node.ProposeConfChange(cc) != nil {
 		c.failPendingChange(ErrChangePending)
 		return

@@ -35,8 +35,8 @@ type election struct {
 	// entries. Also, if this member won, it could not serve requests yet.
 	replayTo uint64
 
-	leaderlessSince int64
-	lastLeader      uint64 // also while there is none
+	leaderlessSince int64  // when this member started, or last lost its leader
+	lastLeader      uint64 // the last leader that this member has known, also while there is none
 
 	// noVoteUntil is the time until which a restarted member does not vote. Before the restart, the
 	// member may have promised the leader not to vote for another member during a read lease. That
@@ -75,7 +75,8 @@ func (c *Core) randomUpTo(n int64) int64 {
 
 func (c *Core) resetElectionTimeout() {
 	timeout := int64(c.options.ElectionTimeout)
-	c.election.timeout, c.election.timerStart = timeout+c.randomUpTo(timeout), c.runTime()
+	c.election.timeout = timeout + c.randomUpTo(timeout)
+	c.election.timerStart = c.runTime()
 }
 
 func (c *Core) leaderTimedOut() bool {
@@ -83,10 +84,15 @@ func (c *Core) leaderTimedOut() bool {
 }
 
 func (c *Core) checkElectionTimeout() {
-	if c.isLeader() || c.replaying() || c.runTime()-c.election.timerStart < c.election.timeout || !c.conf.isVoter(c.id) {
+	if c.isLeader() || c.replaying() {
 		return
 	}
-	c.election.timerStart, c.state.Campaign = c.runTime(), "no leader was heard within the election timeout"
+	expired := c.runTime()-c.election.timerStart >= c.election.timeout
+	if !expired || !c.conf.isVoter(c.id) {
+		return
+	}
+	c.election.timerStart = c.runTime()
+	c.state.Campaign = "no leader was heard within the election timeout"
 	c.campaign()
 }
 
@@ -117,7 +123,8 @@ func (c *Core) peerDown(peer uint64) {
 	if c.promise.until > c.now {
 		at = c.promise.until
 	} else {
-		c.election.lostLeader, c.election.lostUntil = peer, c.now+int64(c.options.HeartbeatInterval)
+		c.election.lostLeader = peer
+		c.election.lostUntil = c.now + int64(c.options.HeartbeatInterval)
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
 	}
@@ -137,15 +144,16 @@ func (c *Core) campaignOrder(lost uint64) (position int64) {
 	return position
 }
 
+// checkCampaign starts the planned early campaign when it is due. The only voter does not wait.
 func (c *Core) checkCampaign() {
 	if c.election.campaignAt == 0 || c.replaying() {
 		return
 	}
-	if c.conf.isOnlyVoter(c.id) {
-		if c.state.Role != Follower {
-			return // its vote for itself is not durable yet
-		}
-	} else if c.now < c.election.campaignAt {
+	isOnlyVoter := c.conf.isOnlyVoter(c.id)
+	if isOnlyVoter && c.state.Role != Follower {
+		return // its vote for itself is not durable yet
+	}
+	if !isOnlyVoter && c.now < c.election.campaignAt {
 		return
 	}
 	c.election.campaignAt = 0
@@ -206,6 +214,7 @@ func (c *Core) planRetry() {
 // process started.
 func (c *Core) replaying() bool { return c.state.Applied < c.election.replayTo }
 
+// replayDone starts the election timers, which had to wait for the replay.
 func (c *Core) replayDone() {
 	c.detector.checkSoon()
 	c.resetElectionTimeout()
@@ -219,7 +228,8 @@ func (c *Core) replayDone() {
 // Otherwise, calls on this member would wait for a dead leader forever. A voter forgets
 // the leader when it campaigns.
 func (c *Core) checkLeader() {
-	if l := c.state.Leader; l != raft.None && l != c.id && !c.conf.isVoter(c.id) && c.leaderTimedOut() {
+	hasOtherLeader := c.state.Leader != raft.None && c.state.Leader != c.id
+	if hasOtherLeader && !c.conf.isVoter(c.id) && c.leaderTimedOut() {
 		_ = c.node.ForgetLeader()
 		c.observeRaft()
 	}
@@ -265,7 +275,7 @@ func (c *Core) transferLeader(peer uint64) {
 }
 
 func (c *Core) receiveTransfer(m transferMessage) {
-	if c.isLeader() && m.term == c.state.Term {
+	if c.leadsTerm(m.term) {
 		c.transferLeader(m.newLeader)
 	}
 }
@@ -280,10 +290,15 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	if c.now < c.election.noVoteUntil || c.now < c.promise.until && m.GetFrom() != c.promise.leader {
+	// During a read lease, the leader serves reads alone. They would miss the writes of a new leader.
+	mayHaveOldPromise := c.now < c.election.noVoteUntil
+	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
+	if mayHaveOldPromise || promisedToOther {
 		return false
 	}
-	if c.state.Leader != raft.None && !c.isLeader() && (c.leaderTimedOut() || m.GetFrom() == c.state.Leader) {
+	followsLeader := c.state.Leader != raft.None && !c.isLeader()
+	leaderHasEnded := c.leaderTimedOut() || m.GetFrom() == c.state.Leader
+	if followsLeader && leaderHasEnded {
 		_ = c.node.ForgetLeader()
 	}
 	return true

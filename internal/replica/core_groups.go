@@ -2,9 +2,7 @@ package replica
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -56,7 +54,7 @@ func (c *Core) enqueueGroup(g *Group) {
 	switch {
 	case c.state.Leaderless, c.isTooOld(g):
 		c.respond(ResponseGroup, g.Seq, ErrNoLeader)
-	case g.RequiredTerm != 0 && !(c.isLeader() && g.RequiredTerm == c.state.Term):
+	case g.RequiredTerm != 0 && !c.leadsTerm(g.RequiredTerm):
 		c.respond(ResponseGroup, g.Seq, ErrNotLeader)
 	default:
 		c.queue.groups = append(c.queue.groups, g)
@@ -69,6 +67,7 @@ func (c *Core) awaitingOldTerm() bool {
 	return c.queue.sent > 0 && c.queue.groups[0].sentTerm != c.state.Term
 }
 
+// removeAppliedGroups removes the groups with these sequence numbers from the front of the queue.
 func (c *Core) removeAppliedGroups(seqs []uint64) {
 	q := &c.queue
 	for _, seq := range seqs {
@@ -107,7 +106,8 @@ func (c *Core) requeueLostGroups(term uint64) {
 		}
 	}
 	clear(q.groups[len(keep):])
-	q.groups, q.sent = keep, 0
+	q.groups = keep
+	q.sent = 0
 	c.failOldUnsentGroups()
 }
 
@@ -119,7 +119,8 @@ func (c *Core) abandonSentGroups() {
 		c.respond(ResponseGroup, g.Seq, ErrLeaderChanged)
 		q.lastAbandoned = g.Seq
 	}
-	q.groups, q.sent = append([]*Group(nil), q.groups[q.sent:]...), 0
+	q.groups = append([]*Group(nil), q.groups[q.sent:]...)
+	q.sent = 0
 }
 
 func (c *Core) failUnsentGroups(err error) {
@@ -139,22 +140,34 @@ func (c *Core) failGroup(i int, err error) {
 // ReadyForGroup reports whether the core would immediately send or append a group of commands of
 // this size. If not, the caller should add more commands to the group.
 func (c *Core) ReadyForGroup(count int, bytes int64) bool {
-	switch {
-	case c.state.Leader == raft.None || len(c.queue.groups) > c.queue.sent || c.awaitingOldTerm() || c.state.DiskStalled:
+	if c.state.Leader == raft.None || c.state.DiskStalled {
 		return false
-	case c.isLeader():
+	}
+	if c.queue.hasUnsent() || c.awaitingOldTerm() {
+		return false
+	}
+	if c.isLeader() {
 		return c.mayPropose(count+c.forwarded.count, bytes+c.forwarded.bytes)
 	}
 	return c.flow.allows(c.queue.sent, count, bytes, c)
 }
 
+func (q *groupQueue) hasUnsent() bool { return len(q.groups) > q.sent }
+
+// mayForward reports whether this member can send groups to another member that leads.
+func (c *Core) mayForward() bool {
+	return c.state.Leader != raft.None && !c.isLeader() && !c.awaitingOldTerm()
+}
+
+// forwardGroups sends the unsent groups to the leader.
 func (c *Core) forwardGroups() {
 	q := &c.queue
-	if c.state.Leader == raft.None || c.isLeader() || c.awaitingOldTerm() || q.sent == len(q.groups) {
+	if !q.hasUnsent() || !c.mayForward() {
 		return
 	}
 	if q.streamTerm != c.state.Term {
-		q.lastStream, q.streamTerm = 0, c.state.Term
+		q.lastStream = 0
+		q.streamTerm = c.state.Term
 	}
 	for q.sent < len(q.groups) {
 		g := q.groups[q.sent]
@@ -163,7 +176,8 @@ func (c *Core) forwardGroups() {
 			continue
 		}
 		q.lastStream++
-		g.sentTerm, g.stream = c.state.Term, q.lastStream
+		g.sentTerm = c.state.Term
+		g.stream = q.lastStream
 		c.flow.lastCount = g.Count
 		c.sendGroup(g)
 		q.sent++
@@ -182,7 +196,7 @@ func (c *Core) sendGroup(g *Group) {
 func (c *Core) checkForwardedGroups() {
 	c.failOldUnsentGroups()
 	q := &c.queue
-	if q.sent == 0 || c.now < q.resendAt || c.isLeader() || c.state.Leader == raft.None || c.awaitingOldTerm() {
+	if q.sent == 0 || c.now < q.resendAt || !c.mayForward() {
 		return
 	}
 	q.resendAt = c.now + 2*int64(c.options.HeartbeatInterval)
@@ -217,110 +231,4 @@ func (c *Core) receiveForwardStatus(from uint64, m forwardStatusMessage) {
 			c.sendGroup(g)
 		}
 	}
-}
-
-// forwardedGroups contains the groups of commands that followers have forwarded to this
-// leader in the current term, and that are not proposed yet.
-type forwardedGroups struct {
-	nextStream map[streamKey]uint64 // expected stream number per process; absent: 1
-	groups     []encodedGroup
-	count      int   // of commands
-	bytes      int64 // of groups
-	full       bool  // a group was dropped since the last proposal
-}
-
-// streamKey identifies one process of a member.
-type streamKey struct{ origin, incarnation uint64 }
-
-// maxStreams limits how many followers can forward commands to a leader in one term. A follower
-// counts again after each restart.
-const maxStreams = 4096
-
-// receiveForward accepts a group of commands from a follower. The follower gives its groups
-// consecutive stream numbers, so that the leader accepts each group once and in order.
-func (c *Core) receiveForward(from uint64, m forwardMessage) error {
-	c.requestForwarded()
-	c.detector.appendReceived(from)
-	if !c.isLeader() || m.term != c.state.Term {
-		return nil // the follower sends its groups again in the next term
-	}
-	f := &c.forwarded
-	key := streamKey{origin: from, incarnation: m.incarnation}
-	next, known := f.nextStream[key]
-	next = max(next, 1)
-	isExpectedGroup := m.count > 0 && m.stream == next
-	isCancellation := m.count == 0 && m.stream >= next
-	followsGap := m.count > 0 && m.stream > next
-	isQuestion := m.stream == 0
-	// A full leader has caused the gap itself. Its response would make the follower send all groups again, in an endless loop.
-	reportsGap := followsGap && !f.full
-	switch {
-	case isExpectedGroup:
-		return c.acceptForwarded(key, m)
-	case isCancellation:
-		if known || len(f.nextStream) < maxStreams {
-			f.setNext(key, m.stream+1)
-		}
-	case reportsGap, isQuestion:
-		status := forwardStatusMessage{term: m.term, incarnation: m.incarnation, nextStream: next}
-		c.sendPayload(from, transport.Append, status.encode())
-	}
-	return nil
-}
-
-// acceptForwarded queues the group that this leader has expected from a follower, unless the queue is full.
-func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
-	f := &c.forwarded
-	g := encodedGroup{origin: key.origin, incarnation: key.incarnation, seq: m.seq, count: int(min(m.count, math.MaxInt32)), data: m.data}
-	if err := checkGroup(g, c.options.MaxCommandBytes); err != nil {
-		return err
-	}
-	tooManyBytes := f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes)
-	tooManyStreams := m.stream == 1 && len(f.nextStream) >= maxStreams
-	if tooManyBytes || tooManyStreams {
-		f.full = true
-		return nil // the follower sends it again later
-	}
-	f.setNext(key, m.stream+1)
-	f.groups = append(f.groups, g)
-	f.count += g.count
-	f.bytes += int64(len(g.data))
-	return nil
-}
-
-func (f *forwardedGroups) setNext(key streamKey, next uint64) {
-	if f.nextStream == nil {
-		f.nextStream = make(map[streamKey]uint64)
-	}
-	f.nextStream[key] = next
-}
-
-// remove removes the n oldest groups of commands.
-func (f *forwardedGroups) remove(n int) {
-	for i := range f.groups[:n] {
-		f.count -= f.groups[i].count
-		f.bytes -= int64(len(f.groups[i].data))
-		f.groups[i] = encodedGroup{}
-	}
-	f.groups, f.full = f.groups[n:], false
-}
-
-// checkGroup returns an error if a forwarded group of commands cannot be decoded, or if
-// a command is larger than maxCommandBytes.
-func checkGroup(g encodedGroup, maxCommandBytes int) error {
-	if g.count == 0 || g.count > len(g.data) {
-		return fmt.Errorf("%w: invalid group of forwarded commands: %d commands in %d bytes", errInvalidMessage, g.count, len(g.data))
-	}
-	rest := g.data
-	for i := range g.count {
-		size, n := binary.Uvarint(rest)
-		if n <= 0 || size > uint64(len(rest)-n) || size > uint64(maxCommandBytes) {
-			return fmt.Errorf("%w: forwarded command %d of %d is truncated or too large", errInvalidMessage, i+1, g.count)
-		}
-		rest = rest[uint64(n)+size:]
-	}
-	if len(rest) != 0 {
-		return fmt.Errorf("%w: %d unexpected bytes after a group of forwarded commands", errInvalidMessage, len(rest))
-	}
-	return nil
 }

@@ -32,6 +32,11 @@ func (c *Core) leaseDuration() int64 {
 	return int64(c.options.ElectionTimeout - c.options.TickInterval - c.options.ElectionTimeout/8)
 }
 
+// wantsLease reports whether this leader uses a read lease. It does not if it transfers the leadership, or soon will.
+func (c *Core) wantsLease() bool {
+	return c.options.ReadLease && !c.lease.ended && !c.state.DiskStalled
+}
+
 func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
 	l := &c.lease
 	l.lastSent = c.now
@@ -39,7 +44,7 @@ func (c *Core) heartbeatHeader(m *raftpb.Message) raftHeader {
 		l.lastReadPosition = max(l.lastReadPosition, readPosition(ctx))
 	}
 	header := raftHeader{kind: wireHeartbeat, sentAt: uint64(c.now)}
-	if c.options.ReadLease && !l.ended && !c.state.DiskStalled {
+	if c.wantsLease() {
 		header.lease = uint64(c.leaseDuration())
 	}
 	return header
@@ -83,7 +88,8 @@ func (c *Core) heartbeatRespReceived(m *raftpb.Message, header raftHeader) {
 // updateLease computes the end of this leader's read lease, c.state.LeaseUntil.
 func (c *Core) updateLease() {
 	c.state.LeaseUntil = 0
-	if !c.options.ReadLease || !c.isLeader() || !c.state.TermCommitted || c.lease.ended || c.state.DiskStalled {
+	mayServeReads := c.isLeader() && c.state.TermCommitted
+	if !mayServeReads || !c.wantsLease() {
 		return
 	}
 	if start := int64(c.conf.voters.CommittedIndex(leaseAcks{c})); start > 0 {

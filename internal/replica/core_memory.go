@@ -15,8 +15,9 @@ import (
 // The leader sends a paused member nothing, so that its disk does not fill. Only if no majority commits without it, the
 // member stores the log again, still without applying it.
 //
-// A paused member continues with the log if the state has never outgrown its memory. Otherwise that would pass through the
-// largest state, so the member skips those entries with a snapshot that the leader takes when the state fits again.
+// A paused member continues with the log if the state was never too large for its memory. Otherwise, applying the log would
+// build that large state again. The member then skips those entries with a "fitting snapshot", which the leader takes when
+// the state fits again.
 
 // Memory is a measurement of the memory of this member. Sizes are in bytes, and refer to the state machine.
 type Memory struct {
@@ -28,30 +29,6 @@ type Memory struct {
 	Room, MaxSize int64
 }
 
-// SetMemory reports a new measurement.
-func (r *Replica) SetMemory(m Memory) {
-	r.memoryLimit.Store(m.Limit)
-	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
-}
-
-// checkSnapshotSize refuses a snapshot with which this member could not start, unless the majority may need the member.
-func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
-	s, limit, size := r.state.Load(), r.memoryLimit.Load(), announced.neededMemory()
-	fits := limit == 0 || size <= limit
-	isNeeded := s.Paused && !s.OthersHaveRoom
-	if fits || isNeeded {
-		return nil
-	}
-	r.inbox.put(Input{Kind: InputSnapshotRefused, Snapshot: announced})
-	return fmt.Errorf("replica: the snapshot needs %d MiB of memory, but the limit is %d MiB", size>>20, limit>>20)
-}
-
-// Paused returns [State.Paused].
-func (r *Replica) Paused() bool { return r.state.Load().Paused }
-
-// HasRoomWithout reports whether this member knows a majority of the voters that has room for more data without member id.
-func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }
-
 func (s *State) hasRoomWithout(id uint64) bool {
 	if s.withRoom == nil {
 		return false
@@ -61,19 +38,22 @@ func (s *State) hasRoomWithout(id uint64) bool {
 		return len(others) > len(voters)/2
 	}
 	outgoing := s.confState.GetVotersOutgoing()
-	return suffices(s.confState.GetVoters()) && (len(outgoing) == 0 || suffices(outgoing))
+	if len(outgoing) > 0 && !suffices(outgoing) {
+		return false
+	}
+	return suffices(s.confState.GetVoters())
 }
 
-// fittingPause is the number of election timeouts between two snapshots for the same paused member.
-const fittingPause = 10
+// fittingInterval is the number of election timeouts between two snapshots for the same paused member.
+const fittingInterval = 10
 
 type memoryState struct {
 	Memory
-	// leaderSize is the last known size of the leader's state. peakSize is its maximum over the entries that this member lacks.
-	leaderSize, peakSize int64
-	leader               uint64 // the last one that followLeaderSize has seen
-	// fitting is the index of the snapshot that this member may install although it is paused.
-	fitting uint64
+	leaderSize int64  // the last known size of the leader's state
+	peakSize   int64  // the largest such size since this member has paused and fallen behind
+	leader     uint64 // the last one that followLeaderSize has seen
+	// fittingIndex is the index of the snapshot that this member may install although it is paused.
+	fittingIndex uint64
 }
 
 // peerMemory describes the memory of another member. Followers use only size.
@@ -82,7 +62,7 @@ type peerMemory struct {
 	room int64 // see Memory.Room; known only while the member is paused
 	// snapshotFrom is the lowest index of a snapshot that fits into room, or 0 if none is being taken.
 	snapshotFrom uint64
-	requestedAt  int64
+	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
 
 func (c *Core) setMemory(m Memory) {
@@ -93,7 +73,7 @@ func (c *Core) setMemory(m Memory) {
 }
 
 // snapshotRefused pauses this member. The leader would otherwise repeat the same snapshot, even if its state has shrunk.
-// An older program, which announces no size, would never send the snapshot that ends the pause.
+// This member does not pause under an older leader, which announces no size and would never send a fitting snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	if leader == raft.None || leader == c.id || c.peer(leader).memory.size == 0 {
@@ -112,7 +92,8 @@ func (c *Core) snapshotMeasured(s SnapshotInfo) {
 	}
 }
 
-// room returns the largest state that this member can install. The snapshot frees the entries that wait.
+// room returns the largest state that this member can install. It includes the entries that wait to be applied, because a
+// snapshot replaces them.
 func (c *Core) room() int64 {
 	room := c.memory.Room
 	for _, task := range c.tasks.waiting {
@@ -145,8 +126,9 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	}
 }
 
-// followLeaderSize uses the last notice of a new leader, because its entries can arrive before the next one. The sizes of
-// other members do not count: a paused member does not campaign, so they could prevent every election.
+// followLeaderSize takes the size from the last notice of a new leader, because its entries can arrive before its next
+// notice. The sizes of other members must not pause this member. A paused member does not campaign, so a large learner could
+// prevent every election.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -171,7 +153,8 @@ func (c *Core) recordLeaderSize() {
 	if !c.state.Paused || !hasBacklog {
 		m.peakSize = 0
 	}
-	m.leaderSize, m.peakSize = size, max(m.peakSize, size)
+	m.leaderSize = size
+	m.peakSize = max(m.peakSize, size)
 	if m.Limit > 0 && size > m.Limit {
 		c.detector.checkSoon()
 	}
@@ -200,14 +183,19 @@ func (c *Core) checkRoom() {
 	}
 }
 
-// checkPause decides whether this member applies entries.
+// checkPause decides whether this member applies entries. It pauses in three cases:
+//
+//   - It is full, and a majority has room without it. Otherwise it would make all members reject puts.
+//   - The state of the leader exceeds its memory limit.
+//   - It is already paused, and applying the log would build a state that is too large.
 func (c *Core) checkPause() {
 	m := &c.memory
 	if m.Limit == 0 {
 		return
 	}
 	if c.isLeader() && !c.state.Paused {
-		m.leaderSize, m.peakSize = m.Size, m.Size
+		m.leaderSize = m.Size
+		m.peakSize = m.Size
 	}
 	c.state.OthersHaveRoom = c.isMajority(func(id uint64) bool { return id != c.id && slices.Contains(*c.state.withRoom, id) })
 	dispensable := m.Full && c.state.OthersHaveRoom
@@ -228,8 +216,10 @@ func (c *Core) commitsWithoutPaused() bool {
 
 // withhold drops entries and snapshots for a paused member, and reports whether it has dropped m. Raft repeats them later.
 func (c *Core) withhold(m *raftpb.Message) bool {
-	to, isSnapshot := m.GetTo(), m.GetType() == raftpb.MsgSnap
-	if m.GetType() != raftpb.MsgApp && !isSnapshot || !c.detector.isPaused(to) {
+	to := m.GetTo()
+	isSnapshot := m.GetType() == raftpb.MsgSnap
+	carriesData := isSnapshot || m.GetType() == raftpb.MsgApp
+	if !carriesData || !c.detector.isPaused(to) {
 		return false
 	}
 	if c.conf.isVoter(to) && !c.commitsWithoutPaused() {
@@ -243,7 +233,8 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 
 // checkPausedPeers publishes the needs of the paused members, and helps them to return.
 func (c *Core) checkPausedPeers() {
-	c.state.NeededPaused, c.state.PausedRoom = raft.None, 0
+	c.state.NeededPaused = raft.None
+	c.state.PausedRoom = 0
 	if !c.isLeader() || c.state.Paused {
 		return
 	}
@@ -259,50 +250,60 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot takes a snapshot when the state fits into a paused member, and sends it. An older one could be larger.
-// The field Index, which raft leaves unused in a snapshot message, marks it.
+// sendFittingSnapshot takes a new snapshot when the state fits into the memory of a paused member, and sends it. An older
+// snapshot could be larger. The field Index, which raft leaves unused in a snapshot message, marks it as fitting.
 func (c *Core) sendFittingSnapshot(id uint64) {
-	p, s := c.peer(id), c.storage.snapshot
+	p := c.peer(id)
+	s := c.storage.snapshot
 	sending := slices.ContainsFunc(c.snapshots.sending, func(o outgoingSnapshot) bool { return o.to == id })
 	isTaken := p.memory.snapshotFrom != 0 && s.Index >= p.memory.snapshotFrom
+	stateFits := c.memory.Size <= p.memory.room
+	isBehind := c.detector.appliedBy(id) < c.state.Applied
 	switch {
-	case sending || c.memory.Size > p.memory.room || c.detector.appliedBy(id) >= c.state.Applied:
+	case sending || !stateFits || !isBehind:
 		p.memory.snapshotFrom = 0
 	case isTaken && s.neededMemory() <= p.memory.room:
 		p.memory.snapshotFrom = 0
 		c.sendSnapshot(&raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: new(c.id), To: new(id), Term: new(c.state.Term), Index: new(s.Index), Snapshot: raftSnapshot(s),
 		})
-	case !c.detector.within(fittingPause, p.memory.requestedAt):
-		p.memory.snapshotFrom, p.memory.requestedAt = c.state.Applied, c.runTime()
+	case !c.detector.within(fittingInterval, p.memory.requestedAt):
+		p.memory.snapshotFrom = c.state.Applied
+		p.memory.requestedAt = c.runTime()
 		c.snapshots.requested = true
 	}
 }
 
 // offerWhilePaused is offerSnapshot for a paused member. The snapshot replaces the tasks that wait.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
-	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() { // the storage must contain the whole state of raft
+	// skipTo starts raft again, so the storage must contain the whole state of raft.
+	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() {
 		return
 	}
 	c.snapshots.offered = nil
 	c.observeRaft()
-	s, commit := c.snapshots.find(m.GetSnapshot().GetMetadata()), c.state.Commit
+	s := c.snapshots.find(m.GetSnapshot().GetMetadata())
+	commit := c.state.Commit
 	term, err := c.storage.Term(s.Index)
 	inLog := err == nil && term == s.Term
 	_ = c.node.Step(m)
 	c.observeRaft()
-	fits := m.GetIndex() == s.Index && s.neededMemory() <= c.room()
+	isMarked := m.GetIndex() == s.Index // see sendFittingSnapshot
+	fits := isMarked && s.neededMemory() <= c.room()
 	replacesLog := !inLog && commit < s.Index && c.state.Commit == s.Index
-	follows := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
+	skipsEntries := inLog && s.Index > max(c.state.Applied, c.storage.snapshot.Index)
+	followsStoredTerm := c.state.Role == Follower && c.state.Term == c.writes.hardState.Term
 	switch {
 	case replacesLog:
 		c.dropWaitingTasks()
-	case fits && inLog && s.Index > max(c.state.Applied, c.storage.snapshot.Index) && follows:
+	case fits && skipsEntries && followsStoredTerm:
 		c.skipTo(s)
 	}
 	isAccepted := replacesLog || c.storage.snapshot.Index == s.Index
 	if fits && isAccepted {
-		c.memory.fitting, c.memory.leaderSize, c.memory.peakSize = s.Index, 0, 0
+		c.memory.fittingIndex = s.Index
+		c.memory.leaderSize = 0
+		c.memory.peakSize = 0
 	}
 }
 
@@ -320,7 +321,8 @@ func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)
 	c.writes.hardState.Commit = max(c.state.Commit, s.Index)
-	c.storage.conf, c.storage.startCommit = s.ConfState, c.writes.hardState.Commit
+	c.storage.conf = s.ConfState
+	c.storage.startCommit = c.writes.hardState.Commit
 	if err := c.startRaft(); err != nil {
 		panic(fmt.Sprintf("replica: start raft at snapshot %d: %v", s.Index, err))
 	}
@@ -328,8 +330,8 @@ func (c *Core) skipTo(s SnapshotInfo) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// holds reports whether a task must wait for the end of the pause.
-func (c *Core) holds(t Task) bool {
-	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fitting
+// mustWaitForMemory reports whether a task must wait for the end of the pause.
+func (c *Core) mustWaitForMemory(t Task) bool {
+	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fittingIndex
 	return c.state.Paused && !installsFittingSnapshot
 }

@@ -16,7 +16,10 @@ type proposalFlow struct {
 	buffer         []byte   // memory for the next entry
 }
 
-func (f *proposalFlow) reset() { f.uncommitted, f.awaitingAppend = nil, false }
+func (f *proposalFlow) reset() {
+	f.uncommitted = nil
+	f.awaitingAppend = false
+}
 
 func (f *proposalFlow) committed(index uint64) {
 	n := 0
@@ -42,12 +45,16 @@ func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool 
 	if c.writes.areSlow() {
 		limit = 4
 	}
-	return inProgress < limit && (count >= max(16, f.lastCount/2) || bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2))
+	manyCommands := count >= max(16, f.lastCount/2)
+	manyBytes := bytes >= min(largeEntry, int64(c.options.MaxEntryBytes)/2)
+	worthAnEntry := manyCommands || manyBytes
+	return inProgress < limit && worthAnEntry
 }
 
 // mayPropose reports whether the leader may now propose a log entry with count commands.
 func (c *Core) mayPropose(count int, bytes int64) bool {
-	if c.state.DiskStalled || c.conf.transferring || c.flow.awaitingAppend || c.awaitingOldTerm() || c.isLosingVote() {
+	givesUpLeadership := c.state.DiskStalled || c.conf.transferring || c.isLosingVote()
+	if givesUpLeadership || c.flow.awaitingAppend || c.awaitingOldTerm() {
 		return false
 	}
 	return c.flow.allows(len(c.flow.uncommitted), count, bytes, c)
@@ -55,17 +62,12 @@ func (c *Core) mayPropose(count int, bytes int64) bool {
 
 // propose packs the leader's own commands and those from followers into one log entry.
 func (c *Core) propose() {
-	local := c.queue.groups[c.queue.sent:]
-	if !c.isLeader() || len(local)+len(c.forwarded.groups) == 0 || c.awaitingOldTerm() {
+	hasCommands := c.queue.hasUnsent() || len(c.forwarded.groups) > 0
+	if !c.isLeader() || !hasCommands || c.awaitingOldTerm() {
 		return
 	}
-	for i := 0; i < len(local); i++ {
-		if g := local[i]; g.RequiredTerm != 0 && g.RequiredTerm != c.state.Term {
-			c.failGroup(c.queue.sent+i, ErrNotLeader)
-			local = c.queue.groups[c.queue.sent:]
-			i--
-		}
-	}
+	c.failGroupsOfOtherTerms()
+	local := c.queue.groups[c.queue.sent:]
 	count, bytes := c.forwarded.count, c.forwarded.bytes
 	for _, g := range local {
 		count += g.Count
@@ -101,7 +103,21 @@ func (c *Core) propose() {
 	}
 	c.queue.sent += localPacked
 	c.forwarded.remove(forwardedPacked)
-	c.flow.awaitingAppend, c.flow.lastCount, c.clock.logged = true, p.count, time
+	c.flow.awaitingAppend = true
+	c.flow.lastCount = p.count
+	c.clock.logged = time
+}
+
+// failGroupsOfOtherTerms fails the unsent groups that only the leader of another term may append.
+func (c *Core) failGroupsOfOtherTerms() {
+	for i := c.queue.sent; i < len(c.queue.groups); {
+		required := c.queue.groups[i].RequiredTerm
+		if required != 0 && required != c.state.Term {
+			c.failGroup(i, ErrNotLeader) // the next group moves to i
+		} else {
+			i++
+		}
+	}
 }
 
 // reuse retains buffer for the encoding of the next log entry, unless the buffer is too large.
@@ -128,39 +144,46 @@ func (p *entryPacker) add(g encodedGroup) bool {
 }
 
 // addLocal adds this member's groups of commands to the log entry, and returns the number added.
-func (p *entryPacker) addLocal(c *Core, groups []*Group) (n int) {
-	for n < len(groups) && p.add(encodedGroup{c.id, c.incarnation, groups[n].Seq, groups[n].Count, groups[n].Data}) {
-		n++
+func (p *entryPacker) addLocal(c *Core, groups []*Group) int {
+	for i, g := range groups {
+		if !p.add(encodedGroup{origin: c.id, incarnation: c.incarnation, seq: g.Seq, count: g.Count, data: g.Data}) {
+			return i
+		}
 	}
-	return n
+	return len(groups)
 }
 
+// entriesAppended is called for the entries of each log write, when the write starts.
 func (c *Core) entriesAppended(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		c.detector.observeSize(len(e.GetData()))
-		proposed := c.isLeader() && e.GetTerm() == c.state.Term // by this leader
-		if proposed {
-			c.termStart = min(c.termStart, e.GetIndex())
-			if p := c.conf.proposal; p != nil && p.probe == 0 {
-				p.probe = e.GetIndex()
-			}
-		}
-		switch {
-		case e.GetType() != raftpb.EntryNormal:
-			if proposed {
-				voters, _ := c.votersAfter(decodeChange(e))
-				c.conf.lastChange, c.conf.takesOwnVote = e.GetIndex(), !slices.Contains(voters, c.id)
-				if len(e.GetData()) > 0 { // otherwise, raft leaves a joint configuration
-					c.conf.proposal = nil
-				}
-			}
-			c.observeTime(e)
-		case len(e.GetData()) == 0:
-		case proposed:
-			c.flow.uncommitted = append(c.flow.uncommitted, e.GetIndex())
-			c.flow.awaitingAppend = false
-		default:
+		if c.leadsTerm(e.GetTerm()) {
+			c.ownEntryAppended(e)
+		} else {
 			c.observeTime(e)
 		}
 	}
+}
+
+// ownEntryAppended processes an entry that this leader has created in its term.
+func (c *Core) ownEntryAppended(e *raftpb.Entry) {
+	c.termStart = min(c.termStart, e.GetIndex())
+	if p := c.conf.proposal; p != nil && p.testIndex == 0 {
+		p.testIndex = e.GetIndex()
+	}
+	hasData := len(e.GetData()) > 0
+	if e.GetType() == raftpb.EntryNormal {
+		if hasData {
+			c.flow.uncommitted = append(c.flow.uncommitted, e.GetIndex())
+			c.flow.awaitingAppend = false
+		}
+		return
+	}
+	voters, _ := c.votersAfter(decodeChange(e))
+	c.conf.lastChange = e.GetIndex()
+	c.conf.takesOwnVote = !slices.Contains(voters, c.id)
+	if hasData { // otherwise, raft leaves a joint configuration
+		c.conf.proposal = nil
+	}
+	c.observeTime(e)
 }

@@ -26,13 +26,16 @@ type readRequest struct {
 }
 
 func (r *readRequest) start(id uint64) {
-	r.id, r.sent, r.first = id, false, r.attempt+1
+	r.id = id
+	r.sent = false
+	r.first = r.attempt + 1
 }
 
 func (c *Core) failRead(err error) {
 	if c.reads.id != 0 {
 		c.respond(ResponseRead, c.reads.id, err)
-		c.reads.id, c.reads.sent = 0, false
+		c.reads.id = 0
+		c.reads.sent = false
 	}
 }
 
@@ -47,17 +50,19 @@ func (c *Core) startRead() {
 	if r.id == 0 || r.sent {
 		return
 	}
-	switch {
-	case c.state.Leaderless:
+	if c.state.Leaderless {
 		c.failRead(ErrNoLeader)
 		return
-	case c.state.Leader == raft.None, c.isLeader() && !c.state.TermCommitted:
+	}
+	awaitsFirstCommit := c.isLeader() && !c.state.TermCommitted // its commit index may still be too low
+	if c.state.Leader == raft.None || awaitsFirstCommit {
 		return
 	}
 	r.attempt++
 	key := binary.LittleEndian.AppendUint64(make([]byte, 0, readKeyBytes), c.incarnation)
 	c.node.ReadIndex(binary.LittleEndian.AppendUint64(key, r.attempt))
-	r.sent, r.sentAt = true, c.now
+	r.sent = true
+	r.sentAt = c.now
 }
 
 // checkRead repeats the read request if there is no response after two heartbeat intervals.
@@ -69,13 +74,19 @@ func (c *Core) checkRead() {
 
 func (c *Core) readIndexReceived(rs raft.ReadState) {
 	r, key := &c.reads, rs.RequestCtx
-	if len(key) != readKeyBytes || r.id == 0 || binary.LittleEndian.Uint64(key) != c.incarnation {
+	if r.id == 0 || len(key) != readKeyBytes {
 		return
-	} else if attempt := binary.LittleEndian.Uint64(key[8:]); attempt < r.first || attempt > r.attempt {
+	}
+	// The response to an earlier read has an index from before the start of this read, which could miss acknowledged writes.
+	incarnation := binary.LittleEndian.Uint64(key)
+	attempt := binary.LittleEndian.Uint64(key[8:])
+	isOwnAttempt := r.first <= attempt && attempt <= r.attempt
+	if incarnation != c.incarnation || !isOwnAttempt {
 		return
 	}
 	c.out.Responses = append(c.out.Responses, Response{Kind: ResponseRead, ID: r.id, Index: rs.Index})
-	r.id, r.sent = 0, false
+	r.id = 0
+	r.sent = false
 }
 
 // receiveRead handles the read request of a follower. The request must wait until this leader has
@@ -106,7 +117,8 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 // has started, because the follower ignores the response if it is in a later term. No leader of a later term can
 // therefore have been elected before the read.
 func (c *Core) answerRead(m *raftpb.Message) {
-	if c.conf.voters.VoteResult(map[uint64]bool{c.id: true, m.GetFrom(): true}) != quorum.VoteWon {
+	bothAreQuorum := c.conf.voters.VoteResult(map[uint64]bool{c.id: true, m.GetFrom(): true}) == quorum.VoteWon
+	if !bothAreQuorum {
 		_ = c.node.Step(m)
 		return
 	}

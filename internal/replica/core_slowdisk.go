@@ -34,7 +34,9 @@ func (d *diskComparison) isFaster(id uint64) bool { return d.scores[id] == slowD
 // start begins to time the log write w, unless another write is being timed.
 func (d *diskComparison) start(w *pendingWrite) {
 	if d.writeSeq == 0 {
-		d.writeSeq, d.lastIndex, d.started = w.seq, w.entries[len(w.entries)-1].GetIndex(), w.started
+		d.writeSeq = w.seq
+		d.lastIndex = w.entries[len(w.entries)-1].GetIndex()
+		d.started = w.started
 		clear(d.acks)
 	}
 }
@@ -66,7 +68,8 @@ func (c *Core) finishComparison(seq uint64) {
 	}
 	for _, id := range c.conf.state.GetVoters() {
 		ack, ok := d.acks[id]
-		if !slow || !ok || ack > int64(d.took)/slowDiskFactor {
+		muchFaster := ok && ack <= int64(d.took)/slowDiskFactor
+		if !slow || !muchFaster {
 			d.scores[id] = max(d.scores[id]-1, 0)
 			continue
 		}

@@ -31,16 +31,23 @@ type outgoingSnapshot struct{ to, index uint64 }
 // maxReceived is the maximum number of received snapshots that the core remembers.
 const maxReceived = 8
 
-// snapshotDue reports whether the caller must start a snapshot now. A member that was removed from
-// the cluster takes no snapshots. A snapshot would record the removal as committed on its disk, and
+// beginSnapshotIfDue reports whether the caller must take a snapshot now, and then records its start. A removed member
+// takes no snapshots. A snapshot would record the removal as committed on its disk, and
 // logWrites.storableCommit explains why that must not happen.
-func (c *Core) snapshotDue() bool {
+func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
-	if s.taking || c.writes.removal != 0 ||
-		s.newBytes <= max(c.options.SnapshotBytes, s.lastSize) && !s.requested && !c.storage.snapshotRequested {
+	if s.taking || c.writes.removal != 0 {
 		return false
 	}
-	s.taking, s.requested, c.storage.snapshotRequested, s.newBytes = true, false, false, 0
+	logHasGrown := s.newBytes > max(c.options.SnapshotBytes, s.lastSize)
+	isRequested := s.requested || c.storage.snapshotRequested
+	if !logHasGrown && !isRequested {
+		return false
+	}
+	s.taking = true
+	s.requested = false
+	c.storage.snapshotRequested = false
+	s.newBytes = 0
 	return true
 }
 
@@ -53,13 +60,14 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 		return
 	}
 	c.storage.snapshot = s
-	c.snapshots.lastSize, c.snapshots.oldest = s.Size, oldest
+	c.snapshots.lastSize = s.Size
+	c.snapshots.oldest = oldest
 	c.snapshots.failed = false
 	c.startWrite(pendingWrite{started: c.now, truncates: true},
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotFailed gives up the log that other members need, whose space the next attempt may need.
+// snapshotFailed removes the log entries that were retained only for other members. The next attempt may need their space.
 func (c *Core) snapshotFailed() {
 	c.snapshots.failed = true
 	c.snapshotsRemoved(c.snapshots.oldest)
@@ -116,8 +124,12 @@ func (c *Core) truncateLog() {
 			}
 		}
 	}
-	if first <= c.storage.first && !damaged || c.writes.installsSnapshot(first) { // a pending write replaces the log
+	removesEntries := first > c.storage.first
+	if !removesEntries && !damaged {
 		return
+	}
+	if c.writes.installsSnapshot(first) {
+		return // a pending write replaces the log
 	}
 	if err := c.storage.compact(first); err != nil {
 		panic(fmt.Sprintf("replica: read the term of the entry before %d: %v", first, err))
@@ -138,7 +150,7 @@ func (c *Core) sendSnapshot(m *raftpb.Message) {
 	if s := c.storage.snapshot; s.Index == index {
 		m.Context = encodeSizes(s) // raft ignores the context of a snapshot
 	}
-	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to, index})
+	c.snapshots.sending = append(c.snapshots.sending, outgoingSnapshot{to: to, index: index})
 	c.out.Snapshots = append(c.out.Snapshots, SnapshotTransfer{To: to, Index: index, Header: encodeRaft(raftHeader{kind: wireRaft}, m)})
 }
 
@@ -170,14 +182,20 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
 	md := m.GetSnapshot().GetMetadata()
+	isSnapshotMessage := e.kind == wireRaft && m.GetType() == raftpb.MsgSnap
+	matchesConnection := m.GetFrom() == from && m.GetTo() == c.id
+	hasPosition := s.Index != 0 && s.Term != 0
+	matchesFile := md.GetIndex() == s.Index && md.GetTerm() == s.Term
+	numbersValid := s.Term <= m.GetTerm() && m.GetTerm() <= maxNumber && s.Index <= maxNumber
+	hasOtherContent := len(m.GetEntries()) > 0 || len(m.GetResponses()) > 0
 	switch {
-	case e.kind != wireRaft || m.GetType() != raftpb.MsgSnap || m.GetFrom() != from || m.GetTo() != c.id:
+	case !isSnapshotMessage || !matchesConnection:
 		return fmt.Errorf("%w: the snapshot header of type %v names the sender %x and the receiver %x, but it was received from member %x",
 			errInvalidMessage, m.GetType(), m.GetFrom(), m.GetTo(), from)
-	case s.Index == 0 || s.Term == 0 || md.GetIndex() != s.Index || md.GetTerm() != s.Term:
+	case !hasPosition || !matchesFile:
 		return fmt.Errorf("%w: the snapshot with index %d and term %d has a header for index %d and term %d",
 			errInvalidMessage, s.Index, s.Term, md.GetIndex(), md.GetTerm())
-	case m.GetTerm() < s.Term || m.GetTerm() > maxNumber || s.Index > maxNumber || len(m.GetEntries())+len(m.GetResponses()) > 0:
+	case !numbersValid || hasOtherContent:
 		return fmt.Errorf("%w: the snapshot with index %d and term %d has an invalid header (term of the sender: %d)",
 			errInvalidMessage, s.Index, s.Term, m.GetTerm())
 	}
@@ -198,15 +216,21 @@ func (c *Core) snapshotReceived(from uint64, header []byte, s SnapshotInfo) erro
 // therefore does nothing until all committed configuration changes are applied.
 func (c *Core) offerSnapshot() {
 	m := c.snapshots.offered
-	if m != nil && c.state.Paused {
-		c.offerWhilePaused(m)
-	} else if m != nil && !c.tasks.hasChange() {
-		c.snapshots.offered = nil
-		if m.GetTerm() >= c.state.Term {
-			c.election.timerStart = c.runTime()
-		}
-		_ = c.node.Step(m)
+	if m == nil {
+		return
 	}
+	if c.state.Paused {
+		c.offerWhilePaused(m)
+		return
+	}
+	if c.tasks.hasChange() {
+		return
+	}
+	c.snapshots.offered = nil
+	if m.GetTerm() >= c.state.Term {
+		c.election.timerStart = c.runTime()
+	}
+	_ = c.node.Step(m)
 }
 
 // readdressSnapshot makes the offered snapshot of an earlier leader a message of the current one. raft would ignore it,
@@ -220,7 +244,8 @@ func (c *Core) readdressSnapshot() {
 	s := c.node.BasicStatus()
 	hasNewerLeader := m.GetTerm() < s.GetTerm() && s.Lead != raft.None && s.Lead != c.id
 	if hasNewerLeader {
-		m.From, m.Term = new(s.Lead), new(s.GetTerm())
+		m.From = new(s.Lead)
+		m.Term = new(s.GetTerm())
 	}
 }
 
@@ -252,12 +277,15 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
 	c.snapshots.failed = false
-	c.writes.committed, c.writes.removal = s.Index, 0
+	c.writes.committed = s.Index
+	c.writes.removal = 0
 	c.setConfiguration(s.ConfState, s.Index)
 	c.updatePeers()
 	c.clock.logged = max(c.clock.logged, s.Time)
 	c.tasks.waiting = append(c.tasks.waiting, Task{Install: s})
-	c.snapshots.newBytes, c.snapshots.lastSize, c.snapshots.oldest = 0, s.Size, s.Index
+	c.snapshots.newBytes = 0
+	c.snapshots.lastSize = s.Size
+	c.snapshots.oldest = s.Index
 	// A newer snapshot can have arrived during the write for s, and is still offered to raft.
 	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
 	if c.snapshots.offered.GetSnapshot().GetMetadata().GetIndex() < s.Index {

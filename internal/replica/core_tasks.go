@@ -51,21 +51,26 @@ func diskSize(e *raftpb.Entry) int64 {
 	return (int64(entryBytes(e)) + sector - 1) / sector * sector
 }
 
+// issueTasks passes the waiting tasks to the state machine, and then requests a snapshot if one is due.
 func (c *Core) issueTasks() {
 	q := &c.tasks
-	for len(q.waiting) > 0 && !q.changing && !c.holds(q.waiting[0]) {
+	for len(q.waiting) > 0 && !q.changing && !c.mustWaitForMemory(q.waiting[0]) {
 		task := q.waiting[0]
 		q.waiting[0] = Task{}
 		q.waiting = q.waiting[1:]
 		if task.endsWithChange() {
 			q.changing = true
-			task.RejectChange = checkChange(c.conf.state, decodeChange(task.Entries[len(task.Entries)-1])) != nil
+			change := decodeChange(task.Entries[len(task.Entries)-1])
+			task.RejectChange = checkChange(c.conf.state, change) != nil
 		}
 		c.issueTask(task)
 	}
 	// Before a waiting snapshot is installed, the configuration is newer than the state machine.
 	awaitsInstall := slices.ContainsFunc(q.waiting, func(t Task) bool { return t.Install.Index != 0 })
-	if !q.changing && !awaitsInstall && c.snapshotDue() {
+	if q.changing || awaitsInstall {
+		return
+	}
+	if c.beginSnapshotIfDue() {
 		c.issueTask(Task{TakeSnapshot: c.conf.state})
 	}
 }
@@ -96,37 +101,49 @@ func (c *Core) taskDone(done *Applied) {
 	replaying := c.replaying()
 	c.detector.taskApplied()
 	c.state.Stuck = false
-	switch n := len(task.Entries); {
+	switch {
 	case task.Install.Index != 0:
 		c.state.Applied = task.Install.Index
 		c.abandonRequests()
 		c.detector.sendSoon()
-	case n > 0:
-		last := task.Entries[n-1]
-		if done.Index != last.GetIndex() {
-			panic(fmt.Sprintf("replica: a task was applied up to entry %d, but its last entry is %d", done.Index, last.GetIndex()))
-		}
-		if q.changing && task.endsWithChange() {
-			q.changing = false
-			if done.ConfChanged {
-				c.setConfiguration(c.node.ApplyConfChange(decodeChange(last)), last.GetIndex())
-				c.saveConfiguration()
-				c.updatePeers()
-				if c.conf.isOnlyVoter(c.id) && !c.isLeader() { // the leader has handed over the only vote
-					c.election.campaignAt = max(c.now, 1)
-				}
-			} else if c.writes.removal == last.GetIndex() {
-				c.writes.removal = 0 // the removal was rejected
-			}
-		}
-		c.removeAppliedGroups(done.Groups)
-		c.localChangesApplied(done.Changes, last.GetTerm())
-		c.requeueLostGroups(last.GetTerm())
-		c.state.Applied = done.Index
-		c.reportApplied(task.Entries)
+	case len(task.Entries) > 0:
+		c.entriesApplied(task, done)
 	}
 	if replaying && !c.replaying() {
 		c.replayDone()
+	}
+}
+
+// entriesApplied processes the result of a task with entries.
+func (c *Core) entriesApplied(task Task, done *Applied) {
+	last := task.Entries[len(task.Entries)-1]
+	if done.Index != last.GetIndex() {
+		panic(fmt.Sprintf("replica: a task was applied up to entry %d, but its last entry is %d", done.Index, last.GetIndex()))
+	}
+	if c.tasks.changing && task.endsWithChange() {
+		c.tasks.changing = false
+		c.changeApplied(last, done.ConfChanged)
+	}
+	c.removeAppliedGroups(done.Groups)
+	c.localChangesApplied(done.Changes, last.GetTerm())
+	c.requeueLostGroups(last.GetTerm())
+	c.state.Applied = done.Index
+	c.reportApplied(task.Entries)
+}
+
+// changeApplied switches to the configuration after the entry e, if the state machine has accepted the change.
+func (c *Core) changeApplied(e *raftpb.Entry, accepted bool) {
+	if !accepted {
+		if c.writes.removal == e.GetIndex() {
+			c.writes.removal = 0 // this member stays
+		}
+		return
+	}
+	c.setConfiguration(c.node.ApplyConfChange(decodeChange(e)), e.GetIndex())
+	c.saveConfiguration()
+	c.updatePeers()
+	if c.conf.isOnlyVoter(c.id) && !c.isLeader() { // the leader has handed over the only vote
+		c.election.campaignAt = max(c.now, 1)
 	}
 }
 

@@ -34,7 +34,7 @@ const (
 	InputRead
 	// InputConfChange: Change was requested on this member. ID identifies the request.
 	InputConfChange
-	// InputTransferLeader: transfer leadership to Peer, or to the most up-to-date voter
+	// InputTransferLeader: transfer leadership to Peer, or to the voter with the best [Standing]
 	// if Peer is 0. There is no response; the state shows the new leader.
 	InputTransferLeader
 	// InputPeerUp: a connection to Peer is open.
@@ -269,20 +269,23 @@ type State struct {
 	SlowWrite time.Duration
 	// LeadAfter is the end of the pause that began when this member last lost the leadership, on the clock of Input.Now, or 0.
 	LeadAfter int64
-	// Resigned is when this member last stepped down because it could not commit. Yielded is when it last began a
-	// transfer because of a fault or of missing links. Both are on the clock of Input.Now, or 0.
-	Resigned, Yielded int64
+	// Resigned is when this member last stepped down because it was cut off or could not commit, on the clock of Input.Now, or 0.
+	Resigned int64
+	// Yielded is when this member last began a transfer because of a fault or of missing links, on the same clock, or 0.
+	Yielded int64
 	// Stuck means that this member has waited for five election timeouts to apply the next entry of its log.
 	Stuck bool
 	// Failing means that this member has a fault, or no link to its leader.
 	Failing bool
-	// Paused means that this member applies no entries, because it lacks the memory. OthersHaveRoom means that a majority of
-	// the voters has room for more data without this member. Both are false without a memory limit.
-	Paused, OthersHaveRoom bool
-	// NeededPaused is a paused voter without which this leader cannot commit, or 0. PausedRoom is the largest [Memory.Room]
-	// of its paused voters, or 0.
+	// Paused means that this member applies no entries, because it lacks the memory. It is false without a memory limit.
+	Paused bool
+	// OthersHaveRoom means that a majority of the voters has room for more data without this member. It is false without a
+	// memory limit.
+	OthersHaveRoom bool
+	// NeededPaused is a paused voter without which this leader cannot commit, or 0.
 	NeededPaused uint64
-	PausedRoom   int64
+	// PausedRoom is the largest [Memory.Room] among the paused voters of this leader, or 0.
+	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
 	LostIndex uint64
 

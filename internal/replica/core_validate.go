@@ -12,12 +12,14 @@ import (
 // maxNumber is the greatest valid term or index in a message. It prevents overflows.
 const maxNumber = 1 << 62
 
+// receiveRaft decodes and validates a message of raft from another member, and processes it.
 func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error {
 	m := &raftpb.Message{}
 	if err := proto.Unmarshal(encoded, m); err != nil {
 		return fmt.Errorf("%w: %w", errInvalidMessage, err)
 	}
-	if m.GetFrom() != from || m.GetTo() != c.id || from == c.id || from == raft.None || raft.IsLocalMsgTarget(from) {
+	matchesConnection := m.GetFrom() == from && m.GetTo() == c.id
+	if !matchesConnection || from == c.id || isReservedID(from) {
 		return fmt.Errorf("%w: the connection is from member %x to member %x, but the message names the sender %x and the receiver %x",
 			errInvalidMessage, from, c.id, m.GetFrom(), m.GetTo())
 	}
@@ -28,10 +30,13 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if m.GetType() == raftpb.MsgSnap {
 		return fmt.Errorf("%w: snapshot message outside of a snapshot stream", errInvalidMessage)
 	}
-	if from == c.election.lostLeader && c.now < c.election.lostUntil && m.GetTerm() <= c.state.Term {
+	// A message from before the connection was closed would make this member follow the lost leader again.
+	fromLostLeader := from == c.election.lostLeader && c.now < c.election.lostUntil
+	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Also if checkMessage rejects the response: a follower that is ahead of its leader needs entries for checkCommitted.
+	// This must precede checkMessage, which rejects the response of a follower that is ahead of its leader. Such a follower
+	// must receive entries again, so that its checkCommitted finds the difference.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -39,10 +44,15 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if err := c.checkMessage(m); err != nil {
 		return fmt.Errorf("%w: %v: %w", errInvalidMessage, m.GetType(), err)
 	}
+	return c.stepMessage(m, header)
+}
+
+// stepMessage processes a valid message, and passes it to raft.
+func (c *Core) stepMessage(m *raftpb.Message, header raftHeader) error {
 	currentTerm := m.GetTerm() >= c.state.Term
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		c.detector.appendReceived(from)
+		c.detector.appendReceived(m.GetFrom())
 		if currentTerm {
 			c.election.timerStart = c.runTime()
 			c.checkCommitted(m)
@@ -110,7 +120,8 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	if t != raftpb.MsgReadIndex && m.GetTerm() == 0 {
 		return errors.New("no term")
 	}
-	if n := len(m.GetEntries()); n > 0 && t != raftpb.MsgApp && t != raftpb.MsgReadIndex && t != raftpb.MsgReadIndexResp {
+	mayHaveEntries := t == raftpb.MsgApp || t == raftpb.MsgReadIndex || t == raftpb.MsgReadIndexResp
+	if n := len(m.GetEntries()); n > 0 && !mayHaveEntries {
 		return fmt.Errorf("%d unexpected entries", n)
 	}
 	switch t {
@@ -120,13 +131,13 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 		// Reject an acknowledgement of entries after lastIndex, because this leader has not sent
 		// such entries since its process started. A follower can have them only if this leader sent
 		// them before a crash and lost them in the crash.
-		if c.isLeader() && m.GetTerm() == c.state.Term && m.GetIndex() > c.writes.lastIndex {
+		if c.leadsTerm(m.GetTerm()) && m.GetIndex() > c.writes.lastIndex {
 			return fmt.Errorf("the follower acknowledged entry %d, but the log of the leader ends at entry %d", m.GetIndex(), c.writes.lastIndex)
 		}
 	case raftpb.MsgHeartbeat:
 		return checkReadContext(m, maxNumber)
 	case raftpb.MsgHeartbeatResp:
-		if m.GetTerm() != c.state.Term || !c.isLeader() { // raft ignores the context
+		if !c.leadsTerm(m.GetTerm()) { // raft ignores the context
 			return checkReadContext(m, maxNumber)
 		}
 		return checkReadContext(m, c.lease.lastReadPosition)
@@ -135,7 +146,7 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 			return errors.New("not sent by the leader")
 		}
 	case raftpb.MsgReadIndex, raftpb.MsgReadIndexResp:
-		if (t == raftpb.MsgReadIndex) != (m.GetTerm() == 0) {
+		if t == raftpb.MsgReadIndex && m.GetTerm() != 0 { // raft sends a request without a term
 			return fmt.Errorf("invalid term %d", m.GetTerm())
 		}
 		if len(m.GetEntries()) != 1 || len(m.GetEntries()[0].GetData()) != readKeyBytes {
@@ -148,13 +159,16 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	return nil
 }
 
+// checkAppend returns an error unless the entries of a MsgApp are consecutive, and their terms never decrease.
 func checkAppend(m *raftpb.Message) error {
 	index, term := m.GetIndex(), m.GetLogTerm()
-	if term > m.GetTerm() || (index == 0) != (term == 0) {
+	onlyOneIsZero := (index == 0) != (term == 0)
+	if term > m.GetTerm() || onlyOneIsZero {
 		return fmt.Errorf("invalid previous log entry (index %d, term %d) in a raft message of term %d", index, term, m.GetTerm())
 	}
 	for _, e := range m.GetEntries() {
-		if e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() == 0 || e.GetTerm() > m.GetTerm() {
+		termValid := e.GetTerm() != 0 && term <= e.GetTerm() && e.GetTerm() <= m.GetTerm()
+		if e.GetIndex() != index+1 || !termValid {
 			return fmt.Errorf("entry %d of term %d cannot follow entry %d of term %d", e.GetIndex(), e.GetTerm(), index, term)
 		}
 		if t := e.GetType(); t != raftpb.EntryNormal && t != raftpb.EntryConfChangeV2 {
@@ -181,7 +195,11 @@ func checkReadContext(m *raftpb.Message, limit uint64) error {
 // that they are equal, which is false if another voter has returned to an old copy of its disk.
 func (c *Core) checkCommitted(m *raftpb.Message) {
 	check := func(index, term uint64) {
-		if c.state.LostIndex != 0 || index > c.state.Applied || len(c.writes.pending) > 0 && index > c.election.replayTo {
+		if c.state.LostIndex != 0 || index > c.state.Applied {
+			return
+		}
+		storageMayChange := len(c.writes.pending) > 0 && index > c.election.replayTo
+		if storageMayChange {
 			return
 		}
 		if c.contradictsLog(LogPosition{Index: index, Term: term}) {

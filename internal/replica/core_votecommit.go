@@ -27,7 +27,8 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	if err != nil {
 		return // a snapshot is being installed; the next campaign repeats the exchange
 	}
-	m.Commit, m.RejectHint = new(c.state.Applied), new(term)
+	m.Commit = new(c.state.Applied)
+	m.RejectHint = new(term)
 }
 
 // commitAppliedEntry commits the log up to the entry that m names. Two logs with the same entry are equal up to it.

@@ -16,7 +16,9 @@ import (
 func (c *Core) NextTick(scheduled int64) int64 {
 	next := c.findNextTick()
 	isSoon := scheduled-c.now <= int64(c.options.TickInterval)
-	if scheduled != 0 && (next == 0 || next > scheduled && isSoon) {
+	comesEarly := next > scheduled && isSoon
+	isUnnecessary := next == 0 || comesEarly
+	if scheduled != 0 && isUnnecessary { // keep it anyway
 		next = scheduled
 	}
 	c.nextTick = next
@@ -32,7 +34,10 @@ func (c *Core) findNextTick() int64 {
 		return c.lastTick + tick
 	}
 	next := c.nextPeriodicTick()
-	if w := &c.writes; w.maxCommit() > w.savedCommit || w.hardState.Commit > w.savedCommit && !c.isRemoved() {
+	w := &c.writes
+	canSaveCommit := w.maxCommit() > w.savedCommit
+	willSaveCommit := w.hardState.Commit > w.savedCommit && !c.isRemoved()
+	if canSaveCommit || willSaveCommit {
 		save := max(w.lastDone+heartbeat+1, c.lastTick+tick) // see saveCommitIndex
 		return min(cmp.Or(next, save), save)
 	}
@@ -59,8 +64,11 @@ func (c *Core) nextPeriodicTick() int64 {
 
 // hasShortTimer reports whether a pending timeout requires a tick every TickInterval.
 func (c *Core) hasShortTimer() bool {
-	return c.state.Leader == raft.None && !c.isRemoved() || c.election.campaignAt != 0 || c.conf.transferring || c.replaying() ||
-		len(c.writes.pending) > 0 || len(c.queue.groups) > 0 || c.reads.id != 0
+	needsLeader := c.state.Leader == raft.None && !c.isRemoved()
+	leaderMayChange := needsLeader || c.election.campaignAt != 0 || c.conf.transferring
+	hasRequests := len(c.queue.groups) > 0 || c.reads.id != 0
+	hasWork := hasRequests || len(c.writes.pending) > 0 || c.replaying()
+	return leaderMayChange || hasWork
 }
 
 // isRemoved reports whether this member has applied the entry that removes it from the cluster. A

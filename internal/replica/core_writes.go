@@ -48,7 +48,8 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	b := Batch{State: c.writes.hardState}
 	if snap := m.GetSnapshot(); !raft.IsEmptySnap(snap) {
 		w.install = c.snapshots.find(snap.GetMetadata())
-		b.Snapshot, b.Reset = LogPosition{Index: w.install.Index, Term: w.install.Term}, true
+		b.Snapshot = LogPosition{Index: w.install.Index, Term: w.install.Term}
+		b.Reset = true
 		c.writes.lastIndex = w.install.Index
 	}
 	if n := len(w.entries); n > 0 {
@@ -59,7 +60,9 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 		c.writes.lastIndex = b.Entries[n-1].Index
 		c.entriesAppended(w.entries)
 	}
-	if len(w.entries) == 0 && w.install.Index == 0 && c.writes.hardState.Term == old.Term && c.writes.hardState.Vote == old.Vote {
+	changesLog := len(w.entries) > 0 || w.install.Index != 0
+	changesTermOrVote := c.writes.hardState.Term != old.Term || c.writes.hardState.Vote != old.Vote
+	if !changesLog && !changesTermOrVote {
 		// Only the commit index has changed. It needs no write of its own, because the next log
 		// write will contain it. The responses in m must still wait until earlier log writes are
 		// durable.
@@ -113,6 +116,7 @@ func (w *logWrites) storableCommit() uint64 {
 	return commit
 }
 
+// startWrite requests a log write. It sets the commit index of the batch.
 func (c *Core) startWrite(w pendingWrite, b Batch) {
 	b.State.Commit = c.writes.maxCommit()
 	if b.Reset {
@@ -120,12 +124,13 @@ func (c *Core) startWrite(w pendingWrite, b Batch) {
 	}
 	c.writes.lastSeq++
 	c.writes.savedCommit = b.State.Commit
-	w.seq, w.commit = c.writes.lastSeq, b.State.Commit
+	w.seq = c.writes.lastSeq
+	w.commit = b.State.Commit
 	c.writes.pending = append(c.writes.pending, w)
 	if len(w.entries) > 0 && c.isLeader() {
 		c.comparison.start(&w)
 	}
-	c.out.Writes = append(c.out.Writes, Write{w.seq, b})
+	c.out.Writes = append(c.out.Writes, Write{Seq: w.seq, Batch: b})
 }
 
 // saveCommitIndex writes a new commit index to disk if there was no other log write for a heartbeat
@@ -133,7 +138,8 @@ func (c *Core) startWrite(w pendingWrite, b Batch) {
 // serve the same data as before the restart, even if it cannot reach a majority.
 func (c *Core) saveCommitIndex() {
 	w := &c.writes
-	if w.maxCommit() <= w.savedCommit || len(w.pending) > 0 || c.now-w.lastDone <= int64(c.options.HeartbeatInterval) {
+	logIsIdle := len(w.pending) == 0 && c.now-w.lastDone > int64(c.options.HeartbeatInterval)
+	if w.maxCommit() <= w.savedCommit || !logIsIdle {
 		return
 	}
 	if c.state.Applied >= w.hardState.Commit {
@@ -170,6 +176,7 @@ func (c *Core) writeDuration() time.Duration {
 	return time.Duration(c.now - c.writes.pending[0].started)
 }
 
+// writesDone does the work that has waited for the log writes up to seq.
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))
@@ -178,7 +185,8 @@ func (c *Core) writesDone(seq uint64) {
 		w := c.writes.pending[0]
 		c.writes.pending[0] = pendingWrite{}
 		c.writes.pending = c.writes.pending[1:]
-		c.writes.lastDone, c.writes.durableCommit = c.now, w.commit
+		c.writes.lastDone = c.now
+		c.writes.durableCommit = w.commit
 		c.writes.averageDuration += (c.now - w.started - c.writes.averageDuration) / 8
 		c.finishComparison(w.seq)
 		if w.install.Index != 0 {
@@ -206,13 +214,13 @@ func (c *Core) deliverResponses(responses []*raftpb.Message) {
 
 // installsSnapshot reports whether a pending write replaces the log by a snapshot that
 // contains the entry at index.
-func (d *logWrites) installsSnapshot(index uint64) bool {
-	return slices.ContainsFunc(d.pending, func(w pendingWrite) bool { return w.install.Index >= index })
+func (w *logWrites) installsSnapshot(index uint64) bool {
+	return slices.ContainsFunc(w.pending, func(p pendingWrite) bool { return p.install.Index >= index })
 }
 
 // areSlow reports whether log writes take more than 2 ms on average. Measurements have shown that
 // such disks reach a higher throughput if more uncommitted log entries are allowed.
-func (d *logWrites) areSlow() bool { return d.averageDuration > int64(2*time.Millisecond) }
+func (w *logWrites) areSlow() bool { return w.averageDuration > int64(2*time.Millisecond) }
 
 // The core empties its cache of log entries if no entry was appended for idleCacheTime and the
 // cache holds at least minIdleCache bytes. This saves up to 16 MiB of memory on an idle member.

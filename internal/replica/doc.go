@@ -16,6 +16,11 @@
 //     recognizes its groups by origin, incarnation and sequence, and returns its own
 //     results to the callers. Results are never sent between members.
 //
+// # Working members
+//
+// A failure detector beside Raft decides which members work. The comment of the type detector has its rules, and that of
+// Core.checkLeadership says when a leader gives up its role.
+//
 // # Change of leader
 //
 // A group is forwarded for one term, with a stream number, and the leader of that term

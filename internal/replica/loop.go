@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/transport"
-	"github.com/concord-kv/concord/internal/storage/wal"
 )
 
+// runCore passes inputs and requests to the core, and distributes its output, until the replica stops.
 func (r *Replica) runCore() error {
-	timer, scheduled := time.NewTimer(time.Hour), int64(0) // for the next tick, see Core.NextTick
+	timer := time.NewTimer(time.Hour)
+	var scheduled int64 // the time of the next tick; see Core.NextTick
 	defer timer.Stop()
 	var inputs []Input
 	for {
@@ -107,10 +108,8 @@ func (r *Replica) dispatch(o Output) {
 	r.publishState(o.State)
 	r.snapshots.installing.Store(r.core.isInstalling())
 	for _, m := range o.Messages {
-		if r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload) {
-			continue
-		}
-		if m.Channel == transport.Append { // the messages of the other channels are repeated anyway
+		sent := r.cfg.Transport != nil && r.cfg.Transport.Send(m.To, m.Channel, m.Payload)
+		if !sent && m.Channel == transport.Append { // the messages of the other channels are repeated anyway
 			r.inbox.put(Input{Kind: InputUnreachable, Peer: m.To})
 		}
 	}
@@ -133,7 +132,7 @@ func (r *Replica) dispatch(o Output) {
 	if len(o.Tasks) > 0 {
 		now := r.proposals.now()
 		for _, t := range o.Tasks {
-			r.tasks.put(applyWork{t, now})
+			r.tasks.put(applyWork{task: t, queued: now})
 		}
 	}
 	for _, response := range o.Responses {
@@ -202,11 +201,23 @@ func (r *Replica) publishState(s State) {
 	r.rejectCalls(old, &s)
 	leaderChanged := old.Term != s.Term || old.Leader != s.Leader || old.Role != s.Role
 	if leaderChanged || s.LostIndex != old.LostIndex || s.confState != old.confState {
-		close(*r.changed.Swap(new(make(chan struct{}))))
+		next := make(chan struct{})
+		previous := r.changed.Swap(&next)
+		close(*previous)
 	}
 	if leaderChanged {
 		r.logRole(old, &s)
 	}
+	r.logProblems(old, &s)
+	if leaderChanged || old.Leaderless != s.Leaderless || old.DiskStalled != s.DiskStalled {
+		if f := r.cfg.Observer.StateChanged; f != nil {
+			f(s)
+		}
+	}
+}
+
+// logProblems logs each problem that s has and old had not.
+func (r *Replica) logProblems(old, s *State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
 	}
@@ -229,16 +240,12 @@ func (r *Replica) publishState(s State) {
 	if s.SlowWrite != 0 && old.SlowWrite == 0 {
 		r.cfg.Logger.Warn("disk too slow: leadership is transferred to a voter with a much faster disk", "write", s.SlowWrite)
 	}
-	if leaderChanged || old.Leaderless != s.Leaderless || old.DiskStalled != s.DiskStalled {
-		if f := r.cfg.Observer.StateChanged; f != nil {
-			f(s)
-		}
-	}
 }
 
 // rejectCalls ends the calls that could wait for as long as this member is partitioned or paused.
 func (r *Replica) rejectCalls(old, s *State) {
-	rejected, rejects := old.Leaderless || old.Paused, s.Leaderless || s.Paused
+	rejected := old.Leaderless || old.Paused
+	rejects := s.Leaderless || s.Paused
 	switch {
 	case rejects && !rejected:
 		r.proposals.setRejection(ErrNoLeader)
@@ -258,7 +265,8 @@ func (r *Replica) rejectCalls(old, s *State) {
 // logRole logs each new leader at info level, and other changes of the role at debug level.
 func (r *Replica) logRole(old, s *State) {
 	level, message := slog.LevelDebug, "role changed"
-	if s.Leader != 0 && (s.Leader != old.Leader || s.Term != old.Term) {
+	isNewLeadership := s.Leader != old.Leader || s.Term != old.Term
+	if s.Leader != 0 && isNewLeadership {
 		level, message = slog.LevelInfo, "leader elected"
 	}
 	args := []any{"leader", fmt.Sprintf("%x", s.Leader), "term", s.Term, "role", s.Role.String()}
@@ -266,84 +274,4 @@ func (r *Replica) logRole(old, s *State) {
 		args = append(args, "reason", cmp.Or(s.Campaign, "no leader was known"))
 	}
 	r.cfg.Logger.Log(context.Background(), level, message, args...)
-}
-
-// logWork is a write to the log.
-type logWork struct {
-	write  Write
-	queued time.Time // zero if times are not recorded
-}
-
-// writeLog writes to the log until the replica stops. It combines all queued writes.
-func (r *Replica) writeLog() error {
-	var batches []Batch
-	for {
-		if work := r.writes.take(); len(work) > 0 {
-			batches = batches[:0]
-			entries := 0
-			for i := range work {
-				batches = append(batches, work[i].write.Batch)
-				entries += len(work[i].write.Batch.Entries)
-			}
-			began := time.Now()
-			if err := r.appendLog(batches); err != nil {
-				return err
-			}
-			took := time.Since(began)
-			r.cfg.EntryTimes.add(work, began.Add(took))
-			if f := r.cfg.Observer.LogWritten; f != nil {
-				f(entries, took)
-			}
-			r.inbox.put(Input{Kind: InputWritten, Seq: work[len(work)-1].write.Seq})
-		}
-		if err := r.truncateLog(); err != nil {
-			return err
-		}
-		select {
-		case <-r.stopped():
-			return nil
-		case <-r.writes.wake:
-		}
-	}
-}
-
-// appendLog writes the batches to the log. If the disk is full, it waits until there is
-// space. Meanwhile, this member gives up leadership.
-func (r *Replica) appendLog(batches []Batch) error {
-	for r.Fault() == FaultNoDirectory { // a write to a deleted file would succeed
-		select {
-		case <-r.stopped():
-			return context.Canceled
-		case <-time.After(r.cfg.Options.HeartbeatInterval):
-		}
-	}
-	err := r.cfg.Log.Append(batches...)
-	if errors.Is(err, wal.ErrNoSpace) {
-		r.cfg.Logger.Error("disk full: cannot write the log; free some space", "error", err)
-	}
-	for errors.Is(err, wal.ErrNoSpace) {
-		if err := r.truncateLog(); err != nil { // can free space
-			return err
-		}
-		select {
-		case <-r.stopped():
-			return err
-		case <-time.After(r.cfg.Options.ElectionTimeout):
-		}
-		err = r.cfg.Log.Append(batches...)
-	}
-	return err
-}
-
-func (r *Replica) truncateLog() error {
-	first := r.truncateBefore.Swap(0)
-	if first == 0 {
-		return nil
-	}
-	err := r.cfg.Log.TruncateBefore(first)
-	if errors.Is(err, wal.ErrNoSpace) {
-		r.truncateBefore.CompareAndSwap(0, first) // try again later
-		return nil
-	}
-	return err
 }

@@ -44,7 +44,7 @@ func (r *Replica) StoreCommitIndex() error {
 }
 
 // TransferLeader transfers leadership to a voter. The argument to is the ID of this
-// voter; 0 selects one by its log and [Config.Rank]. TransferLeader returns when this member knows
+// voter; 0 selects the voter with the best [Standing]. TransferLeader returns when this member knows
 // the new leader. It returns ErrTransferFailed if another voter becomes leader, or if
 // there is no new leader after two election timeouts.
 func (r *Replica) TransferLeader(ctx context.Context, to uint64) error {
@@ -90,7 +90,8 @@ type Status struct {
 func (r *Replica) Status() Status {
 	s := Status{State: *r.state.Load(), FirstIndex: r.cfg.Log.FirstIndex(), LastIndex: r.cfg.Log.LastIndex()}
 	s.Applied = r.progress.applied.Load()
-	s.Voters, s.Learners = s.confState.GetVoters(), s.confState.GetLearners()
+	s.Voters = s.confState.GetVoters()
+	s.Learners = s.confState.GetLearners()
 	return s
 }
 

@@ -84,7 +84,8 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	if len(data) < 16 {
 		return g, nil, fmt.Errorf("%w: truncated group", errInvalidEntry)
 	}
-	g.origin, g.incarnation = binary.LittleEndian.Uint64(data), binary.LittleEndian.Uint64(data[8:])
+	g.origin = binary.LittleEndian.Uint64(data)
+	g.incarnation = binary.LittleEndian.Uint64(data[8:])
 	data = data[16:]
 	var header [3]uint64
 	for i := range header {
@@ -101,8 +102,10 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 		return g, nil, fmt.Errorf("%w: invalid header of a group of commands: it specifies %d commands in %d bytes, and %d bytes follow",
 			errInvalidEntry, count, length, len(data))
 	}
-	g.seq, g.count = seq, int(count)
-	g.data, rest = data[:length:length], data[length:]
+	g.seq = seq
+	g.count = int(count)
+	g.data = data[:length:length]
+	rest = data[length:]
 	return g, rest, nil
 }
 
@@ -147,6 +150,12 @@ func parseChange(data []byte) (c encodedChange, err error) {
 	if len(rest) < changeFields {
 		return c, fmt.Errorf("%w: truncated membership change", errInvalidEntry)
 	}
-	field := func(i int) uint64 { return binary.LittleEndian.Uint64(rest[8*i:]) }
-	return encodedChange{time, wall, field(0), field(1), field(2), rest[changeFields:]}, nil
+	return encodedChange{
+		time:        time,
+		wall:        wall,
+		origin:      binary.LittleEndian.Uint64(rest),
+		incarnation: binary.LittleEndian.Uint64(rest[8:]),
+		id:          binary.LittleEndian.Uint64(rest[16:]),
+		context:     rest[changeFields:],
+	}, nil
 }

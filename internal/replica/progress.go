@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 )
 
+// progress publishes the applied index, and completes the calls that wait for an index.
 type progress struct {
 	applied atomic.Uint64
 
@@ -23,7 +24,7 @@ func (p *progress) waitFor(index uint64, waiters ...*waiter) {
 	p.mu.Lock()
 	err := p.err
 	if err == nil && p.applied.Load() < index {
-		p.waiting = append(p.waiting, appliedWait{index, waiters})
+		p.waiting = append(p.waiting, appliedWait{index: index, waiters: waiters})
 		waiters = nil
 	}
 	p.mu.Unlock()
@@ -56,7 +57,8 @@ func (p *progress) set(index uint64) {
 func (p *progress) reject(err error) {
 	p.mu.Lock()
 	waiting := p.waiting
-	p.waiting, p.err = nil, err
+	p.waiting = nil
+	p.err = err
 	p.mu.Unlock()
 	for _, wait := range waiting {
 		for _, w := range wait.waiters {
@@ -105,7 +107,8 @@ func (r *readRounds) start() (id uint64, ok bool) {
 	if r.id != 0 || len(r.next) == 0 {
 		return 0, false
 	}
-	r.current, r.next = r.next, nil
+	r.current = r.next
+	r.next = nil
 	r.last++
 	r.id = r.last
 	return r.id, true
@@ -119,14 +122,17 @@ func (r *readRounds) end(id uint64) []*waiter {
 		return nil
 	}
 	waiters := r.current
-	r.current, r.id = nil, 0
+	r.current = nil
+	r.id = 0
 	return waiters
 }
 
 func (r *readRounds) close(err error) {
 	r.mu.Lock()
 	waiters := append(r.next, r.current...)
-	r.next, r.current, r.err = nil, nil, err
+	r.next = nil
+	r.current = nil
+	r.err = err
 	r.mu.Unlock()
 	for _, w := range waiters {
 		w.respond(nil, err)

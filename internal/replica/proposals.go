@@ -109,7 +109,9 @@ func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, 
 	if delay > 0 && g.delay != nil {
 		return w, false, nil
 	}
-	return w, g.endDelay() || n == 1 || n >= 16 && n&(n-1) == 0, nil
+	wasDelayed := g.endDelay()
+	hasDoubled := n >= 16 && n&(n-1) == 0
+	return w, wasDelayed || n == 1 || hasDoubled, nil
 }
 
 // endDelay lets the Raft core take the open group.
@@ -131,10 +133,11 @@ func (p *proposals) delayPassed(g *pendingGroup) {
 
 // admit adds a command of size bytes to the pending totals, or returns an error to reject it.
 func (p *proposals) admit(size int) error {
-	switch {
-	case p.rejection != nil:
+	if p.rejection != nil {
 		return p.rejection
-	case p.count >= p.maxCount, p.bytes > 0 && p.bytes+int64(size) > p.maxBytes:
+	}
+	tooManyBytes := p.bytes > 0 && p.bytes+int64(size) > p.maxBytes // a single command may exceed the limit
+	if p.count >= p.maxCount || tooManyBytes {
 		return ErrOverloaded
 	}
 	p.count++
@@ -149,7 +152,8 @@ func (p *proposals) seal() {
 	p.sealed = append(p.sealed, g)
 	var data []byte
 	if n := len(p.freeBuffers); n > 0 {
-		data, p.freeBuffers = p.freeBuffers[n-1], p.freeBuffers[:n-1]
+		data = p.freeBuffers[n-1]
+		p.freeBuffers = p.freeBuffers[:n-1]
 	} else {
 		data = make([]byte, 0, min(len(g.group.Data)*9/8, p.maxGroupBytes))
 	}
@@ -298,7 +302,9 @@ func (p *proposals) setRejection(err error) {
 	if err != nil {
 		p.open.endDelay()
 		failed = append(append(p.sealed, p.termBound...), p.open)
-		p.sealed, p.termBound, p.open = nil, nil, &pendingGroup{}
+		p.sealed = nil
+		p.termBound = nil
+		p.open = &pendingGroup{}
 		for _, g := range failed {
 			p.count -= len(g.waiters)
 			p.bytes -= g.group.commandBytes()
@@ -331,8 +337,10 @@ func (p *proposals) close() {
 	p.setRejection(ErrClosed)
 	p.mu.Lock()
 	submitted, changes := p.submitted, p.changes
-	p.submitted, p.changes = nil, nil
-	p.count, p.bytes = 0, 0
+	p.submitted = nil
+	p.changes = nil
+	p.count = 0
+	p.bytes = 0
 	p.mu.Unlock()
 	for _, g := range submitted {
 		g.respond(nil, ErrStopped)

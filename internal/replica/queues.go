@@ -46,7 +46,7 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 		limit *= 2
 	}
 	b.mu.Lock()
-	for b.bytes > 0 && b.bytes+int64(len(payload)) > limit && !b.closed {
+	for !b.closed && !b.hasSpace(len(payload), limit) {
 		b.space.Wait()
 	}
 	if b.closed {
@@ -60,6 +60,11 @@ func (b *inbox) receive(from uint64, payload []byte, urgent bool) {
 	if first {
 		b.wakeUp()
 	}
+}
+
+// hasSpace reports whether a message of this size may be added. An empty queue accepts any size. The caller holds b.mu.
+func (b *inbox) hasSpace(size int, limit int64) bool {
+	return b.bytes == 0 || b.bytes+int64(size) <= limit
 }
 
 // take removes and returns all queued inputs. The queue then uses the memory of the argument reuse
@@ -78,7 +83,8 @@ func (b *inbox) take(reuse []Input) []Input {
 func (b *inbox) close() {
 	b.mu.Lock()
 	b.closed = true
-	b.inputs, b.bytes = nil, 0
+	b.inputs = nil
+	b.bytes = 0
 	b.mu.Unlock()
 	b.space.Broadcast()
 }

@@ -54,13 +54,15 @@ func newStorage(log LogReader, s SnapshotInfo, cacheBytes int64) (*raftStorage, 
 		return nil, fmt.Errorf("replica: log and snapshot do not match: the log has entries %d to %d, the snapshot has index %d",
 			first, last, s.Index)
 	case first == s.Index+1:
-		st.first, st.prevTerm = first, s.Term
+		st.first = first
+		st.prevTerm = s.Term
 	default: // of the entry at first, only the term is used
 		term, err := log.Term(first)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the term of log entry %d: %w", first, err)
 		}
-		st.first, st.prevTerm = first+1, term
+		st.first = first + 1
+		st.prevTerm = term
 	}
 	st.last = last
 	commit, err := provenCommit(log, s.Index)
@@ -182,7 +184,7 @@ func (s *raftStorage) append(ents []*raftpb.Entry) {
 		panic(fmt.Sprintf("replica: append entry %d to a log with entries %d to %d", from, s.first, s.last))
 	}
 	if first := s.cacheFirst(); from < first {
-		s.cache, s.head, s.bytes = nil, 0, 0
+		s.dropCache()
 	} else if from <= s.last {
 		cut := s.head + int(from-first)
 		for _, e := range s.cache[cut:] {
@@ -195,7 +197,7 @@ func (s *raftStorage) append(ents []*raftpb.Entry) {
 		s.samples = s.samples[: n-1 : n-1]
 	}
 	if n := len(s.samples); n == 0 || s.written-s.samples[n-1].written >= 64<<10 {
-		s.samples = append(s.samples, sizeSample{from, s.written})
+		s.samples = append(s.samples, sizeSample{index: from, written: s.written})
 	}
 	s.cache = append(s.cache, ents...)
 	s.last = ents[len(ents)-1].GetIndex()
@@ -206,8 +208,22 @@ func (s *raftStorage) append(ents []*raftpb.Entry) {
 	s.evict()
 }
 
+func (s *raftStorage) dropCache() {
+	s.cache = nil
+	s.head = 0
+	s.bytes = 0
+}
+
+// mustEvictOldest reports whether the oldest cached entry exceeds the size limit, or was removed from the log.
+func (s *raftStorage) mustEvictOldest() bool {
+	cached := len(s.cache) - s.head
+	tooLarge := cached > 1 && s.bytes > s.maxBytes
+	compacted := cached > 0 && s.cacheFirst() < s.first
+	return tooLarge || compacted
+}
+
 func (s *raftStorage) evict() {
-	for s.bytes > s.maxBytes && len(s.cache)-s.head > 1 || s.head < len(s.cache) && s.cacheFirst() < s.first {
+	for s.mustEvictOldest() {
 		s.bytes -= int64(entryBytes(s.cache[s.head]))
 		s.head++
 	}
@@ -224,14 +240,19 @@ func (s *raftStorage) evict() {
 func (s *raftStorage) emptyCache() {
 	if n := len(s.cache); n > s.head {
 		last := s.cache[n-1]
-		s.cache, s.head, s.bytes = []*raftpb.Entry{last}, 0, int64(entryBytes(last))
+		s.cache = []*raftpb.Entry{last}
+		s.head = 0
+		s.bytes = int64(entryBytes(last))
 	}
 }
 
 // reset makes the log empty. The next entry will be the one after the position p.
 func (s *raftStorage) reset(p LogPosition) {
-	s.first, s.prevTerm, s.last = p.Index+1, p.Term, p.Index
-	s.cache, s.head, s.bytes, s.samples = nil, 0, 0, nil
+	s.first = p.Index + 1
+	s.prevTerm = p.Term
+	s.last = p.Index
+	s.dropCache()
+	s.samples = nil
 }
 
 // compact discards the entries before i.
@@ -243,7 +264,8 @@ func (s *raftStorage) compact(i uint64) error {
 	if err != nil {
 		return err
 	}
-	s.first, s.prevTerm = i, term
+	s.first = i
+	s.prevTerm = term
 	s.evict()
 	n := 0
 	for n < len(s.samples)-1 && s.samples[n+1].index <= i {

@@ -127,15 +127,27 @@ func New(cfg Config) (*Replica, error) {
 	}
 	incarnation := binary.LittleEndian.Uint64(random[:])
 	core, err := NewCore(CoreConfig{
-		ID: cfg.ID, Incarnation: incarnation, Seed: binary.LittleEndian.Uint64(random[8:]), Now: cfg.Now(),
-		Snapshot: snapshot, Log: cfg.Log, Options: opt, Rank: cfg.Rank, Receiving: cfg.Receiving, Logger: cfg.Logger,
+		ID:          cfg.ID,
+		Incarnation: incarnation,
+		Seed:        binary.LittleEndian.Uint64(random[8:]),
+		Now:         cfg.Now(),
+		Snapshot:    snapshot,
+		Log:         cfg.Log,
+		Options:     opt,
+		Rank:        cfg.Rank,
+		Receiving:   cfg.Receiving,
+		Logger:      cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
 	}
 	r := &Replica{
-		cfg: cfg, core: core, applier: NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
-		inbox: newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))), writes: newWorkQueue[logWork](), tasks: newWorkQueue[applyWork](),
+		cfg:           cfg,
+		core:          core,
+		applier:       NewApplier(cfg.Machine, cfg.ID, incarnation, snapshot),
+		inbox:         newInbox(max(64<<20, 2*int64(opt.MaxCommandBytes))),
+		writes:        newWorkQueue[logWork](),
+		tasks:         newWorkQueue[applyWork](),
 		peersRequests: make(chan chan<- Peers),
 	}
 	r.proposals = newProposals(opt, cfg.Now, r.inbox.wakeUp)

@@ -79,7 +79,9 @@ func (t *EntryTimes) add(writes []logWork, durable time.Time) {
 			continue
 		}
 		w := &t.writes[t.count%recordedWrites]
-		w.lastIndex, w.queued, w.durable = entries[len(entries)-1].Index, writes[i].queued, durable
+		w.lastIndex = entries[len(entries)-1].Index
+		w.queued = writes[i].queued
+		w.durable = durable
 		t.count++
 	}
 }

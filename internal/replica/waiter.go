@@ -38,7 +38,8 @@ func newWaiter(pool *sync.Pool) *waiter {
 
 // free returns w to its pool. There must be no other reference to w.
 func (w *waiter) free() {
-	w.value, w.timing = nil, nil
+	w.value = nil
+	w.timing = nil
 	w.pool.Put(w)
 }
 
@@ -48,7 +49,8 @@ func (w *waiter) respond(value any, err error) {
 		w.free()
 		return
 	}
-	w.value, w.failed = value, err != nil
+	w.value = value
+	w.failed = err != nil
 	if w.failed {
 		w.value = err
 	}

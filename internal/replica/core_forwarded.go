@@ -1,0 +1,116 @@
+package replica
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/concord-kv/concord/internal/cluster/transport"
+)
+
+// forwardedGroups contains the groups of commands that followers have forwarded to this
+// leader in the current term, and that are not proposed yet.
+type forwardedGroups struct {
+	nextStream map[streamKey]uint64 // expected stream number per process; absent: 1
+	groups     []encodedGroup
+	count      int   // of commands
+	bytes      int64 // of groups
+	full       bool  // a group was dropped since the last proposal
+}
+
+// streamKey identifies one process of a member.
+type streamKey struct{ origin, incarnation uint64 }
+
+// maxStreams limits how many followers can forward commands to a leader in one term. A follower
+// counts again after each restart.
+const maxStreams = 4096
+
+// receiveForward accepts a group of commands from a follower. The follower gives its groups
+// consecutive stream numbers, so that the leader accepts each group once and in order.
+func (c *Core) receiveForward(from uint64, m forwardMessage) error {
+	c.requestForwarded()
+	c.detector.appendReceived(from)
+	if !c.leadsTerm(m.term) {
+		return nil // the follower sends its groups again in the next term
+	}
+	f := &c.forwarded
+	key := streamKey{origin: from, incarnation: m.incarnation}
+	next, known := f.nextStream[key]
+	next = max(next, 1)
+	isExpectedGroup := m.count > 0 && m.stream == next
+	isCancellation := m.count == 0 && m.stream >= next
+	followsGap := m.count > 0 && m.stream > next
+	isQuestion := m.stream == 0
+	// A full leader has caused the gap itself. Its response would make the follower send all groups again, in an endless loop.
+	reportsGap := followsGap && !f.full
+	switch {
+	case isExpectedGroup:
+		return c.acceptForwarded(key, m)
+	case isCancellation:
+		if known || len(f.nextStream) < maxStreams {
+			f.setNext(key, m.stream+1)
+		}
+	case reportsGap, isQuestion:
+		status := forwardStatusMessage{term: m.term, incarnation: m.incarnation, nextStream: next}
+		c.sendPayload(from, transport.Append, status.encode())
+	}
+	return nil
+}
+
+// acceptForwarded queues the group that this leader has expected from a follower, unless the queue is full.
+func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
+	f := &c.forwarded
+	g := encodedGroup{origin: key.origin, incarnation: key.incarnation, seq: m.seq, count: int(min(m.count, math.MaxInt32)), data: m.data}
+	if err := checkGroup(g, c.options.MaxCommandBytes); err != nil {
+		return err
+	}
+	tooManyBytes := f.bytes > 0 && f.bytes+int64(len(g.data)) > 64*int64(c.options.MaxEntryBytes)
+	tooManyStreams := m.stream == 1 && len(f.nextStream) >= maxStreams
+	if tooManyBytes || tooManyStreams {
+		f.full = true
+		return nil // the follower sends it again later
+	}
+	f.setNext(key, m.stream+1)
+	f.groups = append(f.groups, g)
+	f.count += g.count
+	f.bytes += int64(len(g.data))
+	return nil
+}
+
+func (f *forwardedGroups) setNext(key streamKey, next uint64) {
+	if f.nextStream == nil {
+		f.nextStream = make(map[streamKey]uint64)
+	}
+	f.nextStream[key] = next
+}
+
+// remove removes the n oldest groups of commands.
+func (f *forwardedGroups) remove(n int) {
+	for i := range f.groups[:n] {
+		f.count -= f.groups[i].count
+		f.bytes -= int64(len(f.groups[i].data))
+		f.groups[i] = encodedGroup{}
+	}
+	f.groups = f.groups[n:]
+	f.full = false
+}
+
+// checkGroup returns an error if a forwarded group of commands cannot be decoded, or if
+// a command is larger than maxCommandBytes.
+func checkGroup(g encodedGroup, maxCommandBytes int) error {
+	if g.count == 0 || g.count > len(g.data) {
+		return fmt.Errorf("%w: invalid group of forwarded commands: %d commands in %d bytes", errInvalidMessage, g.count, len(g.data))
+	}
+	rest := g.data
+	for i := range g.count {
+		size, n := binary.Uvarint(rest)
+		if n <= 0 || size > uint64(len(rest)-n) || size > uint64(maxCommandBytes) {
+			return fmt.Errorf("%w: forwarded command %d of %d is truncated or too large", errInvalidMessage, i+1, g.count)
+		}
+		rest = rest[uint64(n)+size:]
+	}
+	if len(rest) != 0 {
+		return fmt.Errorf("%w: %d unexpected bytes after a group of forwarded commands", errInvalidMessage, len(rest))
+	}
+	return nil
+}

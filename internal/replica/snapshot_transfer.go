@@ -1,0 +1,125 @@
+package replica
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// sendSnapshot sends a snapshot to another member. It has no time limit: with one, a large snapshot on a slow link would
+// never arrive. The transport ends a transfer that makes no progress.
+func (r *Replica) sendSnapshot(s SnapshotTransfer) {
+	began := time.Now()
+	err := errors.New("replica: no transport")
+	if r.cfg.Transport != nil {
+		err = r.cfg.Transport.SendStream(r.running.ctx, s.To, s.Header, func(w io.Writer) error {
+			err := r.cfg.Snapshots.SendTo(s.Index, w)
+			if err != nil {
+				r.replaceLostSnapshot(s.Index)
+			}
+			return err
+		})
+	}
+	if err != nil {
+		r.cfg.Logger.Warn("cannot send snapshot", "to", s.To, "index", s.Index, "error", err)
+	}
+	if f := r.cfg.Observer.SnapshotSent; f != nil {
+		f(s.To, s.Index, time.Since(began), err)
+	}
+	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
+}
+
+// replaceLostSnapshot takes a new snapshot if the one at index was the newest, and is damaged. The follower would
+// otherwise wait for the next regular one. A quarantined member takes none, because its data in memory may be wrong.
+func (r *Replica) replaceLostSnapshot(index uint64) {
+	list := r.cfg.Snapshots.List()
+	isLost := len(list) == 0 || list[0].Index < index
+	if isLost && r.Fault() != FaultQuarantined {
+		r.inbox.put(Input{Kind: InputTakeSnapshot})
+	}
+}
+
+// incomingSnapshot counts the received bytes of a snapshot.
+type incomingSnapshot struct {
+	body     io.Reader
+	size     int64
+	received atomic.Int64
+}
+
+func (s *incomingSnapshot) Read(b []byte) (int, error) {
+	n, err := s.body.Read(b)
+	s.received.Add(int64(n))
+	return n, err
+}
+
+// encodeSizes returns the context of a snapshot message: Size and Memory as unsigned varints.
+func encodeSizes(s SnapshotInfo) []byte {
+	b := binary.AppendUvarint(nil, uint64(s.Size))
+	return binary.AppendUvarint(b, uint64(s.Memory))
+}
+
+// announcedSizes returns the fields Size and Memory from the header of a snapshot. Older programs send neither.
+func announcedSizes(header []byte) SnapshotInfo {
+	m := &raftpb.Message{}
+	e, err := parseEnvelope(header)
+	if err != nil || proto.Unmarshal(e.variable, m) != nil {
+		return SnapshotInfo{}
+	}
+	size, n := binary.Uvarint(m.GetContext())
+	if n <= 0 {
+		return SnapshotInfo{}
+	}
+	memory, _ := binary.Uvarint(m.GetContext()[n:])
+	return SnapshotInfo{Size: max(0, int64(size)), Memory: max(0, int64(memory))}
+}
+
+// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if it is unknown.
+func (r *Replica) Receiving() (received, size int64, active bool) {
+	in := r.receiving.Load()
+	if in == nil {
+		return 0, 0, false
+	}
+	return in.received.Load(), in.size, true
+}
+
+// ReceiveStream stores a snapshot from another member. When it returns nil, the
+// snapshot is durable. Only one snapshot is received at a time.
+func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) error {
+	announced := announcedSizes(header)
+	if err := r.checkSnapshotSize(announced); err != nil {
+		return err
+	}
+	in := &incomingSnapshot{body: body, size: announced.Size}
+	if !r.receiving.CompareAndSwap(nil, in) {
+		return errors.New("replica: another snapshot is being received")
+	}
+	defer r.receiving.Store(nil)
+	if r.snapshots.installing.Load() { // a member that cannot install snapshots would fill its disk with them
+		return errors.New("replica: the previous snapshot is still being installed")
+	}
+	r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)
+	r.removeOldSnapshots(r.progress.applied.Load())
+	m, err := r.cfg.Snapshots.Receive(in)
+	if err == nil { // the sender expects that the stream is read to its end
+		_, err = io.Copy(io.Discard, body)
+	}
+	if err != nil {
+		return err
+	}
+	if m.Cluster != r.cfg.Cluster {
+		return fmt.Errorf("replica: received a snapshot of cluster %x, but this is cluster %x", m.Cluster, r.cfg.Cluster)
+	}
+	info, err := snapshotInfo(m)
+	if err != nil {
+		return err
+	}
+	info.Memory = announced.Memory
+	r.inbox.put(Input{Kind: InputSnapshotReceived, Peer: from, Payload: header, Snapshot: info})
+	return nil
+}
