@@ -50,6 +50,7 @@ type Node struct {
 	serverMethods
 	backupHandle
 	keyHandle
+	wiringHandle
 	member   *member.Node
 	registry *registry.Registry
 }
@@ -57,6 +58,7 @@ type Node struct {
 type (
 	backupHandle = backups.Handle
 	keyHandle    = keyhost.Handle
+	wiringHandle = wiring.Handle
 )
 
 // Open opens the member whose data is in the directory dir, and creates the
@@ -81,7 +83,9 @@ func Open(ctx context.Context, dir string, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	return &Node{serverMethods: n, backupHandle: n.Backups.Handle(), keyHandle: n.Keys.Handle(), member: n, registry: r}, nil
+	node := &Node{serverMethods: n, backupHandle: n.Backups.Handle(), keyHandle: n.Keys.Handle(), member: n, registry: r}
+	node.wiringHandle = wiring.NewHandle(node, n)
+	return node, nil
 }
 
 // Ready waits until the member can serve linearizable reads: the cluster has a leader, and the member has

@@ -7,9 +7,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// serverMethods contains the methods of [Node] that concord.go does not declare. The list is final: a server
-// reaches a new function of the member through [kv.Capabilities], and programs through a method that is
-// declared on Node.
+// serverMethods contains the methods of [Node] that concord.go does not declare. The list is final, and exists because
+// released programs call these methods. Package internal/keys/wiring describes how to add a function of a member.
 type serverMethods interface {
 	Admin
 	kv.CallbackWatcher

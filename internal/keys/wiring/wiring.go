@@ -1,21 +1,26 @@
-// Package wiring finds the functions of the member behind a store, which a program may have wrapped.
+// Package wiring passes the functions of a member to a server, and to other code that receives only a [kv.Store].
 //
-// A wrapper can hide methods, but it passes reads on. [Find] therefore sends one read through the store. The member
-// recognizes its context, and responds without reading its state. This shows which member is behind the wrapper, and whether
-// the wrapper changes keys or values.
+// # Adding a function of a member
+//
+// Add a field to [Member], or a method to one of its interfaces. Implement the function in a part of package
+// internal/member, and set a new field in the method Wiring of that package. Code that needs the function calls [Find].
+// If embedding programs need the function too, also declare a method on concord.Node.
+//
+// Do not extend [kv.Capabilities] or the interface serverMethods of package concord. They remain for released programs.
+//
+// # Wrappers
+//
+// A concord.Node offers its member directly, through a [Handle]. A program can also wrap the Node in its own store, which
+// can hide methods, or change keys and values. For such a store, Find sends one read: the [Probe].
 package wiring
 
 import (
-	"context"
-	"crypto/rand"
 	"reflect"
-	"sync/atomic"
-	"time"
 
 	"github.com/concord-kv/concord/kv"
 )
 
-// Member contains the functions of a member. Add new ones here, and not to the public type [kv.Capabilities].
+// Member contains the functions of a member.
 type Member struct {
 	kv.Capabilities
 	// Access and Doctor are nil for a store that is no member.
@@ -27,13 +32,52 @@ type Member struct {
 	Hidden []string
 }
 
-// probeTimeout limits the read of a changed key while the cluster has no leader.
-const probeTimeout = time.Second
+// Source is a running member.
+type Source interface {
+	// Wiring returns all functions of the member.
+	Wiring() Member
+}
 
-// Find returns the functions that are correct for the clients of store.
+// Handle lets a public type offer its member to [Find] without an exported method. The type embeds the Handle.
+type Handle struct {
+	owner  kv.Store
+	source Source
+}
+
+// NewHandle returns the Handle that owner embeds. owner must be a pointer, and must pass keys and values unchanged.
+func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owner, source: source} }
+
+func (h Handle) wiringHandle() Handle { return h }
+
+// offeredBy returns the member that store offers directly, or nil.
+func offeredBy(store kv.Store) *Member {
+	holder, ok := store.(interface{ wiringHandle() Handle })
+	if !ok {
+		return nil
+	}
+	h := holder.wiringHandle()
+	if h.owner != store { // a wrapper that embeds the owner inherits its Handle, but can change keys
+		return nil
+	}
+	return new(h.source.Wiring())
+}
+
+// memberBehind returns the member behind store or nil, and whether keys and values pass through store unchanged.
+func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
+	if store == nil {
+		return nil, false
+	}
+	if m := offeredBy(store); m != nil {
+		return m, true
+	}
+	return sendProbe(store)
+}
+
+// Find returns the functions that are correct for the clients of store. It reads one key through store, unless store
+// offers its member directly.
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	declared := kv.CapabilitiesOf(store, cluster)
-	all, unchanged := send(store)
+	all, unchanged := memberBehind(store)
 	if all == nil {
 		all = &Member{Capabilities: declared}
 	}
@@ -41,7 +85,9 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	m.Capabilities = declared
 	// These functions name keys, and do not pass through the store. A wrapper that states its capabilities decides itself.
 	if !unchanged && m.Owner != any(store) {
-		m.History, m.Quotas, m.Schemas = nil, nil, nil
+		m.History = nil
+		m.Quotas = nil
+		m.Schemas = nil
 	}
 	if !unchanged {
 		m.Readers = nil
@@ -52,45 +98,20 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	if m.ReportCallers == nil {
 		m.ReportCallers = all.ReportCallers
 	}
-	all.Owner, all.CallbackWatcher, all.KeepAliveMany = nil, nil, nil // clients do not notice their absence
-	for field, value := range reflect.ValueOf(all.Capabilities).Fields() {
-		if !value.IsNil() && reflect.ValueOf(m.Capabilities).FieldByIndex(field.Index).IsNil() {
-			m.Hidden = append(m.Hidden, field.Name)
-		}
-	}
+	m.Hidden = hiddenFields(all.Capabilities, m.Capabilities)
 	return m
 }
 
-// send returns the member behind store or nil, and whether a key and its value pass through store unchanged.
-func send(store kv.Store) (_ *Member, unchanged bool) {
-	if store == nil {
-		return nil, false
+// hiddenFields returns the names of the fields that are set in all and nil in available.
+func hiddenFields(all, available kv.Capabilities) (names []string) {
+	// Clients do not notice the absence of these fields.
+	all.Owner = nil
+	all.CallbackWatcher = nil
+	all.KeepAliveMany = nil
+	for field, value := range reflect.ValueOf(all).Fields() {
+		if !value.IsNil() && reflect.ValueOf(available).FieldByIndex(field.Index).IsNil() {
+			names = append(names, field.Name)
+		}
 	}
-	key := "concord-probe-" + rand.Text()
-	p := &Probe{key: key}
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
-	defer cancel()
-	res, err := store.Range(ctx, kv.Range{Key: []byte(key)})
-	return p.member.Load(), err == nil && len(res.KVs) == 1 && string(res.KVs[0].Key) == key && string(res.KVs[0].Value) == key
-}
-
-type probeKey struct{}
-
-// Probe is the read that [Find] sends.
-type Probe struct {
-	key    string
-	member atomic.Pointer[Member]
-}
-
-// ProbeOf returns nil for the context of an ordinary read.
-func ProbeOf(ctx context.Context) *Probe {
-	p, _ := ctx.Value(probeKey{}).(*Probe)
-	return p
-}
-
-// Respond records the member, and returns the result of the read. It returns false for any other key, which the wrapper
-// has changed or reads for itself. The member must then read that key as usual.
-func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
-	p.member.Store(&m)
-	return kv.RangeResult{Count: 1, KVs: []kv.KeyValue{{Key: []byte(p.key), Value: []byte(p.key), Version: 1}}}, string(key) == p.key
+	return names
 }

@@ -1,0 +1,49 @@
+package wiring
+
+import (
+	"context"
+	"crypto/rand"
+	"sync/atomic"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// Probe is the read of a random key that [Find] sends through a wrapper. A wrapper can hide methods, but it passes reads on.
+// The member finds the Probe in the context of the read, and responds without reading its state. The result shows which
+// member is behind the wrapper, and whether the wrapper changes keys or values.
+type Probe struct {
+	key    string
+	member atomic.Pointer[Member]
+}
+
+type probeKey struct{}
+
+// probeTimeout limits the read of a changed key while the cluster has no leader.
+const probeTimeout = time.Second
+
+// sendProbe returns the member behind store or nil, and whether a key and its value pass through store unchanged.
+func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
+	p := &Probe{key: "concord-probe-" + rand.Text()}
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)
+	defer cancel()
+	res, err := store.Range(ctx, kv.Range{Key: []byte(p.key)})
+	if err == nil && len(res.KVs) == 1 {
+		unchanged = string(res.KVs[0].Key) == p.key && string(res.KVs[0].Value) == p.key
+	}
+	return p.member.Load(), unchanged
+}
+
+// ProbeOf returns the Probe in the context of a read. It returns nil for an ordinary read.
+func ProbeOf(ctx context.Context) *Probe {
+	p, _ := ctx.Value(probeKey{}).(*Probe)
+	return p
+}
+
+// Respond records the member, and returns the result of the read: the random key, with itself as the value. It returns false
+// for any other key, which the wrapper has changed or reads for itself. The member must then read that key as usual.
+func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
+	p.member.Store(&m)
+	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}
+	return kv.RangeResult{Count: 1, KVs: []kv.KeyValue{echo}}, string(key) == p.key
+}
