@@ -24,9 +24,10 @@ var ErrRemovedWhileAbsent = &kv.Error{
 type absence struct {
 	node *Node
 
-	lastContact time.Time     // zero until the first contact after the start
-	gap         time.Duration // the longest time between two contacts, until gapEnd is old
-	gapEnd      time.Time
+	lastContact time.Time // zero until the first contact after the start
+	// gap is the longest recent time between two contacts, and gapEnd is its end. It is reset gapMemory after its end.
+	gap    time.Duration
+	gapEnd time.Time
 }
 
 // gapMemory is the number of election timeouts for which a time without contact still explains a removal. After
@@ -40,19 +41,23 @@ func (a *absence) inContact() bool {
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
-	leader := s.Leader
-	return leader == uint64(a.node.id) || slices.ContainsFunc(a.node.transport.Peers(), func(p transport.PeerStatus) bool {
-		return p.ID == leader && p.Connected
-	})
+	if s.Leader == uint64(a.node.id) {
+		return true
+	}
+	return slices.ContainsFunc(a.node.transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == s.Leader && p.Connected })
 }
 
+// observe records whether the member is in contact with a leader at the time now.
 func (a *absence) observe(now time.Time, inContact bool) {
 	if !inContact {
 		return
 	}
-	if gap := a.length(now); !a.lastContact.IsZero() && gap > a.gap {
-		a.gap, a.gapEnd = gap, now
-	} else if now.Sub(a.gapEnd) > gapMemory*a.node.cfg.ElectionTimeout {
+	gap := a.length(now)
+	switch {
+	case !a.lastContact.IsZero() && gap > a.gap:
+		a.gap = gap
+		a.gapEnd = now
+	case now.Sub(a.gapEnd) > gapMemory*a.node.cfg.ElectionTimeout:
 		a.gap = 0
 	}
 	a.lastContact = now
@@ -70,7 +75,8 @@ func (a *absence) length(now time.Time) time.Duration {
 // end waits until the removal of this member is complete, saves it, and returns the error that ends the member. It
 // returns nil if ctx ends first.
 func (a *absence) end(ctx context.Context) error {
-	n, length := a.node, a.length(time.Now()) // the wait is not part of the absence
+	n := a.node
+	length := a.length(time.Now()) // before the wait, which is not a part of the absence
 	if n.awaitRemoval(ctx) != nil {
 		return nil
 	}
@@ -81,11 +87,17 @@ func (a *absence) end(ctx context.Context) error {
 	r := n.closing.removal.Load()
 	// The member notices the start of an absence later than the leader, so half the time is sufficient.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
-	var addrs []string
-	if (r.Cause == machine.RemovedWhileAbsent || r.Cause == machine.RemovedForUnknownCause && wasDead) && !n.closing.left.Load() {
+	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
+	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot
+	var addrs []string // where the next start joins again
+	if byAutopilot && !n.closing.left.Load() {
 		addrs = n.otherAddrs()
 	}
-	if err := n.updateMemberFile(func(f *memberfile.File) { f.Left, f.RejoinAt = true, addrs }); err != nil {
+	err := n.updateMemberFile(func(f *memberfile.File) {
+		f.Left = true
+		f.RejoinAt = addrs
+	})
+	if err != nil {
 		return err
 	}
 	if len(addrs) > 0 {

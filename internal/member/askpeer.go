@@ -44,8 +44,10 @@ func AskPeer(ctx context.Context, cfg ClusterConfig, cluster kv.ClusterID, addr 
 	var response reports.StatusResponse
 	err := n.callPeer(ctx, addr, reports.StatusRequest{Status: true}, &response)
 	_, starting := errors.AsType[*transport.RemoteError](err)
-	switch s := response.Status; {
-	case !connected.Load() || starting || s != nil && s.Report.Cluster != cluster:
+	s := response.Status
+	inOtherCluster := s != nil && s.Report.Cluster != cluster
+	switch {
+	case !connected.Load() || starting || inOtherCluster:
 		return PeerAbsent, nil
 	case s == nil:
 		return PeerUnknown, nil

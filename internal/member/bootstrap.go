@@ -20,7 +20,12 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	if n.cfg.Rejoin || len(id.RejoinAt) > 0 || (n.cfg.NeverVote || id.JoinOnly) && n.cfg.Peers != nil {
+	// A member that rejoins, has discarded its data or never votes must not form a cluster. If it has only a cluster name, the
+	// last two kinds search for the cluster with the bootstrap protocol, and newBootstrapper forbids the forming there.
+	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
+	onlyJoins := n.cfg.NeverVote || id.JoinOnly
+	joinsListedPeers := onlyJoins && n.cfg.Peers != nil
+	if rejoins || joinsListedPeers {
 		return n.join(ctx, id)
 	}
 	store := &bootstrapStore{node: n, file: id}

@@ -67,10 +67,12 @@ type limitedHistory struct {
 
 func (h limitedHistory) Retention() (age time.Duration, bytes int64) {
 	age, bytes = h.Machine.Retention()
-	s, room := h.Status(), h.replica.Status().PausedRoom
+	s := h.Status()
+	room := h.replica.Status().PausedRoom // of a voter that is paused for lack of memory, or 0
 	liveShare := float64(s.LiveBytes) / float64(max(s.LiveBytes+s.HistoryBytes, 1))
-	blocksPausedVoter := room > 0 && s.MemoryBytes > room && liveShare*float64(s.MemoryBytes) < float64(room)
-	if blocksPausedVoter { // it could return without the old revisions
+	exceedsRoom := room > 0 && s.MemoryBytes > room
+	fitsWithoutHistory := liveShare*float64(s.MemoryBytes) < float64(room)
+	if exceedsRoom && fitsWithoutHistory { // a complete compaction lets that voter return
 		return age, 0
 	}
 	return age, h.memory.MaxHistory(bytes, s.HistoryBytes)

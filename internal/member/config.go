@@ -198,8 +198,9 @@ func (c *Config) validateCluster() error {
 	if g.Secret != "" && g.SecretFile != "" {
 		return kv.Errorf(kv.InvalidArgument, "both a secret and a secret file are set: use one of them")
 	}
+	hasSecret := g.Secret != "" || g.SecretFile != ""
 	if g.Name == "" {
-		if c.Peers == nil && (g.Secret != "" || g.SecretFile != "") && c.Logger != nil {
+		if hasSecret && c.Peers == nil && c.Logger != nil {
 			c.Logger.Warn("the cluster secret has no effect without a cluster name or a list of peers")
 		}
 		return nil
@@ -211,12 +212,12 @@ func (c *Config) validateCluster() error {
 	case c.OperatorManaged:
 		return kv.Errorf(kv.InvalidArgument, "a cluster that discovers its members cannot use manual member management: "+
 			"use a list of peers instead of a cluster name")
-	case g.Secret == "" && g.SecretFile == "":
+	case !hasSecret:
 		return withCause(ErrNoSecret, kv.Errorf(kv.InvalidArgument,
 			"cluster %q has no secret, so any process could join it: use one secret on all members", g.Name))
 	case g.Size < 1 || g.Size > maxSize:
 		return kv.Errorf(kv.InvalidArgument, "invalid cluster size %d: must be 1 to %d, 3 or 5 are recommended", g.Size, maxSize)
-	case strings.ContainsFunc(g.Name, func(r rune) bool { return r <= ' ' || r == '/' || r == 0x7f }) || len(g.Name) > 100:
+	case strings.ContainsFunc(g.Name, isForbiddenInName) || len(g.Name) > 100:
 		return kv.Errorf(kv.InvalidArgument, "invalid cluster name %q: must be at most 100 letters, digits and dashes", g.Name)
 	}
 	for _, addr := range g.Advertise {
@@ -226,6 +227,9 @@ func (c *Config) validateCluster() error {
 	}
 	return nil
 }
+
+// isForbiddenInName reports whether r is a space, a slash or an ASCII control character.
+func isForbiddenInName(r rune) bool { return r <= ' ' || r == '/' || r == 0x7f }
 
 func (c *Config) validatePeers() error {
 	if c.Rejoin && c.KeepData {

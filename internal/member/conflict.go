@@ -30,7 +30,8 @@ const resolveManagedConflict = "stop all members whose data is not needed, delet
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
 // resolveRecovery is the next step on both sides if a recovered cluster and its old members have found each other. It does
-// not suggest --rejoin for the old members: those that were down during the conflict would ignore it, and elect a leader.
+// not suggest --rejoin for the old members. Old members that were stopped during the conflict have not recorded it, so they
+// would ignore --rejoin and elect a leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
 	"(option Rejoin); to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
 	"recovered cluster as new members; " +
@@ -99,6 +100,7 @@ type foreignCluster struct {
 	seen time.Time
 }
 
+// change calls f while mu is held, and wakes watchConflicts.
 func (c *conflicts) change(f func()) {
 	c.mu.Lock()
 	f()
@@ -135,7 +137,9 @@ func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 // addConflict records a conflicting cluster. Its ID equals this cluster's ID if its data is a copy.
 func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 	n.conflicts.change(func() {
-		if others := n.conflicts.others; len(others) < maxConflicts || others[d.Other].DuplicateCluster != nil {
+		others := n.conflicts.others
+		isKnown := others[d.Other].DuplicateCluster != nil
+		if isKnown || len(others) < maxConflicts {
 			others[d.Other] = foreignCluster{d, time.Now()}
 		}
 	})
@@ -178,25 +182,31 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	if !c.exist.Load() {
 		return "", false, false
 	}
-	reject = n.isOnlyVoter()
+	// A cluster with several voters continues to accept writes, and only reports the conflict.
+	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !reject || n.cfg.KeepData {
+	// The conflict of the only voter does not expire. A silent cluster may still have other data, so an operator must decide.
+	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
 	var others []string
-	selected := n.cfg.KeepData
+	selected := n.cfg.KeepData // an operator has chosen this data, and that of no other cluster
 	for _, id := range slices.Sorted(maps.Keys(c.others)) {
 		d := c.others[id]
+		isCopy := id == d.Cluster
 		what := fmt.Sprintf("cluster %v", kv.ClusterID(id))
-		if id == d.Cluster {
+		if isCopy {
 			what = "a copy of this data directory"
 		}
-		onlyCopy = id == d.Cluster && len(others) == 0
+		onlyCopy = isCopy && len(others) == 0
 		others = append(others, fmt.Sprintf("%s (member %q at %s)", what, d.Name, strings.Join(d.OtherAddrs, ", ")))
-		selected = selected && !d.OtherKeep
+		if d.OtherKeep {
+			selected = false
+		}
 	}
-	reject = reject && !selected && (len(others) > 0 || c.recorded)
+	hasConflict := len(others) > 0 || c.recorded
+	reject = hasConflict && onlyVoter && !selected
 	switch {
 	case len(others) > 0:
 		reason = "found " + strings.Join(others, " and ")
@@ -221,6 +231,7 @@ func (n *Node) conflictError() error {
 	return kv.WithNextStep(rejected, n.conflictAdvice())
 }
 
+// conflictCondition returns the health condition "cluster_conflict".
 func (n *Node) conflictCondition() kv.Condition {
 	c := kv.Condition{Name: "cluster_conflict", Next: n.conflictAdvice()}
 	reason, reject := n.conflict()
@@ -230,9 +241,13 @@ func (n *Node) conflictCondition() kv.Condition {
 	}
 	if reject {
 		c.Reason += "; writes are rejected"
-	} else if n.histories.Conflict() != nil && n.replica.Status().Leaderless {
+		return c
+	}
+	if n.histories.Conflict() != nil && n.replica.Status().Leaderless {
 		c.Minor = false // the other voters may never return
-	} else if _, _, onlyCopy := n.duplicates(); onlyCopy {
+		return c
+	}
+	if _, _, onlyCopy := n.duplicates(); onlyCopy {
 		c.Reason, c.Next = "two processes have the ID of this member: "+reason, resolveCopy
 	}
 	return c
@@ -285,8 +300,10 @@ func (n *Node) saveMismatch() error {
 	n.conflicts.saving.Lock()
 	defer n.conflicts.saving.Unlock()
 	reason, reject, _ := n.duplicates()
-	conflict := reject || reason != "" && !n.cfg.KeepData
-	mismatch := conflict && !n.cfg.Rejoin || n.differs()
+	undecided := reason != "" && !n.cfg.KeepData
+	hasConflict := reject || undecided
+	recordsConflict := hasConflict && !n.cfg.Rejoin
+	mismatch := recordsConflict || n.differs()
 	if n.savedMemberFile().DataMismatch == mismatch {
 		return nil
 	}
@@ -321,7 +338,9 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 	defer cancel()
 	for _, addr := range a.PeerAddrs {
 		b, err := n.identify(ctx, addr)
-		if self := n.discovery.Self(); err == nil && b.ID == self.ID && !b.SameContent(self) {
+		self := n.discovery.Self()
+		hasOwnID := err == nil && b.ID == self.ID
+		if hasOwnID && !b.SameContent(self) {
 			n.addConflict(&bootstrap.DuplicateCluster{Cluster: self.ClusterID, Other: self.ClusterID, Name: b.Name, OtherAddrs: b.PeerAddrs})
 			return
 		}
@@ -332,6 +351,7 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
+	// The flag in member.json does not name its cause. Without an alarm that explains it, the cause may be a conflict.
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

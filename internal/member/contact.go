@@ -20,7 +20,7 @@ type contactMessage struct {
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 
-// introduction tells a member the address of the sender, which its outdated member list can lack.
+// introduction contains the address of the sender, which the member list of the receiver lacks if that list is outdated.
 type introduction struct {
 	Cluster   kv.ClusterID  `json:"cluster,string"`
 	Member    kv.MemberID   `json:"member,string"`
@@ -110,7 +110,7 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 		for _, p := range n.transport.Peers() {
 			if p.Connected && !p.Inbound {
 				own := &introduction{Cluster: n.machine.Cluster(), Member: n.id, PeerAddrs: n.listedAddrs(n.id), Removed: n.machine.RemovedIDs()}
-				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // repeated
+				_ = n.callPeer(ctx, p.Addr, contactMessage{Card: new(contacts.Card), Introduction: own}, new(contactMessage)) // the next round retries
 			}
 		}
 	}
@@ -120,7 +120,11 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 // to the cluster from which this member was recovered. Its snapshot would replace the recovered data.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
-	if from.Cluster != n.machine.Cluster() || slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown) || n.machine.Removed(from.Member) {
+	if from.Cluster != n.machine.Cluster() {
+		return
+	}
+	lacksRemoval := slices.ContainsFunc(n.machine.RemovedIDs(), isUnknown)
+	if lacksRemoval || n.machine.Removed(from.Member) {
 		return
 	}
 	n.transport.SetPeer(uint64(from.Member), slices.Concat(from.PeerAddrs, n.listedAddrs(from.Member))...)
@@ -139,7 +143,8 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 // firstContactTimeout limits how long the start of a recovered member waits for the members of older histories.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories keeps a recovered member from accepting a write next to a reachable original.
+// searchHistories contacts the old members before the start of a recovered member returns. The member would otherwise accept
+// writes until its first contact, although the original cluster is reachable.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)

@@ -16,8 +16,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// A process on a copy of a member's data directory would vote a second time. While the original restarts, the copy looks
-// like a member that has moved. A copy that has found its original therefore records this in its directory.
+// A process on a copy of a member's data directory would vote a second time with the same ID. A starting member therefore
+// searches for its original. The search finds nothing while the original restarts, and the copy would then run like a
+// member that has moved. A copy that has found its original once therefore records this in its directory.
 
 // originalRuns reports whether a process with the ID of this member responds at its previous address.
 func (n *Node) originalRuns(ctx context.Context) bool {
@@ -32,24 +33,31 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal asks the process at addr. Two copies of a single member are a conflict of clusters instead.
+// isOriginal reports whether the process at addr is this member, in the same history of a cluster with several members.
+// Two copies of the only member of a cluster are handled as a conflict of clusters; see conflict.go.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	hasOthers := len(n.machine.Members()) > 1
-	if n.cfg.OperatorManaged { // it exchanges no cards, and a recovery leaves it without other members
+	if n.cfg.OperatorManaged {
+		// Such members exchange no cards, so the history is unknown. But a recovery removes all other members, so a recovered
+		// member does not take its former self for an original.
+		if !hasOthers {
+			return false
+		}
 		var r reports.StatusResponse
-		if !hasOthers || n.callPeer(ctx, addr, reports.StatusRequest{Status: true}, &r) != nil || r.Status == nil {
+		if err := n.callPeer(ctx, addr, reports.StatusRequest{Status: true}, &r); err != nil || r.Status == nil {
 			return false
 		}
 		return r.Status.Report.Member == n.id && r.Status.Report.Cluster == n.machine.Cluster()
 	}
 	var r contactMessage
-	if n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r) != nil || r.Card == nil {
+	if err := n.callPeer(ctx, addr, contactMessage{Card: new(contacts.Card)}, &r); err != nil || r.Card == nil {
 		return false
 	}
 	sameMember := r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster()
 	sameHistory := lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
-	hasGrown := len(r.Card.Members) > 1 // the local list is that of the snapshot, because the log is replayed later
-	return sameMember && sameHistory && (hasOthers || hasGrown)
+	// The local member list is that of the snapshot, because the log is replayed later. The cluster may have grown since then.
+	hasSeveralMembers := hasOthers || len(r.Card.Members) > 1
+	return sameMember && sameHistory && hasSeveralMembers
 }
 
 // copyMark returns the path of the file that marks a copy. The name contains the member ID and the history, so the mark

@@ -9,7 +9,8 @@ import (
 )
 
 func (n *Node) newDoctor() *doctor.Doctor {
-	var gossip sync.Map // discovery forgets a process whose port is closed
+	// gossip retains the last gossip address of each member, because discovery forgets a process whose port is closed.
+	var gossip sync.Map
 	return doctor.New(doctor.Host{
 		ID: n.id, Name: n.cfg.Name, Dir: n.absoluteDir(), ElectionTimeout: n.cfg.ElectionTimeout, SlowRequest: n.cfg.SlowRequests,
 		Machine: n.machine, Transport: n.transport, Reports: n.Reporter, Access: n.Access, Watches: n.watches, Events: n.events,
@@ -26,7 +27,7 @@ func (n *Node) newDoctor() *doctor.Doctor {
 	}, n.record)
 }
 
-// localReader reads the local state, unseen by observers.
+// localReader reads the local state. Its reads are not reported to observers.
 type localReader struct{ *Node }
 
 func (l localReader) Range(_ context.Context, r kv.Range) (kv.RangeResult, error) {

@@ -12,24 +12,28 @@ import (
 
 // discardError makes Open discard the data when all its files are closed, and start again.
 type discardError struct {
-	error     // the cause
-	message   string
-	cluster   uint64 // of the discarded data
-	automatic bool
-	next      memberfile.File
+	error // the cause
+
+	message   string          // for the log
+	cluster   uint64          // the cluster ID of the discarded data
+	automatic bool            // see start.Decision
+	next      memberfile.File // the only content of the directory after the discard
 }
 
 func (e *discardError) Unwrap() error { return e.error }
 
-// discard describes the directory after the action [start.Discard].
+// discard returns the error that makes Open execute the action [start.Discard].
+//
+// The next identity has a new ID, because the member no longer knows its votes and entries. It has JoinOnly, because a member
+// with an empty directory could otherwise form a second cluster while its peers are unreachable.
 func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{
 		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
-	// A member that joins by itself keeps its name. It also keeps the addresses of the cluster, because its settings may
-	// contain none that is still valid.
+	// A member that joins again without an operator keeps its name. It also keeps the addresses of the cluster, because all
+	// addresses in its settings may be outdated.
 	switch {
 	case d.State == start.RemovedWhileAbsent:
 		e.message = "the cluster removed this member while it was absent; joining with a new member ID"
@@ -38,7 +42,7 @@ func (s *startup) discard(d start.Decision) *discardError {
 	case s.facts.Answer == start.Replaceable:
 		e.message = "the data is damaged; joining with a new member ID"
 		e.next.Name, e.next.ClusterName = old.Name, old.ClusterName
-		e.next.RejoinAt, e.next.HealedAt = s.addrs, time.Now().Unix()
+		e.next.RejoinAt, e.next.HealedAt = s.answerAddrs, time.Now().Unix()
 	}
 	return e
 }
@@ -68,10 +72,13 @@ func (n *Node) removeOlderCopies(ctx context.Context) error {
 	older := func() []string {
 		return datadir.OlderCopies(files, n.absoluteDir(), n.savedMemberFile().ClusterID, uint64(n.id))
 	}
-	if len(older()) == 0 || n.Ready(ctx) != nil {
+	if len(older()) == 0 {
 		return nil
 	}
-	for _, aside := range older() { // an operator may have used one during the wait
+	if n.Ready(ctx) != nil { // the member has not caught up
+		return nil
+	}
+	for _, aside := range older() { // list them again, because an operator may have used a copy during the wait
 		if err := datadir.RemoveCopy(files, aside); err != nil {
 			n.log.Warn("cannot delete the data of an earlier automatic rejoin", "old-data", aside, "error", err)
 			continue

@@ -19,7 +19,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A member that fails tells the others why. If its data is damaged, it also asks whether they can do without that data.
+// A member that fails sends the cause to another member, so that the status of the cluster shows it. If its data is damaged,
+// it also asks whether the cluster has all of that data. To heal means to discard the damaged data after a positive answer,
+// and to join again with a new ID.
 
 // ErrLostEntries ends a member whose log lacks entries that it has acknowledged.
 var ErrLostEntries = replica.ErrLostEntries
@@ -27,14 +29,16 @@ var ErrLostEntries = replica.ErrLostEntries
 var errCopy = kv.Errorf(kv.FailedPrecondition, "the data directory is a copy of that of a running member, as on a cloned machine: "+
 	"start this member with another name and an empty data directory")
 
+var errOtherData = kv.Errorf(kv.FailedPrecondition, "the other members belong to a new, restored or recovered cluster")
+
 var errNoAnswer = errors.New("no other member with a leader responds, so this data may be needed")
 
 const (
-	// healPause is the time in which a second damage needs an operator, because the disk is probably broken.
+	// healPause is the minimum time between two healings. If the data is damaged again sooner, the disk is probably broken.
 	healPause = 24 * time.Hour
 	// healWait limits the search for the cluster, in election timeouts.
 	healWait = 12
-	// announceWait limits how long a member that cannot start tries to tell the others why, in election timeouts.
+	// announceWait limits how long a member that cannot start tries to report the cause, in election timeouts.
 	announceWait = 5
 )
 
@@ -50,7 +54,7 @@ type (
 		Member  kv.MemberID  `json:"member,string"`
 		// Committed is the last committed entry that is readable. It is nil unless the member wants to heal.
 		Committed *wal.Position `json:"committed,omitempty"`
-		// Recovery identifies the history of the member.
+		// Recovery is the ID of the last recovery in the history of the member, or 0.
 		Recovery uint64 `json:"recovery,string"`
 		// Addrs are the peer addresses of a member that cannot read its cluster and its ID. Both are then 0.
 		Addrs []string `json:"addrs,omitempty"`
@@ -63,6 +67,7 @@ type (
 	}
 )
 
+// lastRecovery returns the ID of the last recovery, or 0 if there is none. This ID identifies a history of a cluster.
 func lastRecovery(all []memberfile.Recovery) uint64 {
 	if len(all) == 0 {
 		return 0
@@ -77,7 +82,8 @@ func newFailureRequest(id memberfile.File, cause error) failureRequest {
 	return failureRequest{Cause: cause.Error(), Cluster: kv.ClusterID(id.ClusterID), Member: kv.MemberID(id.ID)}
 }
 
-// announceFailure lets the status of the other members show why this running member ends.
+// announceFailure reports to one other member why this running member ends. isCopy is true if that member knows another
+// running process with the ID of this one.
 func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	if n.transport == nil {
 		return false
@@ -86,7 +92,11 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	defer cancel()
 	request := newFailureRequest(n.savedMemberFile(), cause)
 	for _, p := range n.transport.Peers() {
-		if response := new(failureResponse); p.Connected && n.callPeer(ctx, p.Addr, request, response) == nil {
+		if !p.Connected {
+			continue
+		}
+		var response failureResponse
+		if err := n.callPeer(ctx, p.Addr, request, &response); err == nil {
 			return response.Copy
 		}
 	}
@@ -96,7 +106,10 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 // announceFailedStart lets the status of the other members show why a member that does not know its ID cannot start.
 // It only sends calls and takes no part in Raft, so a temporary ID is safe.
 func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
-	if !n.cfg.hasPeers() || n.startTransport(memberfile.File{ID: membership.RandomID()}, peers) != nil {
+	if !n.cfg.hasPeers() {
+		return
+	}
+	if err := n.startTransport(memberfile.File{ID: membership.RandomID()}, peers); err != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, announceWait*n.cfg.ElectionTimeout)
@@ -106,7 +119,7 @@ func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peer
 	_, _ = n.sendFailure(ctx, request, peers) // the start fails with its own error
 }
 
-// askOthers finds out whether the other members can replace the damaged data.
+// askOthers asks whether the other members can replace the damaged data, and sets s.facts.Answer.
 func (s *startup) askOthers(ctx context.Context, cause error) error {
 	n, id := s.node, s.facts.File
 	branches, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
@@ -130,13 +143,14 @@ func (s *startup) askOthers(ctx context.Context, cause error) error {
 	case response.Copy:
 		s.facts.Answer = start.OriginalRuns
 	default:
-		s.facts.Answer, s.addrs = start.Replaceable, response.Addrs
+		s.facts.Answer, s.answerAddrs = start.Replaceable, response.Addrs
 	}
 	return nil
 }
 
 func healedRecently(at int64) bool { return time.Since(time.Unix(at, 0)) < healPause }
 
+// lastReadableCommit returns the last committed entry according to the readable part of the log and the newest snapshot.
 func (n *Node) lastReadableCommit() *wal.Position {
 	log, _ := wal.Verify(n.cfg.Hooks.Files, filepath.Join(n.cfg.Dir, "wal")) // covers the part before the damage
 	last := wal.Position{Index: log.State.Commit, Term: log.CommitTerm}
@@ -150,14 +164,18 @@ func (n *Node) lastReadableCommit() *wal.Position {
 	return &last
 }
 
-// sendFailure also tries the members that contact this one, because the damaged data contained their addresses.
+// sendFailure sends request until a member accepts or refuses it, and otherwise returns errNoAnswer. It also tries the last
+// member that has contacted this one, because the member list is a part of the damaged data.
 func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *peerHandler) (response failureResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, healWait*n.cfg.ElectionTimeout+2*time.Second)
 	defer cancel()
 	for {
-		for _, addr := range slices.Concat(*cmp.Or(peers.callerAddrs.Load(), new([]string)), n.configuredAddrs()) {
+		callerAddrs := *cmp.Or(peers.callerAddrs.Load(), new([]string))
+		for _, addr := range slices.Concat(callerAddrs, n.configuredAddrs()) {
 			err = n.callPeer(ctx, addr, request, &response)
-			if code := kv.CodeOf(err); err == nil || code == kv.FailedPrecondition || code == kv.Unsupported {
+			code := kv.CodeOf(err)
+			refused := code == kv.FailedPrecondition || code == kv.Unsupported
+			if err == nil || refused {
 				return response, err
 			}
 		}
@@ -169,9 +187,10 @@ func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *p
 	}
 }
 
-// serveFailure records the cause of a failure. For a member that wants to heal, it succeeds only if that loses nothing.
+// serveFailure records why another member has failed. If that member wants to heal, serveFailure succeeds only if the
+// cluster loses nothing when the member discards its data.
 func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
-	if r.Cluster == 0 {
+	if r.Cluster == 0 { // the sender cannot read its identity, so only its address identifies it
 		for _, m := range n.machine.Members() {
 			if membership.SharesAddr(m, kv.Member{PeerAddrs: r.Addrs}) {
 				n.RecordFailure(m.ID, r.Cause)
@@ -179,34 +198,48 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 		}
 		return response, nil
 	}
-	if r.Cluster != n.machine.Cluster() || r.Committed != nil && r.Recovery != lastRecovery(n.histories.Recoveries()) {
-		return response, kv.Errorf(kv.FailedPrecondition, "the other members belong to a new, restored or recovered cluster")
+	wantsToHeal := r.Committed != nil
+	if r.Cluster != n.machine.Cluster() {
+		return response, errOtherData
 	}
-	known := n.machine.RemovalOf(r.Member) == machine.RemovedWhileAbsent
+	if wantsToHeal && r.Recovery != lastRecovery(n.histories.Recoveries()) {
+		return response, errOtherData
+	}
+	mayJoinAgain := n.machine.RemovalOf(r.Member) == machine.RemovedWhileAbsent
 	for _, m := range n.machine.Members() {
 		if m.ID != r.Member {
 			response.Addrs = append(response.Addrs, n.peerAddrs(m)...)
 			continue
 		}
-		known = true
+		mayJoinAgain = true
 		if n.ReportOf(ctx, m) != nil { // a failed member sends no report
 			return failureResponse{Copy: true}, nil
 		}
 		n.RecordFailure(m.ID, r.Cause)
 	}
-	if r.Committed == nil {
+	if !wantsToHeal {
 		return response, nil
 	}
-	// The sender runs no Raft, so this read proves that the other voters have a leader without it.
+	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
+}
+
+// checkReplaceable returns nil if the cluster can replace the data of a damaged member, whose last readable committed entry
+// is committed. mayJoinAgain is false if that member is unknown, has left, or was removed by an operator.
+func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
+	// The damaged member runs no Raft, so a linearizable read proves that the other voters have a leader without it.
+	// Damaged members that are a majority therefore never discard their data.
 	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong), n.machine.RequireLevel(machine.Level4, "healing")); err != nil {
-		return response, err
+		return err
 	}
-	term, err := n.wal.Term(r.Committed.Index)
-	switch {
-	case !known:
-		return response, kv.Errorf(kv.FailedPrecondition, "it is no member of the cluster any more")
-	case r.Committed.Index > n.replica.Status().Commit || err == nil && r.Committed.Term != 0 && term != r.Committed.Term:
-		return response, kv.Errorf(kv.FailedPrecondition, "it has committed entries that the cluster lacks; save its data first")
+	term, err := n.wal.Term(committed.Index)
+	if !mayJoinAgain {
+		return kv.Errorf(kv.FailedPrecondition, "it is no member of the cluster any more")
 	}
-	return response, nil
+	isAhead := committed.Index > n.replica.Status().Commit
+	termsAreKnown := err == nil && committed.Term != 0
+	hasOtherEntry := termsAreKnown && term != committed.Term
+	if isAhead || hasOtherEntry {
+		return kv.Errorf(kv.FailedPrecondition, "it has committed entries that the cluster lacks; save its data first")
+	}
+	return nil
 }

@@ -36,7 +36,8 @@ func (n *Node) saveStart(facts start.Facts) (memberfile.File, error) {
 }
 
 // saveJoined saves the identity of a member that a cluster has admitted. It first creates the log, so that a later start
-// can tell a lost log from one that was never written.
+// can distinguish a lost log from one that was never written. A voter that took a lost log for a new one could vote twice in a
+// term, or elect a leader that lacks an acknowledged write.
 func (n *Node) saveJoined(id memberfile.File) error {
 	log, err := n.openLog()
 	if err == nil {
@@ -48,14 +49,19 @@ func (n *Node) saveJoined(id memberfile.File) error {
 	return memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id)
 }
 
+// checkOwner returns an error if the data directory belongs to another cluster or member.
 func (n *Node) checkOwner(f memberfile.File) error {
 	return cmp.Or(n.checkClusterName(f), n.checkMemberName(f))
 }
 
 // checkClusterName returns an error if the data directory belongs to another cluster.
 func (n *Node) checkClusterName(f memberfile.File) error {
-	switch name := n.cfg.Cluster.Name; {
-	case f.ClusterName == name, f.ClusterName == "", f.ClusterID == 0:
+	name := n.cfg.Cluster.Name
+	hasNamedCluster := f.ClusterName != "" && f.ClusterID != 0
+	if !hasNamedCluster || f.ClusterName == name {
+		return nil
+	}
+	switch {
 	case name == "" && n.cfg.Peers == nil:
 		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q: set the name and the secret of that cluster",
 			n.cfg.Dir, f.ClusterName)
@@ -63,20 +69,23 @@ func (n *Node) checkClusterName(f memberfile.File) error {
 		return kv.Errorf(kv.FailedPrecondition, "%s belongs to a member of cluster %q, not %q: use another data directory",
 			n.cfg.Dir, f.ClusterName, name)
 	}
-	return nil
+	return nil // a list of peers replaces the cluster name
 }
 
 // checkMemberName returns an error if the data directory belongs to another member in the list of
 // peers. If two members ran with each other's directories, their Raft votes would not reach the
 // right member.
 func (n *Node) checkMemberName(f memberfile.File) error {
-	if f.Name == n.cfg.Name || n.cfg.Peers[f.Name] == "" || f.StartCount == 0 || f.ClusterID == 0 || n.cfg.OperatorManaged {
+	namesOtherPeer := f.Name != n.cfg.Name && n.cfg.Peers[f.Name] != ""
+	hasRunInCluster := f.StartCount != 0 && f.ClusterID != 0
+	if !namesOtherPeer || !hasRunInCluster || n.cfg.OperatorManaged {
 		return nil
 	}
 	return kv.Errorf(kv.FailedPrecondition, "%s is the data directory of member %q, not of %q: start each member with its own directory; "+
 		"for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
 }
 
+// memberFileError sets the code of an error of package memberfile. An unknown format is no damage, so it never leads to healing.
 func memberFileError(err error) error {
 	var format *memberfile.FormatError
 	var corrupt *memberfile.CorruptError
@@ -89,6 +98,7 @@ func memberFileError(err error) error {
 	return err
 }
 
+// updateMemberFile changes member.json durably.
 func (n *Node) updateMemberFile(change func(*memberfile.File)) error {
 	n.memberFile.mu.Lock()
 	defer n.memberFile.mu.Unlock()

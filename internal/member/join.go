@@ -101,7 +101,9 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	for _, other := range n.machine.Members() { // also without a majority, whose loss this explains
+	// Record a voter that has lost its data before the barrier. The barrier fails without a majority, and the status must
+	// then explain why the majority is lost.
+	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {
 			n.RecordEmptyStart(other)
@@ -117,20 +119,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if err != nil {
 		return membersResponse{}, err
 	}
-	changes, settings := []machine.MemberChange{{Op: machine.AddMember, Member: m}}, n.machine.Settings()
-	for _, other := range n.machine.Members() {
-		switch {
-		case other.ID == m.ID:
-			changes = nil // the response to an earlier request was lost
-		case !membership.SharesAddr(other, m):
-		case other.Name == "", other.Name == m.Name && other.Learner:
-			changes = append([]machine.MemberChange{{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}}}, changes...)
-		case other.Learner && n.IsAbsent(other.ID, n.cfg.ElectionTimeout),
-			other.Name != m.Name && !m.NeverVote && settings.Autopilot && n.IsAbsent(other.ID, settings.DeadAfter):
-			changes = append([]machine.MemberChange{n.machine.AbsentRemoval(other.ID)}, changes...)
-		}
-	}
-	if len(changes) > 0 {
+	if changes := n.admissionChanges(m); len(changes) > 0 {
 		if err := n.ChangeMembers(ctx, changes...); err != nil {
 			return membersResponse{}, err
 		}
@@ -139,6 +128,32 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 		return membersResponse{}, err
 	}
 	return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
+}
+
+// admissionChanges returns the changes of the member list that admit m, by the rules of admitMember.
+func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
+	changes := []machine.MemberChange{{Op: machine.AddMember, Member: m}}
+	settings := n.machine.Settings()
+	for _, other := range n.machine.Members() {
+		if other.ID == m.ID {
+			changes = nil // the response to an earlier request was lost
+			continue
+		}
+		if !membership.SharesAddr(other, m) {
+			continue
+		}
+		neverStarted := other.Name == ""
+		isFormerLearner := other.Name == m.Name && other.Learner
+		mayReplaceDead := other.Name != m.Name && !m.NeverVote && settings.Autopilot
+		switch {
+		case neverStarted, isFormerLearner:
+			changes = slices.Insert(changes, 0, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}})
+		case other.Learner && n.IsAbsent(other.ID, n.cfg.ElectionTimeout),
+			mayReplaceDead && n.IsAbsent(other.ID, settings.DeadAfter):
+			changes = slices.Insert(changes, 0, n.machine.AbsentRemoval(other.ID))
+		}
+	}
+	return changes
 }
 
 // claimMembership asks the cluster for the ID of the member that an operator has added with the
@@ -203,8 +218,8 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 			if err := n.UpdateMember(ctx, kv.Member{ID: m.ID, Name: m.Name}); err != nil {
 				return membersResponse{}, err
 			}
-		case hasID(other):
-		case other.Name == "":
+		case hasID(other): // the process owns the ID already, or sets its name after its start
+		case other.Name == "": // the first request: the process must save this ID
 			return membersResponse{Members: []kv.Member{other}}, nil
 		default:
 			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: "+
@@ -241,7 +256,7 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 	}
 }
 
-// serveJoin admits a member, and tells it the recoveries that have led to this history.
+// serveJoin admits a member. The response also contains the recoveries that have led to this history.
 func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
 	return joinResponse{members, n.histories.Recoveries()}, err

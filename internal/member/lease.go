@@ -25,9 +25,10 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	random := g.ID == 0
 	err := n.admit(leaseBytes, func() error {
 		err := n.memory.Admit(ctx, leaseBytes)
-		// The worker of a queue needs a lease to free memory; see [Node.jobMemory]. A member needs one to run health checks.
-		// Unlike most clients, both choose the ID.
-		if errors.Is(err, kv.ErrNoMemory) && !random && n.memory.Borrow(leaseBytes) {
+		// A full member still grants some leases from its reserve. The worker of a queue needs a lease to free memory; see
+		// [Node.jobMemory]. A member needs one to run health checks. Unlike most clients, both choose the ID of the lease.
+		mayBorrow := errors.Is(err, kv.ErrNoMemory) && !random
+		if mayBorrow && n.memory.Borrow(leaseBytes) {
 			return nil
 		}
 		return err

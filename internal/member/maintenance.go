@@ -25,7 +25,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 	extended := *t
 	extended.Success, extended.Failure = servicekey.KeepDisabled(t.Success, get), servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
-	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil { // the leader marks the instance a moment later
+	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
+		// The extended transaction exceeds a limit. The leader then marks the instance as down a moment later.
 		extended = *t
 	}
 	res, err := n.writeTxn(ctx, c, &extended, size)

@@ -95,11 +95,12 @@ type Node struct {
 	// closing.failed does not change.
 	done    chan struct{}
 	closing struct {
-		once        sync.Once
-		err, failed error
-		repair      func()
-		left        atomic.Bool // the member leaves its cluster, or has left it
-		killed      atomic.Bool // a test ends the member without handing over leadership
+		once   sync.Once
+		err    error       // the result of Close
+		failed error       // the first error of a loop
+		repair func()      // replaces damaged files from memory before a clean stop
+		left   atomic.Bool // the member leaves its cluster, or has left it
+		killed atomic.Bool // a test ends the member without handing over leadership
 		// removal is the confirmation that the removal of this member is complete, or nil.
 		removal atomic.Pointer[removalResponse]
 	}
@@ -147,9 +148,8 @@ func (n *Node) background(name string, f func(context.Context)) {
 	})
 }
 
-// start runs each background loop of the member on its own goroutine. If one loop returns an error,
-// all loops end and the member fails.
-func (n *Node) start(loops ...func(context.Context) error) {
+// runLoops runs each background loop of the member on its own goroutine. If one loop fails, all loops end and the member fails.
+func (n *Node) runLoops(loops ...func(context.Context) error) {
 	ctx, cancel := context.WithCancel(attempts.NewContext(asCluster(context.Background()), n.attempts))
 	n.stopLoops = cancel
 	var group sync.WaitGroup
@@ -157,14 +157,15 @@ func (n *Node) start(loops ...func(context.Context) error) {
 	for _, loop := range loops {
 		group.Go(func() {
 			err := loop(ctx)
-			if err != nil && !errors.Is(err, context.Canceled) && !(n.closing.left.Load() && errors.Is(err, ErrRemoved)) {
-				once.Do(func() { n.closing.failed = err })
-				n.events.MemberFailed(err)
-				if !errors.Is(err, ErrRemovedWhileAbsent) {
-					n.log.Error("member failed", "error", err)
-				}
-				cancel()
+			if !n.isFailure(err) {
+				return
 			}
+			once.Do(func() { n.closing.failed = err })
+			n.events.MemberFailed(err)
+			if !errors.Is(err, ErrRemovedWhileAbsent) {
+				n.log.Error("member failed", "error", err)
+			}
+			cancel()
 		})
 	}
 	go func() {
@@ -175,6 +176,15 @@ func (n *Node) start(loops ...func(context.Context) error) {
 		close(n.done)
 		n.stopServing(false)
 	}()
+}
+
+// isFailure reports whether the result of a loop makes the member fail.
+func (n *Node) isFailure(err error) bool {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return false
+	}
+	hasLeftOnRequest := n.closing.left.Load() && errors.Is(err, ErrRemoved)
+	return !hasLeftOnRequest
 }
 
 // Done returns a channel that is closed when the member has ended.
@@ -206,7 +216,8 @@ func (n *Node) Ready(ctx context.Context) error {
 			return errors.Join(kv.ErrClosed, n.closing.failed)
 		default:
 		}
-		if kv.CodeOf(err) != kv.Unavailable && !errors.Is(err, kv.ErrOverloaded) || errors.Is(err, kv.ErrQuarantined) {
+		isTemporary := kv.CodeOf(err) == kv.Unavailable || errors.Is(err, kv.ErrOverloaded)
+		if !isTemporary || errors.Is(err, kv.ErrQuarantined) {
 			return err
 		}
 		select { // the barrier returns immediately if there is no leader
@@ -222,7 +233,7 @@ func (n *Node) Ready(ctx context.Context) error {
 func (n *Node) Close() error {
 	n.closing.once.Do(func() {
 		if n.stopLoops != nil {
-			n.handOver()
+			n.prepareStop()
 			n.stopLoops()
 			<-n.done
 			n.storeCommitIndex()
@@ -239,7 +250,8 @@ func (n *Node) Close() error {
 	return n.closing.err
 }
 
-// storeCommitIndex ends a clean stop. A failure loses nothing: the next start is like one after a crash.
+// storeCommitIndex is the last write of a clean stop. With the stored index, the next start applies all committed changes of
+// the membership without a leader. A failure loses nothing: the next start is like one after a crash.
 func (n *Node) storeCommitIndex() {
 	if n.closing.killed.Load() || n.closing.failed != nil {
 		return
@@ -249,13 +261,17 @@ func (n *Node) storeCommitIndex() {
 	}
 }
 
-func (n *Node) handOver() {
+// prepareStop runs while the loops still run. It hands the vote to a learner, transfers the leadership, and finally repairs
+// damaged files from memory. The member stops even if one of these steps fails.
+func (n *Node) prepareStop() {
 	if n.closing.killed.Load() {
 		return
 	}
 	defer n.closing.repair()
 	n.Depart(asCluster(context.Background()), replica.Stopping)
-	if s := n.replica.Status(); n.transport == nil || s.Role != replica.Leader || len(s.Voters) < 2 {
+	s := n.replica.Status()
+	leadsOtherVoters := s.Role == replica.Leader && len(s.Voters) > 1
+	if n.transport == nil || !leadsOtherVoters {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Unit(n.cfg.ElectionTimeout)/2)

@@ -26,6 +26,9 @@ import (
 
 // Open opens the member that cfg describes. The data directory is locked until the member is closed. If the
 // cluster does not exist yet, Open waits for the other members until ctx ends.
+//
+// Each attempt is a call of openMember. Open makes another attempt if the member needs a new identity, or must join
+// instead of forming a cluster.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if env := testhooks.FromContext(ctx); env != nil {
 		files := cfg.Hooks.Files
@@ -48,12 +51,13 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		switch {
 		case err == nil:
 			return n, nil
-		case mustDiscard && !discarded: // a broken disk can also damage the new data
+		case mustDiscard && !discarded:
+			// Discard at most once per start. A broken disk can also damage the new data, and the loop would not end.
 			discarded = true
 			if err := cfg.discardData(discard); err != nil {
 				return nil, err
 			}
-		case errors.Is(err, errNewID):
+		case errors.Is(err, errNewID): // the attempt has saved a new ID in member.json
 		case clusterExists && !cfg.JoinExisting:
 			// The other members have formed the cluster without this member. An operator may have
 			// added this member later, so try to join the cluster.
@@ -67,6 +71,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 }
 
+// openMember is one attempt to start the member. After an error, all its files and ports are closed.
 func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := newNode(cfg)
 	n.service.resume()
@@ -82,6 +87,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	peers := newPeerHandler(cfg.ElectionTimeout)
+
+	// 1. Lock the directory, and collect the facts about it. The log and the snapshots are not read yet.
 	s, err := n.inspect(peers)
 	if errors.Is(err, fs.ErrPermission) {
 		n.announceFailedStart(ctx, err, peers)
@@ -92,24 +99,32 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.checkNoCopy(s.facts.File); err != nil {
 		return nil, err
 	}
-	if err := s.proceed(ctx); err != nil {
+
+	// 2. Decide whether the member may use the directory. An error here refuses the start, or makes Open discard the data.
+	if err := s.decideAndAct(ctx); err != nil {
 		return nil, err
 	}
+
+	// 3. Save the identity. A new directory gets a random member ID.
 	id, err := n.saveStart(s.facts)
 	if err != nil {
 		return nil, err
 	}
 	n.logStart(id)
+
+	// 4. Form or join a cluster if the member has none. Then read the snapshot and the log.
 	id, members, err := n.enterCluster(ctx, id, peers)
 	if err == nil {
 		err = n.openState(id)
 	}
-	if kv.CodeOf(err) == kv.DataLoss {
-		return nil, s.fail(ctx, id, err)
+	if kv.CodeOf(err) == kv.DataLoss { // damage is a new fact, so step 2 is repeated
+		return nil, s.decideAfterDamage(ctx, id, err)
 	}
 	if err != nil {
 		return nil, err
 	}
+
+	// 5. Start Raft and the other loops. The member has not voted or acknowledged an entry in the earlier steps.
 	if err := n.startServing(ctx, id, members, peers); err != nil {
 		return nil, err
 	}
@@ -119,7 +134,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport. A member without a cluster then forms or joins one, and may learn its members.
+// enterCluster starts the transport. A member without a cluster also forms or joins one. members is set only after the
+// member has claimed an ID that an operator has added.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {
@@ -142,14 +158,18 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 	}
 	id, err = n.bootstrapCluster(ctx, id, peers)
 	if err == nil && n.cfg.Heal {
-		err = memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id) // healing needs the cluster in the previous version too
+		// Save twice, so that the previous version of member.json also contains the cluster ID. If the file is damaged
+		// later, the member reads that version, and it cannot heal without the cluster ID.
+		err = memberfile.Save(n.cfg.Hooks.Files, n.cfg.Dir, id)
 	}
 	return id, nil, err
 }
 
-// startServing starts the loops of a member whose state is open.
+// startServing starts the loops of a member whose state is open. It fails if the directory is a copy of that of a running
+// member, or if the member is the only voter and finds another cluster with its name.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
-	if n.originalRuns(ctx) { // before this member connects to its peers
+	// Search for the original before connecting to the peers. The connections of a copy could displace those of the original.
+	if n.originalRuns(ctx) {
 		return n.recordCopy(id)
 	}
 	if n.transport != nil && !n.cfg.OperatorManaged {
@@ -168,7 +188,7 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 		loops = append(loops, watchDuplicates, n.watchConflicts, n.updatePeers, n.findPeers(id), n.endWhenRemoved, n.journal.Fill,
 			n.removeOlderCopies)
 	}
-	n.start(loops...)
+	n.runLoops(loops...)
 	n.searchHistories(ctx)
 	if n.transport != nil && !n.cfg.ServeConflict {
 		return n.searchConflict(ctx)
@@ -176,6 +196,7 @@ func (n *Node) startServing(ctx context.Context, id memberfile.File, members []k
 	return nil
 }
 
+// commonLoops returns the loops that a member runs with and without peers. It also sets closing.repair.
 func (n *Node) commonLoops() []func(context.Context) error {
 	loops := append(n.leaderTasks(), n.runReplica, n.SampleStats, n.watchDiskSpace, n.limitDiskUse, n.watchMemory,
 		n.publishMember, n.PublishPlacement, n.followSettings, n.journal.Write, n.journal.Maintain,
@@ -183,7 +204,7 @@ func (n *Node) commonLoops() []func(context.Context) error {
 	if n.transport == nil {
 		loops = append(loops, n.warnWithoutPeers)
 	}
-	if n.cfg.Hooks.Files == vfs.OS() && n.cfg.Hooks.Dial == nil { // it examines the real machine
+	if n.cfg.Hooks.Files == vfs.OS() && n.cfg.Hooks.Dial == nil { // the doctor cannot examine a simulated disk or network
 		loops = append(loops, n.doctor.Run)
 	}
 	checks, repair := n.integrityLoops()
@@ -201,19 +222,24 @@ func (n *Node) logStart(id memberfile.File) {
 		}
 	}
 	slices.Sort(others)
-	message, size := "member starts", n.cfg.Cluster.Size
+	size := n.cfg.Cluster.Size
+	configuredToJoin := n.cfg.Cluster.JoinOnly || n.cfg.NeverVote
+	hadCluster := id.JoinOnly || len(id.RejoinAt) > 0
+	var message string
 	switch {
-	case id.ClusterID == 0 && (n.cfg.Cluster.JoinOnly || id.JoinOnly || n.cfg.NeverVote || len(id.RejoinAt) > 0):
+	case id.ClusterID != 0:
+		message = "member starts"
+	case configuredToJoin || hadCluster:
 		message = "member starts; it searches for its cluster, and never forms a new one"
-	case id.ClusterID == 0 && size > 1:
+	case size > 1:
 		message = fmt.Sprintf("member starts; it searches for its cluster, or for %d other members to form one", size-1)
-	case id.ClusterID == 0 && size == 1:
+	case size == 1:
 		message = "member starts; it searches for its cluster, or forms one"
-	case id.ClusterID == 0 && n.cfg.Rejoin:
+	case n.cfg.Rejoin:
 		message = "member starts; it joins the cluster of the other members"
-	case id.ClusterID == 0 && len(others) > 0:
+	case len(others) > 0:
 		message = "member starts; it waits for all other members to form a cluster"
-	case id.ClusterID == 0:
+	default:
 		message = "member starts a new cluster of one member"
 	}
 	args := []any{"name", n.cfg.Name, "id", kv.MemberID(id.ID), "dir", n.cfg.Dir}
@@ -229,6 +255,8 @@ func (n *Node) logStart(id memberfile.File) {
 	n.log.Info(message, args...)
 }
 
+// lockDir creates and locks the data directory. It completes a restore, a recovery or a discard that a crash has interrupted,
+// so that the start never sees a mixture of old and new files.
 func (n *Node) lockDir() error {
 	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
 		return err
@@ -253,6 +281,7 @@ func (n *Node) lockDir() error {
 	return nil
 }
 
+// dirError adds the next step for an operator to an error of the file system.
 func dirError(action string, err error) error {
 	next := ""
 	switch {
@@ -273,6 +302,7 @@ func (n *Node) maxCommandBytes() int {
 	return int(n.cfg.Limits.RequestBytes) + overhead
 }
 
+// corruptionError is like dataLossError if err describes a damaged file. It returns other errors unchanged.
 func (n *Node) corruptionError(err error) error {
 	if !replica.IsDamage(err) {
 		return err
@@ -280,6 +310,8 @@ func (n *Node) corruptionError(err error) error {
 	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))
 }
 
+// dataLossError gives err the code [kv.DataLoss], and adds the next step for an operator. For a member with peers, the result
+// wraps a *damageError, because the peers may be able to replace the data.
 func (n *Node) dataLossError(err error) error {
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
@@ -293,13 +325,16 @@ func (n *Node) dataLossError(err error) error {
 		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))
 }
 
+// runReplica runs Raft. If Raft fails, runReplica reports the cause to another member.
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
-		// Only this leader can show the loss, so the member saves it before anything else.
+		// Save the loss before anything else, because only the present leader can detect it. Without the record, the member
+		// would vote after a restart, and could elect a leader that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
-		if n.announceFailure(ctx, err) {
+		isCopy := n.announceFailure(ctx, err)
+		if isCopy {
 			err = n.recordCopy(n.savedMemberFile())
 		}
 		return errors.Join(err, saveErr)

@@ -20,6 +20,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// snapshotStore gives the replica the snapshots. It sends none while the data of the member may be wrong.
 type snapshotStore struct {
 	*snapshot.Store
 	node *Node
@@ -31,6 +32,7 @@ func (s snapshotStore) SendTo(index uint64, w io.Writer) error {
 	return s.Store.SendTo(index, undisputedWriter{w, s.node})
 }
 
+// observedLog reports the writes of the log to observers.
 type observedLog struct {
 	*wal.Log
 	node *Node
@@ -40,6 +42,7 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 	return l.node.events.AppendLog(l.Log, batches)
 }
 
+// openState opens the snapshots and the log, restores the state, and creates the parts of the member. It starts no loop.
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
 	n.id, n.healedAt, n.memberFile.file = kv.MemberID(id.ID), id.HealedAt, id
@@ -87,8 +90,9 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	if n.replica, err = replica.New(cfg); err != nil {
 		return n.restoreError(id, err)
 	}
-	n.machine.LimitRestore()                 // all further snapshots come from a leader
-	if err := n.checkJournal(); err != nil { // before Close is registered, which can change the files
+	n.machine.LimitRestore() // all further snapshots come from a leader
+	// Check before the closer of the journal is registered, because closing can change the files that show the loss.
+	if err := n.checkJournal(); err != nil {
 		return err
 	}
 	n.onClose("journal", n.journal.Close)
@@ -127,15 +131,17 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may never have been in the memory of this member. A paused
-// voter stores such a snapshot if the majority needs it. A member loads its own snapshots even if its limit was lowered.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may never have
+// fitted into the memory of this member: a paused voter stores it without loading it if the majority needs that. Its restore
+// must therefore stop at the memory limit. A member loads its own snapshots completely, even if its limit was lowered.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
 		return false
 	}
 	newest := all[0].Index
-	replacedLog := newest+1 == n.wal.FirstIndex() // the log continues the older of a member's own snapshots
+	// A received snapshot replaces the log. After a member's own snapshot, the log still reaches back to the previous one.
+	replacedLog := newest+1 == n.wal.FirstIndex()
 	term, err := n.wal.Term(newest)
 	isInLog := err == nil && term == all[0].Term
 	return replacedLog || !isInLog
@@ -167,7 +173,8 @@ func (n *Node) restoreError(id memberfile.File, err error) error {
 	if _, lost := errors.AsType[*replica.MismatchError](err); lost {
 		return n.dataLossError(err)
 	}
-	if errors.Is(err, replica.ErrOtherCluster) { // no damage: healing would discard the data of that cluster
+	if errors.Is(err, replica.ErrOtherCluster) {
+		// The error is no damageError, because healing would discard the data of that other cluster.
 		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
 			err, id.ClusterID)
 	}

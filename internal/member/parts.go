@@ -92,7 +92,8 @@ func (n *Node) integrityLoops() (loops []func(context.Context) error, beforeStop
 		OthersServe: func(ctx context.Context) bool {
 			o, err := n.Overview(ctx)
 			h := o.Health()
-			return err == nil && o.Leader != n.id && !h.Unknown && h.Up > h.Voters/2
+			majorityWorks := !h.Unknown && h.Up > h.Voters/2
+			return err == nil && o.Leader != n.id && majorityWorks
 		},
 	})
 }

@@ -148,9 +148,7 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	if err := json.Unmarshal(data, &fields); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
-	// A recovered member keeps its ID, so its old cluster would accept its status, hashes and journal.
-	var sender contacts.Sender
-	if fields["contact"] == nil && json.Unmarshal(fields["sender"], &sender) == nil && n.histories.Excludes(sender, n.knownMembers()) {
+	if n.isFromOtherHistory(fields) {
 		return encodeError(errOtherHistory)
 	}
 	ctx, cancel := context.WithTimeout(asCluster(context.Background()), peercall.Timeout(n.cfg.ElectionTimeout))
@@ -166,6 +164,19 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 		return json.Marshal(response)
 	}
 	return encodeError(kv.Errorf(kv.Unsupported, "unknown request: run the same version on all members"))
+}
+
+// isFromOtherHistory reports whether a recovery has separated the sender of a request from this member. A recovered member
+// keeps its ID, so its old cluster would otherwise accept its status, hashes and journal as those of a current member.
+func (n *Node) isFromOtherHistory(request map[string]json.RawMessage) bool {
+	if request["contact"] != nil { // two histories find each other by these requests
+		return false
+	}
+	var sender contacts.Sender
+	if err := json.Unmarshal(request["sender"], &sender); err != nil { // an older program, or a process without a cluster
+		return false
+	}
+	return n.histories.Excludes(sender, n.knownMembers())
 }
 
 func encodeError(err error) ([]byte, error) {
@@ -213,7 +224,8 @@ func (n *Node) peerClient() peercall.Client {
 	return c
 }
 
-// callLimit allows for the round trips of a new connection. An absent member does not get that long.
+// callLimit returns the timeout of a request that a member answers from its memory. For a connected member, it includes the
+// round trips of a new connection. For an absent member, it is one second.
 func (n *Node) callLimit(id kv.MemberID) time.Duration {
 	const roundTrips = 6
 	for _, p := range n.transport.Peers() {

@@ -68,15 +68,18 @@ func (h *peerHandler) ReceiveCall(_ string, payload []byte) ([]byte, error) {
 	if len(payload) == 0 {
 		return nil, errEmptyCall
 	}
-	switch b, n := h.bootstrapper.Load(), h.node.Load(); {
+	b := h.bootstrapper.Load()
+	n := h.node.Load()
+	switch {
 	case payload[0] == callIdentify:
 		return h.discovery.Load().announcement()
 	case payload[0] == callBootstrap && b != nil:
 		return b.HandleQuery(payload[1:])
 	case payload[0] == callRequest && n != nil:
 		return n.servePeerCall(payload[1:])
-	case payload[0] == callRequest:
-		if m := new(contactMessage); json.Unmarshal(payload[1:], m) == nil && m.Card != nil {
+	case payload[0] == callRequest: // the member serves no requests yet, but sendFailure may need the address of the caller
+		m := new(contactMessage)
+		if err := json.Unmarshal(payload[1:], m); err == nil && m.Card != nil {
 			h.callerAddrs.Store(&m.Card.Address.Addrs)
 		}
 	}
@@ -138,9 +141,9 @@ func (n *Node) updatePeers(ctx context.Context) error {
 	}
 }
 
-// rejectRemovedPeers tells removed members of their removal, also those that were removed before this process started.
-// A removed voter remains a peer until the joint configuration has ended. If another voter fails meanwhile, the previous
-// voters have no majority without it.
+// rejectRemovedPeers makes the transport reject all removed members, which thereby learn of their removal. A removed voter
+// remains a peer until the joint configuration has ended. Otherwise the failure of one more voter could leave the previous
+// voters without a majority.
 func (n *Node) rejectRemovedPeers() {
 	removed := n.machine.RemovedIDs()
 	status := n.replica.Status()

@@ -17,7 +17,8 @@ import (
 // there is a leader, and after each change of an address.
 func (n *Node) publishMember(ctx context.Context) error {
 	var logged sync.Once
-	for failed := ""; ctx.Err() == nil; {
+	lastError := "" // so that a repeated error is logged once
+	for ctx.Err() == nil {
 		moved := n.addresses.Changed()
 		if n.Ready(ctx) != nil {
 			select { // the member may be quarantined
@@ -38,8 +39,8 @@ func (n *Node) publishMember(ctx context.Context) error {
 			retry = nil
 		case kv.CodeOf(err) == kv.Unavailable:
 			continue
-		case err.Error() != failed:
-			failed = err.Error()
+		case err.Error() != lastError:
+			lastError = err.Error()
 			n.log.Warn("cannot update the member list", "error", err)
 		}
 		select {
@@ -95,9 +96,11 @@ func (n *Node) memberEntry() kv.Member {
 func (n *Node) isPublished(entry kv.Member) bool {
 	for _, m := range n.machine.Members() {
 		if m.ID == entry.ID {
-			return m.Name == entry.Name && m.Version == entry.Version && m.Level == entry.Level &&
-				(len(entry.PeerAddrs) == 0 || slices.Equal(m.PeerAddrs, entry.PeerAddrs)) &&
-				(len(entry.ClientAddrs) == 0 || slices.Equal(m.ClientAddrs, entry.ClientAddrs))
+			sameProgram := m.Version == entry.Version && m.Level == entry.Level
+			samePeerAddrs := len(entry.PeerAddrs) == 0 || slices.Equal(m.PeerAddrs, entry.PeerAddrs)
+			sameClientAddrs := len(entry.ClientAddrs) == 0 || slices.Equal(m.ClientAddrs, entry.ClientAddrs)
+			sameAddrs := samePeerAddrs && sameClientAddrs
+			return m.Name == entry.Name && sameProgram && sameAddrs
 		}
 	}
 	return true

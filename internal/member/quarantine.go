@@ -14,7 +14,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// comparedCluster implements [consistency.Cluster]: the leader compares the data of members.
+// A quarantined member serves no requests, because its data may be wrong. It still takes part in Raft, because the others
+// may need its vote. A member is quarantined while one of these reasons holds:
+//
+//   - An alarm in the replicated state names it. The leader raises and clears the alarm; see package consistency.
+//   - The leader has reported a difference to it directly. This ends when its hash matches that of a majority.
+//   - member.json records a difference from before the start. This ends in the same way.
+//   - It has committed an entry that the leader lacks.
+//
+// If the voters differ and no majority has the same data, the data is disputed. All members then reject requests for data,
+// and send no snapshots.
+
+// comparedCluster implements [consistency.Cluster], through which the leader compares the data of the members.
 type comparedCluster struct{ *Node }
 
 var _ consistency.Cluster = comparedCluster{}
@@ -44,7 +55,7 @@ func (c comparedCluster) Quarantine(ctx context.Context, m kv.Member, at kv.Inde
 		c.differsAt(at)
 		return
 	}
-	_, _ = c.request(ctx, m, hashesRequest{Indexes: []kv.Index{at}, Differing: m.ID}) // the alarm and the next round follow
+	_, _ = c.request(ctx, m, hashesRequest{Indexes: []kv.Index{at}, Differing: m.ID}) // the next round repeats a failed call
 }
 
 func (c comparedCluster) request(ctx context.Context, m kv.Member, r hashesRequest) (consistency.Hashes, error) {
@@ -169,7 +180,8 @@ var errNotCompared = kv.WithNextStep(&kv.Error{
 type difference struct {
 	// index is the lowest index at which a match with the majority ends the difference. It is 0 without a difference.
 	index atomic.Uint64
-	// onlySaved is true while member.json is the only reason for the quarantine. A conflict sets the same flag there.
+	// onlySaved is true while member.json is the only reason for the quarantine. The data may then be correct, because a
+	// conflict of clusters sets the same flag in that file.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -177,8 +189,9 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference continues the quarantine from before the start. Otherwise the member would serve until it has applied
-// its alarm again, and for good if the alarm was never committed. Every entry that it had applied is in its log.
+// loadDifference continues the quarantine from before the start. Otherwise the member would serve wrong data until it has
+// applied its alarm again, or forever if the alarm was never committed. The difference cannot be after the last entry of the
+// log, so a match at that index ends it.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -210,6 +223,8 @@ func (n *Node) hasMismatchAlarm() bool {
 	return slices.Contains(n.machine.Alarms(), consistency.MismatchAlarm(n.id))
 }
 
+// hasLostWrites reports whether this member has committed an entry that the leader lacks. Such a member rejects the entries of
+// the leader, so it would never apply an alarm.
 func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
 
 // isDisputed reports whether the voters have different data, and no majority has decided whose data is wrong.
@@ -217,11 +232,13 @@ func (n *Node) isDisputed() bool {
 	return slices.Contains(n.machine.Alarms(), consistency.NoMajorityAlarm()) && !n.knowsWrongMember()
 }
 
+// knowsWrongMember reports whether an alarm names a member whose data differs from that of a majority.
 func (n *Node) knowsWrongMember() bool {
 	return slices.ContainsFunc(n.machine.Alarms(), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
 }
 
-// checkUndisputed is for requests that return data. Those with which an operator examines the cluster must continue.
+// checkUndisputed returns an error while the data is disputed. Only requests that return data call it, so that an operator
+// can still examine the cluster.
 func (n *Node) checkUndisputed() error {
 	if n.isDisputed() {
 		return kv.WithNextStep(kv.ErrCorrupt, "no majority of the voters has the same data; start the voters that are down")
@@ -254,23 +271,24 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	known := d.reported || lostWrites || n.hasMismatchAlarm()
+	// A difference is confirmed if this run of the member has evidence for it, and not only the flag in member.json.
+	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
-	wasKnown := quarantined && !d.onlySaved.Load()
+	wasConfirmed := quarantined && !d.onlySaved.Load()
 	switch {
-	case known:
+	case confirmed:
 		d.onlySaved.Store(false)
 		n.stopServing(true)
-		if !wasKnown && !lostWrites { // the replica logs lost writes
+		if !wasConfirmed && !lostWrites { // the replica logs lost writes
 			n.log.Error("data mismatch: the data of this member differs from the data of a majority, so it does not serve requests; " +
 				"start it with --rejoin to copy the data from the other members")
 		}
-	case d.index.Load() != 0:
-		d.onlySaved.Store(!wasKnown)
+	case d.index.Load() != 0: // the member still waits for a match with the majority
+		d.onlySaved.Store(!wasConfirmed)
 		n.stopServing(true)
 	case quarantined:
 		n.service.resume()
-		if wasKnown {
+		if wasConfirmed {
 			n.log.Warn("the data mismatch has ended; this member serves requests again")
 		}
 	}

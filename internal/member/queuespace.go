@@ -7,14 +7,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// In addition to the job, its claim or move may contain jobOverhead bytes for the worker and the reason of a failure, and
-// jobKeyCopies keys of the length of its claim.
-const jobOverhead, jobKeyCopies = 4 << 10, 16
+// These constants limit what a transaction that claims or moves a job may contain in addition to the job.
+const (
+	// jobOverhead is the number of bytes for the name of the worker and the reason of a failure.
+	jobOverhead = 4 << 10
+	// jobKeyCopies is the number of keys, each as long as the key of the claim.
+	jobKeyCopies = 16
+)
 
 // jobMemory reports whether t claims, delays or moves an existing job of a coord.Queue, and returns the memory that t needs until
 // the next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
-	if len(t.Compare) == 0 || !bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims)) || hasPut(&kv.Txn{Success: t.Failure}) {
+	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
+	if !comparesClaim || hasPut(&kv.Txn{Success: t.Failure}) {
 		return 0, false
 	}
 	overhead := jobOverhead + jobKeyCopies*int64(len(t.Compare[0].Key))
@@ -24,7 +29,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	for i := range t.Success {
 		op := &t.Success[i]
 		moves := op.Kind == kv.OpDelete && op.End == nil
-		if !moves && !op.IgnoreValue || !bytes.Contains(op.Key, []byte(queuekey.Jobs)) {
+		movesOrKeepsValue := moves || op.IgnoreValue
+		if !movesOrKeepsValue || !bytes.Contains(op.Key, []byte(queuekey.Jobs)) {
 			continue
 		}
 		view := n.machine.View()
@@ -34,7 +40,11 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 			return 0, false
 		}
 		job := int64(len(res.KVs[0].Value))
-		return job + overhead, size <= overhead || moves && size <= job+overhead
+		maxSize := overhead
+		if moves { // the transaction contains a copy of the job
+			maxSize += job
+		}
+		return job + overhead, size <= maxSize
 	}
 	return 0, false
 }
@@ -43,5 +53,6 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0
-	return exists && len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut && bytes.Equal(t.Success[0].Key, held.Key)
+	isSinglePut := len(t.Success) == 1 && t.Success[0].Kind == kv.OpPut
+	return exists && isSinglePut && bytes.Equal(t.Success[0].Key, held.Key)
 }

@@ -28,7 +28,8 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err == nil && !n.timeline.caughtUp.Load() {
 		n.timeline.caughtUp.Store(true)
 	}
-	return cmp.Or(mapReadError(err), n.checkServing()) // the quarantine may have begun during the wait
+	// Check again, because a quarantine may have begun during the wait. The read would then return wrong data.
+	return cmp.Or(mapReadError(err), n.checkServing())
 }
 
 // dataBarrier is the barrier of a request that returns keys, leases, history or a backup.

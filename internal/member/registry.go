@@ -48,7 +48,9 @@ func (h RegistryHost) ListenAddrs() (addrs []string) {
 // written. The first channel is closed when such a key is first written. The second channel is
 // closed when a snapshot replaces the state.
 func (h RegistryHost) HasRegistryKeys() (exists bool, written, replaced <-chan struct{}) {
-	written, replaced = h.machine.PrefixWritten(), h.machine.StateReplaced() // get the channels before the read, so that no change is missed
+	// Get the channels before the read, so that no change is missed.
+	written = h.machine.PrefixWritten()
+	replaced = h.machine.StateReplaced()
 	select {
 	case <-written:
 		return true, written, replaced

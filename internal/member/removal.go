@@ -55,7 +55,8 @@ func (n *Node) isRemoved() bool {
 // awaitRemoval returns when a remaining member has confirmed that the removal of this member is complete. This member
 // must not end for good before that: voters that restart with the previous configuration would lack its vote.
 func (n *Node) awaitRemoval(ctx context.Context) error {
-	for pause := time.Duration(0); !n.confirmRemoval(ctx); {
+	var pause time.Duration
+	for !n.confirmRemoval(ctx) {
 		pause = backoff.Next(pause, n.cfg.Heartbeat, n.cfg.ElectionTimeout)
 		select {
 		case <-time.After(pause):
@@ -70,7 +71,8 @@ func (n *Node) awaitRemoval(ctx context.Context) error {
 	return nil
 }
 
-// confirmRemoval asks all other members, unless one has already confirmed the removal. It sets closing.removal.
+// confirmRemoval reports whether another member has confirmed the removal of this one. It asks all other members unless it
+// already has a confirmation, and stores the confirmation in closing.removal.
 func (n *Node) confirmRemoval(ctx context.Context) bool {
 	if n.closing.removal.Load() != nil {
 		return true
@@ -104,10 +106,11 @@ func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) 
 	return removalResponse{}
 }
 
-// serveRemoval responds with the cause NotRemoved until the removal is complete.
+// serveRemoval responds with the cause NotRemoved until the removal is complete: a majority of the remaining voters has stored
+// that it is committed.
 func (n *Node) serveRemoval(ctx context.Context, r removalRequest) (removalResponse, error) {
 	cause := n.machine.RemovalOf(r.Member)
-	commit := n.replica.Status().Commit // includes the removal, unlike the applied index
+	commit := n.replica.Status().Commit // includes the removal; the applied index of the replica may not include it yet
 	ctx, cancel := context.WithTimeout(ctx, peercall.Unit(n.cfg.ElectionTimeout))
 	defer cancel()
 	if cause == machine.NotRemoved || n.replica.WaitComplete(ctx, commit) != nil {
@@ -145,16 +148,18 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// retire hands over the vote, and removes this member. Other members that leave at the same time make attempts fail.
+// retire hands over the vote, and removes this member. It retries, because an attempt can fail while other members leave.
 func (n *Node) retire(ctx context.Context) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 6*peercall.Timeout(n.cfg.ElectionTimeout))
 		defer cancel()
 	}
-	var unknown error // of an attempt that may have removed this member; later errors say "nothing was done"
+	// unknownOutcome is the error of an attempt that may have removed this member. It is returned instead of later errors,
+	// which would wrongly say that nothing was done.
+	var unknownOutcome error
 	for {
-		unfinished := n.Depart(ctx, replica.Leaving)
+		handoverTimedOut := n.Depart(ctx, replica.Leaving)
 		err := kv.Retire(ctx, n, n.id)
 		switch {
 		case err == nil:
@@ -162,12 +167,12 @@ func (n *Node) retire(ctx context.Context) error {
 		case errors.Is(err, kv.ErrMemberNotFound) || n.isRemoved(): // the response to an earlier request may have been lost
 			return n.awaitRemoval(ctx)
 		case errors.Is(err, kv.ErrUnavailable):
-			unknown = err
+			unknownOutcome = err
 		}
 		code := kv.CodeOf(err)
-		isTemporary := code == kv.Unavailable || code == kv.Internal || unfinished
+		isTemporary := code == kv.Unavailable || code == kv.Internal || handoverTimedOut
 		if !isTemporary || n.replica.Status().Leaderless {
-			return cmp.Or(unknown, err)
+			return cmp.Or(unknownOutcome, err)
 		}
 		select {
 		case <-time.After(n.cfg.Heartbeat):
@@ -178,6 +183,6 @@ func (n *Node) retire(ctx context.Context) error {
 		if n.closing.removal.Load() != nil {
 			return nil
 		}
-		return cmp.Or(unknown, err)
+		return cmp.Or(unknownOutcome, err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkRules returns the verdict with which n proposes t. size is the size of t in bytes. It delays a prefix with a
-// quota whose writes are too fast.
+// checkRules checks t against the schemas and quotas, and returns the verdict that is proposed with t. size is the size of t
+// in bytes. checkRules delays t if the writes to its prefix with a quota are too fast.
 func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
 	check, prefix := n.rules.Check(ctx, t), n.machine.QuotaOf(t)
 	if prefix == "" {
@@ -28,7 +28,8 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 			check.Allowance = machine.StoresReason
 		}
 	}
-	if n.authorizeTxn(ctx, t) != nil { // other teams must not use up the pace
+	if n.authorizeTxn(ctx, t) != nil {
+		// The state machine will reject t. A caller without permission must not delay the writes of the prefix's owner.
 		return check, nil
 	}
 	machine.EachWrite(t, func(op *kv.Op) {
@@ -40,12 +41,14 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores a text that a worker omits in a full quota: the reason of a failure, or the name of
-// the worker in its claim. A large claim would leave its room to a reason, and the reasons would use up the room for claims.
+// storesReason reports whether op stores a text that a worker omits when the quota is full: the reason of a failure, or the
+// name of the worker in its claim. The name counts too, because the space of a claim becomes space for a reason when the job
+// ends. Reasons could otherwise fill the reserve that workers need to empty the queue.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0
-	return op.Kind == kv.OpPut && (inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason)))
+	hasText := inClaim || withTTL || bytes.HasSuffix(op.Key, []byte(queuekey.Reason))
+	return op.Kind == kv.OpPut && hasText
 }
 
 // shrinks reports whether t writes fewer bytes than its keys have now.

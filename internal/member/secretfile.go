@@ -25,6 +25,7 @@ const (
 	maxSecretFile = 64 << 10
 )
 
+// initSecurity reads the cluster secret, and sets up TLS between the members.
 func (n *Node) initSecurity() (err error) {
 	g, text := &n.cfg.Cluster, n.cfg.Cluster.Secret
 	if g.SecretFile != "" {
@@ -79,6 +80,7 @@ func readSecretFile(path string) (string, error) {
 	return string(data), nil
 }
 
+// watchSecretFile reloads the secret file regularly. secretGrace after a change, it closes the connections with removed secrets.
 func (n *Node) watchSecretFile(ctx context.Context) {
 	tick := time.NewTicker(cmp.Or(n.cfg.Hooks.SecretPoll, secretPoll))
 	defer tick.Stop()
@@ -135,7 +137,8 @@ func (n *Node) reloadSecret() (changed bool, err error) {
 var errRetiredSecret = kv.Errorf(kv.FailedPrecondition, "the cluster has replaced the secret of this member, and a removed machine may "+
 	"know it; give this member the current keys, for example with a new join token")
 
-// checkSecret examines only the first secret, because members still accept the old one during a replacement.
+// checkSecret returns an error if the cluster has retired the secret that this member uses. It examines only the first
+// secret, because members still accept the old one during a replacement.
 func (n *Node) checkSecret() error {
 	if n.keys != nil && slices.Contains(n.machine.RetiredKeys(), n.keys.Fingerprint()) {
 		return errRetiredSecret
@@ -143,7 +146,7 @@ func (n *Node) checkSecret() error {
 	return nil
 }
 
-// endWhenSecretIsRetired also finds a retirement that is only in the log.
+// endWhenSecretIsRetired repeats checkSecret while the member runs. The check at the start sees only the snapshot, not the log.
 func (n *Node) endWhenSecretIsRetired(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

@@ -100,7 +100,8 @@ func (n *Node) ReadRules(ctx context.Context) (kv.ReadRules, error) {
 }
 
 func (n *Node) ChangeReadRules(ctx context.Context, c kv.ReadChange) error {
-	if n.cfg.Compaction != nil && (c.History != nil || c.HistoryBytes != nil) {
+	changesRetention := c.History != nil || c.HistoryBytes != nil
+	if n.cfg.Compaction != nil && changesRetention {
 		return kv.Errorf(kv.FailedPrecondition, "the history retention of this cluster is set on the command line of each member: "+
 			"change it there, on all members")
 	}

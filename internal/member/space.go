@@ -34,20 +34,27 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 			return nil
 		}
 		err := n.memory.Admit(ctx, size)
-		if errors.Is(err, kv.ErrNoMemory) {
-			if needed, ok := n.jobMemory(t, size); ok && n.memory.Borrow(needed) {
-				return nil
-			}
-			if puts := servicekey.ProtectivePuts(t); puts > 0 && n.memory.Borrow(size+int64(puts)*keyOverhead) {
-				return nil
-			}
+		if errors.Is(err, kv.ErrNoMemory) && n.borrowFor(t, size) {
+			return nil
 		}
 		return err
 	})
 }
 
-// admit decides on every write that adds size bytes. reserve asks the memory monitor. Its [kv.ErrNoMemory] is final for
-// clients, so admit replaces that error if another member could accept the write.
+// borrowFor reports whether a full member accepts t from its reserve. Workers need the reserve to empty a queue. Health checks
+// and maintenance need it to mark an instance as down, because a dead instance would otherwise remain in service.
+func (n *Node) borrowFor(t *kv.Txn, size int64) bool {
+	needed, isJob := n.jobMemory(t, size)
+	if isJob && n.memory.Borrow(needed) {
+		return true
+	}
+	puts := servicekey.ProtectivePuts(t)
+	return puts > 0 && n.memory.Borrow(size+int64(puts)*keyOverhead)
+}
+
+// admit returns an error if the memory has no room for a write that adds size bytes. The function reserve asks the memory
+// monitor. Clients do not retry after its error [kv.ErrNoMemory], so admit replaces that error if another member could accept
+// the write.
 func (n *Node) admit(size int64, reserve func() error) error {
 	if n.replica.Paused() {
 		return errLacksMemory
@@ -98,7 +105,10 @@ func (n *Node) checkDirectory() error {
 func hasPut(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
-			if ops[i].Kind == kv.OpPut || ops[i].Kind == kv.OpTxn && hasPut(ops[i].Txn) {
+			if ops[i].Kind == kv.OpPut {
+				return true
+			}
+			if ops[i].Kind == kv.OpTxn && hasPut(ops[i].Txn) {
 				return true
 			}
 		}
@@ -176,7 +186,8 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 		used, data := n.diskUse(), n.machine.MemoryBytes()
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
-		if (journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()) && mayTry {
+		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()
+		if needsSpace && mayTry {
 			began := time.Now()
 			err := n.replica.FreeDiskSpace(ctx)
 			if err != nil {
@@ -217,7 +228,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		if next.Full { // after each measurement, because a receiver with outdated news of the others ignores the report
+		// Repeat the report after each measurement. A receiver ignores it while it wrongly assumes that the others have room.
+		if next.Full {
 			n.reportMemory(ctx, next)
 		}
 		last = next
@@ -229,12 +241,13 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter returns the report about a full voter without which no majority has room, or the zero value. The leader
-// reports for a paused voter, whose own list of voters may be outdated.
+// neededFullVoter returns the report about a full voter without which no majority has free memory. It returns the zero value
+// if there is no such voter. The leader reports for a paused voter, because that voter's own list of voters may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
+	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
 	switch {
-	case full && !s.Paused && !s.OthersHaveRoom && n.Status().Role != kv.LearnerRole: // older programs would also obey a learner
+	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
 		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
 	case s.NeededPaused != 0:
 		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
@@ -271,7 +284,9 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	defer cancel()
 	var group sync.WaitGroup
 	for _, m := range n.machine.Members() {
-		if addr := n.peerAddr(m); m.ID != n.id && m.ID != r.Member && addr != "" {
+		addr := n.peerAddr(m)
+		isReceiver := m.ID != n.id && m.ID != r.Member
+		if isReceiver && addr != "" {
 			group.Go(func() {
 				_ = n.callPeer(ctx, addr, memoryRequest{r}, new(emptyResponse))
 			})
@@ -289,7 +304,9 @@ func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse,
 		if m.ID != r.Memory.Member || m.ID == n.id {
 			continue
 		}
-		if n.memory.SetPeerFull(m.ID, r.Memory.Full && !m.Learner && !willPause, r.Memory.Limit, time.Now()) {
+		stopsWrites := r.Memory.Full && !m.Learner && !willPause
+		changed := n.memory.SetPeerFull(m.ID, stopsWrites, r.Memory.Limit, time.Now())
+		if changed {
 			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
 		}
 		return emptyResponse{}, nil

@@ -10,6 +10,24 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// The function start.Decide selects one action for a data directory. Its package lists the kinds of directories, and the
+// action for each. This file executes the actions:
+//
+//   - Run: the start continues. A member with a cluster loads its data. A new member forms or joins a cluster.
+//   - Wait, for a member that has discarded its data: the start continues, but the member only joins; see bootstrapCluster.
+//   - Wait, for a damaged member: it asks the other members whether they can replace its data, and decides again; see heal.go.
+//   - Discard: Open moves the data aside, and starts again with a new member ID; see discard.go.
+//   - Refuse: the start fails with the cause and the next step. The data remains.
+//
+// Some directories are refused without this decision:
+//
+//   - The directory is locked by another member, cannot be read, or has a newer format; see inspect.
+//   - The directory is a copy of that of a running member; see copy.go.
+//   - The state shows that the cluster has retired the secret of the member; see checkSecret.
+//   - The member is the only voter, and finds another cluster with its name; see searchConflict.
+//
+// A member that was quarantined before the start runs, but serves no requests until its data matches; see loadDifference.
+
 // startup collects the facts for [start.Decide] during one attempt to open a member, and executes the decision.
 type startup struct {
 	node  *Node
@@ -18,8 +36,8 @@ type startup struct {
 
 	// These errors explain the facts Identity, OtherOwner, Damage and Answer.
 	identityErr, ownerErr, damageErr, answerErr error
-	// addrs are the peer addresses that came with the answer.
-	addrs []string
+	// answerAddrs are the peer addresses of the other members, from their answer.
+	answerAddrs []string
 }
 
 // inspect locks and reads the data directory.
@@ -45,11 +63,12 @@ func (s *startup) decide() start.Decision {
 	})
 }
 
-// proceed returns nil if the member may open its data, or join its cluster. It returns a *discardError if the data must be
-// discarded.
-func (s *startup) proceed(ctx context.Context) error {
+// decideAndAct returns nil if the member may open its data, or join its cluster. It returns a *discardError if the data must
+// be discarded, and another error if the start is refused.
+func (s *startup) decideAndAct(ctx context.Context) error {
 	d := s.decide()
-	if d.Action == start.Wait && d.State != start.Joining {
+	needsAnswer := d.Action == start.Wait && d.State != start.Joining
+	if needsAnswer {
 		if err := s.askOthers(ctx, s.cause(d.State)); err != nil {
 			return err
 		}
@@ -57,7 +76,7 @@ func (s *startup) proceed(ctx context.Context) error {
 	}
 	switch d.Action {
 	case start.Refuse:
-		if d.State == start.LostIdentity && s.facts.Answer == start.NotAsked {
+		if d.State == start.LostIdentity && s.facts.Answer == start.NotAsked { // otherwise askOthers has reported the cause
 			s.node.announceFailedStart(ctx, s.cause(d.State), s.peers)
 		}
 		return s.refusal(d.State)
@@ -67,20 +86,25 @@ func (s *startup) proceed(ctx context.Context) error {
 	return nil
 }
 
-// fail decides again after the error err has shown that the data cannot be used.
-func (s *startup) fail(ctx context.Context, id memberfile.File, err error) error {
-	s.facts.Identity, s.facts.File, s.facts.HasLog = start.Valid, id, true
-	s.facts.Damage, s.damageErr = start.MixedFiles, err
+// decideAfterDamage decides again after err has shown that the log or the snapshots cannot be used. It never returns nil.
+func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
+	// The member has saved its identity, and may have entered a cluster, since the facts were collected.
+	s.facts.Identity = start.Valid
+	s.facts.File = id
+	s.facts.HasLog = true
+
+	s.damageErr = err
+	s.facts.Damage = start.MixedFiles
 	if _, damaged := errors.AsType[*damageError](err); damaged {
 		s.facts.Damage = start.DamagedFiles
 	}
-	if decided := s.proceed(ctx); decided != nil {
+	if decided := s.decideAndAct(ctx); decided != nil {
 		return decided
 	}
 	return err
 }
 
-// cause describes a state in which the member cannot run, and the next step.
+// cause returns the error for a state in which the member cannot run. The error contains the next step for an operator.
 func (s *startup) cause(state start.State) error {
 	n := s.node
 	switch state {
@@ -111,17 +135,18 @@ func (s *startup) cause(state start.State) error {
 	return s.damageErr
 }
 
-// refusal adds the reason why the member has not healed.
+// refusal returns the error of a refused start. If the member has asked the others, the error also says why it has not healed.
 func (s *startup) refusal(state start.State) error {
 	cause := s.cause(state)
 	switch s.facts.Answer {
 	case start.OriginalRuns:
 		return s.node.recordCopy(s.facts.File)
-	case start.Replaceable:
+	case start.Replaceable: // the member has already healed within healPause
 		return fmt.Errorf("%w; it does not do this by itself twice in a day: check the disk", cause)
 	case start.MayBeNeeded:
 		refusal := kv.Errorf(kv.DataLoss, "%w; it does not do this by itself: %v", cause, s.answerErr)
-		if state == start.LostEntries && errors.Is(s.answerErr, errNoAnswer) { // only then can another attempt succeed
+		anotherAttemptCanSucceed := state == start.LostEntries && errors.Is(s.answerErr, errNoAnswer)
+		if anotherAttemptCanSucceed {
 			return withCause(ErrLostEntries, refusal)
 		}
 		return refusal

@@ -82,6 +82,7 @@ func (l *timeline) record(at replica.Position) {
 	} else if at.Now == last.Now {
 		return
 	}
+	// Only an entry that was just written shows how the cluster time relates to the local clock.
 	if at.Now == 0 || !l.caughtUp.Load() || at.Term != l.currentTerm() {
 		return
 	}

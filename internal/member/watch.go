@@ -35,7 +35,8 @@ func (n *Node) Watch(ctx context.Context, r kv.WatchRequest) iter.Seq2[kv.WatchB
 // It returns when ctx ends.
 func (n *Node) cancelWithoutLeader(ctx context.Context, cancel context.CancelCauseFunc) {
 	const blockedTimeouts = 3
-	for blocked := 0; ctx.Err() == nil; {
+	blocked := 0 // consecutive checks at which the member was blocked
+	for ctx.Err() == nil {
 		blocked++
 		if !n.Status().Blocked {
 			blocked = 0

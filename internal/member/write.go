@@ -66,7 +66,8 @@ func (n *Node) submit(ctx context.Context, c *events.Call, cmd []byte, delay tim
 	if c != nil {
 		c.Timing = timing
 	}
-	if err == nil && n.service.difference.index.Load() != 0 { // the other members may have computed another result
+	if err == nil && n.service.difference.index.Load() != 0 {
+		// This member was quarantined during the wait. The other members may have computed another result, so the outcome is unknown.
 		return nil, kv.ErrUnavailable
 	}
 	return result, err
@@ -133,9 +134,10 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	if err := n.conflictError(); err != nil {
 		return kv.TxnResult{}, err
 	}
-	measures := t.Reserve != nil && returnsKeys(t)
+	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	if measures || registers { // both read keys with the rights of the member
+	// Both steps read keys with the rights of the member. A caller without permission must not learn anything from them.
+	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err
 		}
@@ -143,7 +145,7 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	if err := n.checkSpace(ctx, t, size); err != nil {
 		return kv.TxnResult{}, err
 	}
-	if measures {
+	if measuresResult {
 		if err := n.reserveResult(t); err != nil {
 			return kv.TxnResult{}, err
 		}
@@ -158,16 +160,22 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 		write = n.registerTxn
 	}
 	for { // a member that receives ErrSchemasChanged has applied the new schemas
-		if res, err := write(ctx, c, t, size); !errors.Is(err, machine.ErrSchemasChanged) {
+		res, err := write(ctx, c, t, size)
+		if !errors.Is(err, machine.ErrSchemasChanged) {
 			return res, err
 		}
 	}
 }
 
+// returnsKeys reports whether the result of t can contain keys and values.
 func returnsKeys(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
-			if op := &ops[i]; op.PrevKV || op.Kind == kv.OpRange || op.Kind == kv.OpTxn && returnsKeys(op.Txn) {
+			op := &ops[i]
+			if op.PrevKV || op.Kind == kv.OpRange {
+				return true
+			}
+			if op.Kind == kv.OpTxn && returnsKeys(op.Txn) {
 				return true
 			}
 		}

@@ -113,7 +113,8 @@ func (n *Node) reserveUpload(ctx context.Context, size int64) error {
 	if rev := n.machine.RevisionWithin(retain); rev > n.machine.CompactRevision() {
 		// Ignore ErrCompacted: another client has already compacted to a later revision.
 		compact := func(dst []byte) []byte { return machine.EncodeCompact(dst, rev) }
-		if _, failed := n.propose(asCluster(kv.WithoutCaller(ctx)), nil, compact); failed != nil && !errors.Is(failed, kv.ErrCompacted) {
+		_, compactErr := n.propose(asCluster(kv.WithoutCaller(ctx)), nil, compact)
+		if compactErr != nil && !errors.Is(compactErr, kv.ErrCompacted) {
 			return err
 		}
 	}

@@ -63,7 +63,7 @@ func (a *Access) Caller(ctx context.Context) *kv.Caller {
 	case c == nil:
 	case c.Token == kv.NoTokenMark:
 		return a.tokenCaller(ctx, c)
-	case Expired(a.host.Machine, c.Token): // a stream identifies its caller only once
+	case Expired(a.host.Machine, c.Token): // a stream identifies its caller only once, and the token can expire later
 		return &kv.Caller{User: c.User, Token: kv.NoTokenMark}
 	}
 	return c

@@ -88,7 +88,9 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	if err != nil {
 		return err
 	}
-	if token, _ := tables.AccessToken(id); !permitted || !tables.AccessTokenIsRoot(id) || token.Expires != 0 {
+	token, _ := tables.AccessToken(id)
+	isPermanentRoot := tables.AccessTokenIsRoot(id) && token.Expires == 0
+	if !permitted || !isPermanentRoot {
 		return nil
 	}
 	own, cancel := context.WithCancel(context.Background()) // without the caller and the request ID in ctx

@@ -11,21 +11,26 @@ import (
 )
 
 // Expired reports whether the access token or external login with a [kv.TokenID.Mark] has expired by the clock of this
-// machine. After downtime, the state machine deletes it only later.
+// machine. The cluster time stops while the cluster is down, so the state machine may delete the token only later.
 func Expired(m *machine.Machine, mark uint64) bool {
 	deadline := m.WallDeadline(mark)
 	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline
 }
 
-// ignoredDowntime keeps the reported expiry constant although clocks differ.
+// ignoredDowntime is the longest downtime that withRealExpiry ignores. Small differences between clocks would otherwise change
+// the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
 // withRealExpiry subtracts the downtime of the cluster from the remaining time of the tokens.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())
+		if deadline == 0 {
+			continue
+		}
 		left := max(0, time.Until(time.UnixMilli(deadline)))
-		if deadline != 0 && (left == 0 || left+ignoredDowntime < tokens[i].Expires.Sub(now)) {
+		leftInClusterTime := tokens[i].Expires.Sub(now)
+		if left == 0 || left+ignoredDowntime < leftInClusterTime {
 			tokens[i].Expires = max(1, now.Add(left))
 		}
 	}
@@ -42,13 +47,15 @@ func (a *Access) ExpiredTokens(ctx context.Context) ([]auth.ExpiredToken, error)
 	return slices.DeleteFunc(slices.Clone(t.ExpiredTokens()), isOld), nil
 }
 
-// findCaller adds the clock of this machine to the check of the state machine.
+// findCaller returns the owner of a token, and whether the token should be renewed. A login token must be valid both in the
+// state machine and by the clock of this machine.
 func (a *Access) findCaller(id kv.TokenID) (c kv.Caller, renew, ok bool) {
 	now := time.Now()
 	c, renew, ok = a.host.Machine.TokenCaller(id, auth.Hour(now))
 	if login := a.host.Machine.LoginToken(c.Token); login != nil && login.WallDeadline != 0 {
 		left := login.WallDeadline - now.UnixMilli()
-		return c, renew || left < int64(login.TTL)/2, ok && left > 0
+		renew = renew || left < int64(login.TTL)/2
+		ok = ok && left > 0
 	}
 	return c, renew, ok
 }

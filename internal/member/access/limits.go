@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitChange checks the right of the caller and the feature level. feature is the subject of the message.
+// admitChange checks the right of the caller and the feature level. feature names the change in an error message.
 func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string) error {
 	if err := a.Authorize(ctx, right); err != nil {
 		return err

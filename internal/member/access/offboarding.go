@@ -35,7 +35,7 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 		group.SetLimit(parallel)
 		changed := false
 		for _, s := range steps {
-			if round > 0 && s.Identity != "" { // each plan has this step
+			if round > 0 && s.Identity != "" { // each plan repeats the logout of an identity, so the rounds would never end
 				continue
 			}
 			if round == 0 || s.Ends() {
@@ -76,13 +76,15 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" { // a thief can erase the audit
+	// A credential counts as old if the audit has no recent record of it. A thief can erase records, so a gap proves nothing.
+	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
 			"omit the time, and name each credential to keep")
 	}
-	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() }); i >= 0 && !r.DryRun && !o.Caller.IsRoot() {
-		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[i].Credential, kv.ErrPermissionDenied)
+	endedRoot := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Root && s.Ends() })
+	if endedRoot >= 0 && !r.DryRun && !o.Caller.IsRoot() {
+		return nil, fmt.Errorf("only root can end %q, which has the role root: %w", steps[endedRoot].Credential, kv.ErrPermissionDenied)
 	}
 	return steps, err
 }
@@ -92,8 +94,8 @@ var changingActions = map[string]string{
 	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
 }
 
-// changedSince returns the value of [auth.Offboarding.Changed]. Only the audit knows the wall-clock times of credentials.
-// If it can lack a record since that time, gap says why.
+// changedSince returns the names of the credentials that were created or changed since a time. It reads the audit, because only
+// that has wall-clock times. If the audit may lack a record since that time, gap describes the reason.
 func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
 	changed = map[string]bool{}
 	q := kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Since: since, Limit: kv.MaxHistoryLimit}
@@ -124,6 +126,7 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 	return changed, gap, nil
 }
 
+// end executes one step of an offboarding. It succeeds if the credential is already gone.
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	change := auth.Change{Op: auth.SetPassword, Name: s.User} // an empty hash accepts no password
 	switch {

@@ -104,7 +104,8 @@ type snapshotReleaser struct {
 }
 
 func (r snapshotReleaser) Write(b []byte) (int, error) {
-	if r.host.Log.DiskFull() && !slices.ContainsFunc(r.host.Snapshots.List(), func(m snapshot.Meta) bool { return m.Index == r.index }) {
+	isSent := func(m snapshot.Meta) bool { return m.Index == r.index }
+	if r.host.Log.DiskFull() && !slices.ContainsFunc(r.host.Snapshots.List(), isSent) {
 		return 0, errors.New("the disk of the data directory is full, and the member needs the space of the snapshot")
 	}
 	return r.w.Write(b)
@@ -112,12 +113,15 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 
 // CheckSpace returns an error if further files in dir would use disk space that the member needs.
 func (h *Host) CheckSpace(dir string) error {
-	// Device numbers differ between subvolumes that share their space. The free space does not, except for
-	// the writes between the two calls.
-	const sameDisk, margin = 16 << 20, 64 << 20
-	own, other := stats.DiskFree(h.Dir), stats.DiskFree(dir)
+	// Equal free space shows that both directories are on one disk. Device numbers do not, because they differ between
+	// subvolumes that share their space. maxDifference allows for the writes between the two measurements.
+	const maxDifference, margin = 16 << 20, 64 << 20
+	own := stats.DiskFree(h.Dir)
+	other := stats.DiskFree(dir)
 	needed := h.DiskReserve() + margin
-	if own < 0 || own >= needed || max(own-other, other-own) > sameDisk {
+	lacksSpace := own >= 0 && own < needed
+	onSameDisk := max(own-other, other-own) <= maxDifference
+	if !lacksSpace || !onSameDisk {
 		return nil
 	}
 	return fmt.Errorf("%s is on the disk of the data directory, and the member needs the remaining %d MiB; "+

@@ -59,7 +59,10 @@ func (h *Host) ChangeBackupSchedule(ctx context.Context, c kv.BackupScheduleChan
 	if err != nil {
 		return err
 	}
-	mayUpload := func(m kv.MemberOverview) bool { return !m.Learner && (m.Report == nil || m.Report.Backups.Own != nil) }
+	mayUpload := func(m kv.MemberOverview) bool {
+		mayHaveScheduler := m.Report == nil || m.Report.Backups.Own != nil
+		return !m.Learner && mayHaveScheduler
+	}
 	if !slices.ContainsFunc(o.Members, mayUpload) {
 		return kv.WithNextStep(kv.ErrUnsupported, "the leader creates scheduled backups, but the programs of all voters create none")
 	}

@@ -47,7 +47,11 @@ func MachineNetwork(listen net.Addr) *Network {
 // HasJumboFrames reports whether this machine can send packets that are too large for ordinary Ethernet.
 func HasJumboFrames() bool {
 	all, _ := net.Interfaces() // after an error, large writes still enable the test
-	return slices.ContainsFunc(all, func(i net.Interface) bool { return i.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp && i.MTU > 1500 })
+	return slices.ContainsFunc(all, func(i net.Interface) bool {
+		isUp := i.Flags&net.FlagUp != 0
+		isLoopback := i.Flags&net.FlagLoopback != 0
+		return isUp && !isLoopback && i.MTU > 1500
+	})
 }
 
 func machineIPs() (ips []netip.Addr) {
@@ -150,19 +154,27 @@ func (a *Addresses) learn(own, other *Card) {
 		a.listed, a.listedAt = other.Members, other.Applied
 	}
 	isMember := func(id kv.MemberID) bool {
-		_, here := own.Members[id]
-		_, there := a.listed[id]
-		return id != own.Member && (here || there && a.listedAt > own.Applied)
+		_, inOwnList := own.Members[id]
+		_, inOtherList := a.listed[id]
+		inNewerList := inOtherList && a.listedAt > own.Applied
+		isListed := inOwnList || inNewerList
+		return id != own.Member && isListed
 	}
 	maps.DeleteFunc(a.announced, func(id kv.MemberID, _ Announcement) bool { return !isMember(id) })
 	record := func(id kv.MemberID, next Announcement) {
 		if old := a.announced[id]; isMember(id) && next.newerThan(old) {
-			a.announced[id], changed = next, changed || !slices.Equal(next.Addrs, old.Addrs)
+			a.announced[id] = next
+			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// A copy of this member, or a run whose directory was replaced by an older one, has announced another address.
-	if known := other.Announced[own.Member]; len(known.Addrs) > 0 && !a.own.newerThan(known) && !slices.Equal(known.Addrs, a.own.Addrs) {
-		a.own.Start, a.own.Change, changed = known.Start, known.Change+1, true
+	// The other member may know a wrong address of this one, from a copy of this member or from a run before its directory was
+	// replaced by an older one. Raise the counters above those of that announcement, so that the right address replaces it.
+	known := other.Announced[own.Member]
+	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
+	if isWrong && !a.own.newerThan(known) {
+		a.own.Start = known.Start
+		a.own.Change = known.Change + 1
+		changed = true
 	}
 	record(other.Member, other.Address)
 	for id, next := range other.Announced {
@@ -182,10 +194,12 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	ips := a.network.IPs()
 	replace := func(configured, current []string) (next []string) {
 		for _, addr := range configured {
-			if old, err := netip.ParseAddrPort(addr); err == nil && slices.Contains(a.local, old.Addr()) && !slices.Contains(ips, old.Addr()) {
+			old, err := netip.ParseAddrPort(addr)
+			wasLocal := err == nil && slices.Contains(a.local, old.Addr())
+			if wasLocal && !slices.Contains(ips, old.Addr()) {
 				ip, ok := a.replacement(members)
 				if !ok {
-					return current // the machine is between two addresses
+					return current // the machine has lost its address, and has no new one yet
 				}
 				addr = netip.AddrPortFrom(ip, old.Port()).String()
 			}

@@ -84,6 +84,7 @@ func New(host Host) *Exchange {
 	return e
 }
 
+// separate makes the transport reject the members that a recovery has removed.
 func (e *Exchange) separate() {
 	var removed []uint64
 	for _, r := range e.host.Histories.Recoveries() {
@@ -105,7 +106,8 @@ func (e *Exchange) Wake() {
 // Run contacts other processes until ctx ends.
 func (e *Exchange) Run(ctx context.Context) {
 	h := &e.host
-	for pause := h.Interval; ; {
+	pause := h.Interval
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -159,7 +161,8 @@ func (e *Exchange) targets(members []kv.Member) []string {
 	}
 	addrs = slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(inUse, addr) })
 	unsettled := func(m kv.Member) bool {
-		return !linked[m.ID] || m.ID == h.Member && len(own) > 0 && !slices.Equal(m.PeerAddrs, own)
+		hasOldOwnAddr := m.ID == h.Member && len(own) > 0 && !slices.Equal(m.PeerAddrs, own)
+		return !linked[m.ID] || hasOldOwnAddr
 	}
 	if h.Histories.Conflict() != nil || slices.ContainsFunc(members, unsettled) {
 		for _, m := range members {
@@ -209,9 +212,11 @@ func (e *Exchange) card() *Card {
 	return c
 }
 
+// receive processes the card of another process, and reports whether that process belongs to another history of this cluster.
 func (e *Exchange) receive(other *Card) (otherHistory bool) {
 	h := &e.host
-	if !overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries)) || other.Process == e.process {
+	isRelated := overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries))
+	if !isRelated || other.Process == e.process {
 		return false
 	}
 	own := e.card()
@@ -230,7 +235,7 @@ func (e *Exchange) receive(other *Card) (otherHistory bool) {
 		h.Copied(other.Name, other.Address.Addrs)
 		return false
 	}
-	// A member that responds at another address has not moved. The announcement can come from a copy.
+	// Ignore the announced address if the member is still connected at another one. The announcement can come from a copy.
 	for _, p := range h.Transport.Peers() {
 		if kv.MemberID(p.ID) == other.Member && p.Connected && !slices.Contains(other.Address.Addrs, p.Addr) {
 			other.Address = Announcement{}

@@ -75,8 +75,8 @@ type Histories struct {
 // other is a member of another history.
 type other struct {
 	memberfile.Other
-	last time.Time // of its last card, or the start of this process
-	led  time.Time // of its last card with a leader; zero if this process has received none
+	last time.Time // the time of its last card, or the start of this process
+	led  time.Time // the time of its last card with a leader; zero if this process has received none
 	// abandoned is true if the member counts only while it responds: since it last reported a leader, an operator has
 	// selected this history, or has discarded the data of a member of the other one.
 	abandoned bool
@@ -137,9 +137,15 @@ func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	return recovered(all[len(all)-1:], s.Member) || !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
+	// A sender without the last recovery is the old process of the recovered member, an old member that the recovery has removed,
+	// or a member of this history that has not learned of the recovery. Only the last one is accepted.
+	if recovered(all[len(all)-1:], s.Member) {
+		return true
+	}
+	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
+// recovered reports whether one of the recoveries was made from the member id.
 func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
 	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
 }
@@ -167,7 +173,9 @@ func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 		return listed && !recovered(after, id)
 	}
 	switch {
-	case len(theirs) == 0 && (len(mine) == 0 || joined(c.Member, own, mine)):
+	case len(theirs) == 0 && len(mine) == 0:
+		return same, nil, nil
+	case len(theirs) == 0 && joined(c.Member, own, mine):
 		return same, nil, nil
 	case len(mine) == 0 && joined(own.Member, c, theirs):
 		return adopted, nil, nil
@@ -198,9 +206,10 @@ func (h *Histories) observe(own, c *Card) relation {
 	case differs:
 		delete(h.neighbours, c.Member)
 		o := h.others[c.Member]
-		if o == nil && len(h.others) >= maxOthers {
-			return r
-		} else if o == nil {
+		if o == nil {
+			if len(h.others) >= maxOthers {
+				return r
+			}
 			o = new(other)
 			h.others[c.Member] = o
 		}
@@ -209,7 +218,7 @@ func (h *Histories) observe(own, c *Card) relation {
 			HadLeader: o.HadLeader || c.Leader,
 		}
 		o.last, o.missed = now, 0
-		if c.Leader {
+		if c.Leader { // the other history is in use, so an earlier decision of an operator no longer applies
 			o.led, o.abandoned, h.decided = now, false, time.Time{}
 		}
 	}
@@ -296,23 +305,28 @@ func (h *Histories) endRound(began time.Time) {
 		if o.abandoned {
 			return o.missed >= silentRounds
 		}
-		return began.Sub(o.last) > otherExpiry && !(o.Older && o.HadLeader)
+		return began.Sub(o.last) > otherExpiry && !stopsWrites(o.Other)
 	})
 	h.update()
 }
+
+// stopsWrites reports whether this member must reject writes because of o; see [Conflict.Reject].
+func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
 // update computes the conflict, and saves the state if it has changed. mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
 	if all := h.allOthers(); len(all) > 0 {
-		next = &Conflict{Found: describeOthers(all), Reject: slices.ContainsFunc(all, func(o memberfile.Other) bool {
-			return o.Older && o.HadLeader
-		})}
-		next.KeepIgnored = h.cfg.Keep && h.decided.IsZero()
-		next.BothRecovered = slices.ContainsFunc(all, func(o memberfile.Other) bool { return o.Older && o.Newer })
+		next = &Conflict{
+			Found:         describeOthers(all),
+			Reject:        slices.ContainsFunc(all, stopsWrites),
+			KeepIgnored:   h.cfg.Keep && h.decided.IsZero(),
+			BothRecovered: slices.ContainsFunc(all, func(o memberfile.Other) bool { return o.Older && o.Newer }),
+		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// An option that is already set must not decide the conflict at an ordinary restart.
+	// Only an option that an operator sets after the conflict has begun counts as a decision. A forgotten option would otherwise
+	// discard or select the data at an ordinary restart.
 	state.Discardable, state.Keepable = next != nil && !h.cfg.Rejoin, next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {
 		err := h.cfg.Save(state)
@@ -323,7 +337,8 @@ func (h *Histories) update() {
 		}
 		h.saveFailed = err != nil
 	}
-	if old := h.conflict.Swap(next); !reflect.DeepEqual(old, next) {
+	old := h.conflict.Swap(next)
+	if !reflect.DeepEqual(old, next) {
 		h.cfg.Changed()
 	}
 }
@@ -333,7 +348,8 @@ func describeOthers(all []memberfile.Other) string {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member))
 	})
 	all = slices.CompactFunc(all, func(a, b memberfile.Other) bool {
-		return a.Member == b.Member || a.Name == b.Name && a.Newer == b.Newer && overlap(a.Addrs, b.Addrs) // a new ID after a rejoin
+		sameMachine := a.Name == b.Name && a.Newer == b.Newer && overlap(a.Addrs, b.Addrs) // a rejoin changes only the ID
+		return a.Member == b.Member || sameMachine
 	})
 	var original, branched []string
 	for _, o := range all {

@@ -49,12 +49,14 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	return response, nil
 }
 
-// files returns profiles in the format that contains only the names of functions, and no arguments.
+// files returns the status, the metrics and the profiles of this member. The profiles have the format that contains only the
+// names of functions, and no arguments.
 func (d *Doctor) files(ctx context.Context) (files []kv.MemberFile) {
 	add := func(name string, write func(io.Writer) error) {
 		var b bytes.Buffer
 		if err := write(&b); err != nil {
-			name, b = name+".error", *bytes.NewBufferString(err.Error())
+			name += ".error"
+			b = *bytes.NewBufferString(err.Error())
 		}
 		files = append(files, kv.MemberFile{Member: d.host.Name, Name: name, Base64: base64.StdEncoding.EncodeToString(b.Bytes())})
 	}
@@ -109,15 +111,16 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	group.Wait()
 	for i, response := range responses {
-		if m := &o.Members[i]; errs[i] != nil {
-			all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
-			if m.Report != nil && kv.CodeOf(errs[i]) != kv.Unsupported {
-				silent := kv.MemberOverview{Member: m.Member, Connected: true, Err: errs[i].Error()}
-				all.Findings = append(all.Findings, silent.Findings()...)
-			}
-		} else {
+		m := &o.Members[i]
+		if errs[i] == nil {
 			d.hideKeys(ctx, response)
 			merge(&all, m, response, r.Since)
+			continue
+		}
+		all.Missing = append(all.Missing, fmt.Sprintf("%s: %v", m.Label(), errs[i]))
+		if m.Report != nil && kv.CodeOf(errs[i]) != kv.Unsupported {
+			silent := kv.MemberOverview{Member: m.Member, Connected: true, Err: errs[i].Error()}
+			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
 	all.Findings, all.Keys = summarize(all.Findings), mostUsed(all.Keys)
@@ -129,7 +132,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	return all, ctx.Err()
 }
 
-// merge adds the record of a member, on the clock of this member.
+// merge adds the record of a member to all. It converts the times to the clock of this member.
 func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
 	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
 	event := func(at int64, text string) {
@@ -158,7 +161,8 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 	all.Keys, all.Files = append(all.Keys, r.Keys...), append(all.Files, r.Files...)
 }
 
-// inRetrospect returns the texts of an episode that has ended. The last measurement of an absence shows only the return.
+// inRetrospect returns the texts of an episode that has ended. For an absent member, it uses the evidence of the first
+// measurement, because the last one describes only the return of the member.
 func (e *episode) inRetrospect() (problem, next string) {
 	if e.Kind != "member_down" {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)

@@ -99,9 +99,13 @@ func (d *Doctor) Run(ctx context.Context) error {
 		"own": own.run, "ports": d.portExamination(), "cluster": lingering(d.clusterExamination()), "data": d.dataExamination(),
 	} {
 		group.Go(func() {
-			for ok := true; ok; ok = sleep(ctx, interval) {
-				if found := examine(ctx); ctx.Err() == nil {
+			for {
+				found := examine(ctx)
+				if ctx.Err() == nil {
 					d.publish(name, found)
+				}
+				if !sleep(ctx, interval) {
+					return
 				}
 			}
 		})
@@ -136,7 +140,8 @@ func (d *Doctor) found(examination string) []kv.Finding {
 	return d.current[examination]
 }
 
-// AddReport adds the findings that the status shows. A process that lacks CPU time cannot measure its disk.
+// AddReport adds the findings that the status shows. If the process lacks CPU time, that condition replaces a slow disk,
+// because the measured latency then includes the waits for the CPU.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
 	r.Findings = slices.Clone(d.found("ports"))
 	for _, f := range d.found("own") {
@@ -153,25 +158,28 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 // streaks counts how often in a row each finding was measured.
 type streaks map[problem]int
 
-// needed lists the kinds that also occur for a moment in a healthy cluster, for example at a start.
-var needed = map[string]int{
+// minStreak contains the number of consecutive measurements that confirm a finding. It lists the kinds that also occur for a
+// moment in a healthy cluster, for example at a start.
+var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
 }
 
+// confirmed counts the findings of one measurement, and returns those that have reached their minStreak.
 func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 	before := *s
 	*s = streaks{}
 	return slices.DeleteFunc(kv.MergeFindings(found), func(f kv.Finding) bool {
 		id := problemOf(f)
 		(*s)[id] = before[id] + 1
-		return (*s)[id] < needed[f.Kind]
+		return (*s)[id] < minStreak[f.Kind]
 	})
 }
 
 func (d *Doctor) leads() bool { return d.host.Reports.Status().Role == kv.LeaderRole }
 
-// clusterExamination asks the other members rarely while all of them work. A follower could be the one that is cut off.
+// clusterExamination examines the reports of all members. It requests them rarely while all members work. It runs only on the
+// leader, because a follower that misses other members could itself be cut off.
 func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	var seen streaks
 	last := time.Now()
@@ -179,7 +187,9 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 		if !d.leads() {
 			seen = nil
 			return nil
-		} else if len(seen) == 0 && time.Since(last) < wiring.Linger/2 && d.host.Reports.AllWork() {
+		}
+		wasHealthyRecently := len(seen) == 0 && time.Since(last) < wiring.Linger/2
+		if wasHealthyRecently && d.host.Reports.AllWork() {
 			return nil
 		}
 		o, err := d.host.Reports.Overview(ctx)
@@ -234,7 +244,7 @@ func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
 	return found
 }
 
-// dataExamination uses at most 0.5 % of one CPU core.
+// dataExamination examines the keys on the leader. Its pauses limit it to 0.5 % of one CPU core.
 func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 	var next time.Time
 	var revision kv.Revision
@@ -243,7 +253,9 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 		if s == nil || !d.leads() {
 			revision = 0
 			return nil
-		} else if began.Before(next) || current == revision && len(previous) == 0 {
+		}
+		isStillClean := current == revision && len(previous) == 0
+		if began.Before(next) || isStillClean {
 			return previous
 		}
 		found, err := s.Data(ctx, d.host.Store)

@@ -10,10 +10,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The events are the warnings and errors of the member without ignored, and the lines that start like recorded.
+// The record contains the warnings and errors of the member as events. These lists of message prefixes are the exceptions.
 var (
+	// recorded contains the messages that are recorded although they are no warnings.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}
-	ignored  = []string{"slow request", "a write violates", "a function that observes"} // they are frequent, or can contain keys
+	// ignored contains the warnings that are not recorded, because they are frequent or can contain keys.
+	ignored = []string{"slow request", "a write violates", "a function that observes"}
 )
 
 // Logger returns a logger that writes to next, records events, and adds the names of members to their IDs.
@@ -45,10 +47,13 @@ func (h handler) Handle(ctx context.Context, line slog.Record) error {
 		}
 	}
 	starts := func(prefix string) bool { return strings.HasPrefix(line.Message, prefix) }
-	follows := starts("leader elected") && !strings.Contains(details, "role: leader") // only the winner knows the reason
-	if wanted := slices.ContainsFunc(recorded, starts); wanted && !follows ||
-		line.Level >= slog.LevelWarn && !slices.ContainsFunc(ignored, starts) {
-		h.record.addEvent(line.Message, details, !wanted)
+	// Only the winner of an election knows its reason, so the other members do not record it.
+	otherWasElected := starts("leader elected") && !strings.Contains(details, "role: leader")
+	isListed := slices.ContainsFunc(recorded, starts)
+	isMilestone := isListed && !otherWasElected
+	isProblem := line.Level >= slog.LevelWarn && !slices.ContainsFunc(ignored, starts)
+	if isMilestone || isProblem {
+		h.record.addEvent(line.Message, details, !isListed)
 	}
 	if !h.Handler.Enabled(ctx, line.Level) {
 		return nil
@@ -62,7 +67,8 @@ func (r *Record) nameOf(id string) string {
 	return r.names[id]
 }
 
-// setMembers also names the members in earlier events. The handler cannot read the member list, because its caller may have locked it.
+// setMembers stores the names of the members, and inserts them into earlier events. The log handler needs this copy, because
+// its caller may hold the lock of the member list.
 func (r *Record) setMembers(members []kv.Member) {
 	names := map[string]string{}
 	var pairs []string

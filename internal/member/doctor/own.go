@@ -19,7 +19,7 @@ type ownExamination struct {
 	crashed bool
 	seen    streaks
 	changes []uint64               // the count of leader changes at each recent run
-	unread  map[string]kv.Revision // of the slowest watch of each caller, at the previous run
+	unread  map[string]kv.Revision // the next revision of the slowest watch of each caller, at the previous run
 	all     []kv.Finding
 }
 
@@ -31,7 +31,9 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	h := &e.host
 	self := kv.MemberOverview{Member: kv.Member{ID: h.ID, Name: h.Name}}
 	r := h.Reports.ReportOf(ctx, self.Member)
-	self.Report, self.Learner, r.Findings = r, r.Role == kv.LearnerRole, nil
+	r.Findings = nil
+	self.Report = r
+	self.Learner = r.Role == kv.LearnerRole
 	e.all = self.Findings()
 	if e.crashed && r.UpTime < wiring.Linger {
 		e.add("crash", h.Name, "read the end of its previous log, and search the kernel's log for a lack of memory or a reboot",
@@ -73,9 +75,12 @@ func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
 	cpu, lacksCPU := e.lackOfCPU()
 	for _, p := range peers {
 		isSlow := p.Connected && p.RoundTrip > max(h.ElectionTimeout/10, 100*time.Millisecond)
-		if isSlow && lacksCPU {
+		if !isSlow {
+			continue
+		}
+		if lacksCPU {
 			e.add(cpu.Name, h.Name, cpu.Next, "%s: %s", h.Name, cpu.Reason)
-		} else if isSlow {
+		} else {
 			name := e.nameOf(p.Member.String())
 			e.add("slow_link", name, "check the network between them; for distant members, raise election-timeout",
 				"a round trip from %s to %s takes %v", h.Name, name, p.RoundTrip.Round(time.Millisecond))
@@ -96,7 +101,8 @@ func (e *ownExamination) checkWatches() {
 	e.unread = map[string]kv.Revision{}
 	for caller, w := range e.host.Watches.Lags() { // the order has no effect
 		e.unread[caller] = w.From
-		if w.Revisions >= maxLag || w.Revisions >= stuckLag && before[caller] == w.From {
+		isStuck := w.Revisions >= stuckLag && before[caller] == w.From
+		if w.Revisions >= maxLag || isStuck {
 			e.add("watch_lag", caller, "check whether this program still reads its events", "a watch of %s from %s is %d revisions behind on %s",
 				caller, w.Address, w.Revisions, e.host.Name)
 		}
@@ -171,14 +177,16 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 		for _, pause := range recent {
 			sum += pause
 		}
-		if late < long && (late == 0 || sum < 2*long) {
+		isLongPause := late >= long
+		isOneOfManyPauses := late != 0 && sum >= 2*long
+		if !isLongPause && !isOneOfManyPauses {
 			if worst > 0 && time.Since(reported) > wiring.Linger {
 				worst = 0
 				d.publish("pauses", nil)
 			}
 			continue
 		}
-		if worst == 0 || late >= long {
+		if worst == 0 || isLongPause {
 			d.host.Log.Warn("this process did not run: it was paused, or had no CPU time", "for", sum.Round(short))
 		}
 		reported, worst = time.Now(), max(worst, sum.Round(short))

@@ -38,9 +38,10 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 		found := make([][]kv.Finding, len(members))
 		var group sync.WaitGroup
 		for i, m := range members {
-			switch k := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID }); {
+			k := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID })
+			switch {
 			case k < 0:
-			case !peers[k].Connected && !p.leads() && d.host.Reports.Status().Leader != 0: // the leader judges
+			case !peers[k].Connected && !p.leads() && d.host.Reports.Status().Leader != 0: // the leader examines absent members
 			case !peers[k].Connected:
 				group.Go(func() { found[i] = p.ofAbsent(ctx, m) })
 			case due:
@@ -84,24 +85,32 @@ func (p *ports) closed(m kv.Member, port string, err error) []kv.Finding {
 		fmt.Sprintf("%s runs, but %s cannot connect to its %s port (%v)", m.Name, p.host.Name, port, err), "open this port in the firewall")}
 }
 
+// ofPresent tests one port of a connected member.
 func (p *ports) ofPresent(ctx context.Context, m kv.Member, port string, addrs ...string) []kv.Finding {
-	if err := connect(ctx, addrs); err == nil {
+	err := connect(ctx, addrs)
+	if err == nil {
 		p.opened.Store(port, true)
-	} else if _, expected := p.opened.Load(port); expected && !errors.Is(err, errUntested) {
+		return nil
+	}
+	if _, expected := p.opened.Load(port); expected && isClosedPort(err) {
 		return p.closed(m, port, err)
 	}
 	return nil
 }
 
-// ofAbsent tells a stopped member from a closed port and from a paused process, whose kernel still accepts connections.
+// isClosedPort reports whether a result of connect shows a port that accepts no connection.
+func isClosedPort(err error) bool { return err != nil && !errors.Is(err, errUntested) }
+
+// ofAbsent tests the ports of a disconnected member. It distinguishes a stopped member from a closed peer port, and from a
+// paused process, whose kernel still accepts connections.
 func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	switch err := connect(ctx, p.host.Peers.Addrs(m)); {
 	case err == nil && p.leads() && p.host.Reports.IsSilent(ctx, m):
 		return []kv.Finding{kv.NewFinding("unresponsive", m.Name, "the peer port of "+m.Name+" accepts connections, but nothing answers",
 			"check whether the process of "+m.Name+" is paused or has no CPU time; if it runs, check its link for lost packets and its MTU")}
-	case err != nil && !errors.Is(err, errUntested) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
+	case isClosedPort(err) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
 		found := p.closed(m, "peer", err)
-		if !p.leads() { // without a majority behind it, this member can be the cause
+		if !p.leads() { // no majority confirms the links of this member, so it can itself be the cause
 			found[0].Kind, found[0].Subject, found[0].Next = "link", p.host.Name, "check the firewall and the link between them"
 		}
 		return found
@@ -129,7 +138,7 @@ func (d *Doctor) closedToNewConnections(ctx context.Context, o *kv.Overview) []k
 		group.Go(func() {
 			began := time.Now()
 			err := connect(ctx, d.host.Peers.Addrs(m.Member))
-			if err != nil && !errors.Is(err, errUntested) && heardWithin(m.ID, time.Since(began)) {
+			if isClosedPort(err) && heardWithin(m.ID, time.Since(began)) {
 				found[i] = []kv.Finding{kv.NewFinding("peer_port", m.Label(),
 					fmt.Sprintf("%s runs, but %s cannot open a new connection to its peer port (%v)", m.Label(), d.host.Name, err),
 					"open this port in the firewall before a member restarts; only the established connections work")}

@@ -36,13 +36,14 @@ type episode struct {
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
-// Record contains the past of one member. Only open, save and close wait for the disk.
+// Record contains the past events and findings of one member. Only open, save and close wait for the disk.
 type Record struct {
 	mu      sync.Mutex
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// started is the first time of this run, and checked the last one. Only checked has a monotonic clock.
+	// started is the time of the first call of lock in this run, and checked that of the last call. Only checked contains a
+	// reading of the monotonic clock.
 	started int64
 	checked time.Time
 }
@@ -96,7 +97,8 @@ func appendBounded[T any](all []T, limit int, more ...T) []T {
 	return slices.Delete(all, 0, max(0, len(all)-limit))
 }
 
-// addEvent lets a repeated warning replace its latest repetition, so that it cannot displace the cause.
+// addEvent records an event. If repeats is true and the message has occurred often, the event replaces its latest repetition.
+// A flood of warnings would otherwise displace the event that shows their cause.
 func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
@@ -162,8 +164,14 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	if count < maxPerKind && len(all) < maxFindings {
 		return all, true
 	}
-	i := slices.IndexFunc(all, func(f episode) bool { return f.Ended != 0 && (f.Kind == kind || count < maxPerKind) })
-	return slices.Delete(all, max(i, 0), i+1), i >= 0
+	i := slices.IndexFunc(all, func(f episode) bool {
+		mayDisplace := f.Kind == kind || count < maxPerKind
+		return f.Ended != 0 && mayDisplace
+	})
+	if i < 0 {
+		return all, false
+	}
+	return slices.Delete(all, i, i+1), true
 }
 
 // recurrence is the time in which the earlier episodes of a current problem always count, so that a loop of crashes shows.
@@ -231,8 +239,8 @@ func (r *Record) open(dir string) (crashed bool) {
 func (r *Record) save(dir string) {
 	lasts := len(r.Counts()) > 0
 	now := r.lock()
-	due := r.changed || lasts && now-r.history.Saved > time.Minute.Milliseconds()
-	if !due {
+	isOutdated := lasts && now-r.history.Saved > time.Minute.Milliseconds()
+	if !r.changed && !isOutdated {
 		r.mu.Unlock()
 		return
 	}
@@ -240,7 +248,7 @@ func (r *Record) save(dir string) {
 	data, _ := json.Marshal(r.history) // texts and numbers
 	r.mu.Unlock()
 	path := filepath.Join(dir, fileName)
-	// A sync would compete with those of the log.
+	// The file is not synced, because that would delay the syncs of the log.
 	if os.WriteFile(path+".tmp", data, 0o600) != nil || os.Rename(path+".tmp", path) != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -27,8 +27,10 @@ type Sampler struct {
 type sample struct {
 	done chan struct{}
 	mu   sync.Mutex
-	uses map[kv.KeyUse][2]int64 // requests and bytes
+	uses map[kv.KeyUse]usage
 }
+
+type usage struct{ requests, bytes int64 }
 
 // SampleRange counts a read.
 func (s *Sampler) SampleRange(ctx context.Context, r *kv.Range, result []kv.KeyValue) {
@@ -81,33 +83,38 @@ func (s *sample) add(ctx context.Context, kind kv.OpKind, key, end []byte, bytes
 	if len(end) > 0 {
 		use.Operation = "list"
 	}
-	if len(key) <= maxSampledKey { // the permission for a part says nothing about the key
+	if len(key) <= maxSampledKey { // a longer key is omitted, because the permission to read it cannot be checked on a shortened key
 		use.Key = strconv.Quote(string(key))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for least := int64(1); len(s.uses) >= maxSampled; least *= 2 {
-		maps.DeleteFunc(s.uses, func(_ kv.KeyUse, n [2]int64) bool { return n[0] <= least })
+		maps.DeleteFunc(s.uses, func(_ kv.KeyUse, u usage) bool { return u.requests <= least })
 	}
-	s.uses[use] = [2]int64{s.uses[use][0] + 1, s.uses[use][1] + int64(bytes)}
+	u := s.uses[use]
+	u.requests++
+	u.bytes += int64(bytes)
+	s.uses[use] = u
 }
 
 // sample starts a sample, or shares the one that is running.
 func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active := s.active.Load()
-	for ; active == nil; active = s.active.Load() {
-		if own := (&sample{done: make(chan struct{}), uses: map[kv.KeyUse][2]int64{}}); s.active.CompareAndSwap(nil, own) {
+	for active == nil {
+		own := &sample{done: make(chan struct{}), uses: map[kv.KeyUse]usage{}}
+		if s.active.CompareAndSwap(nil, own) {
 			time.AfterFunc(sampleTime, func() {
 				s.active.Store(nil)
 				close(own.done)
 			})
 		}
+		active = s.active.Load()
 	}
 	<-active.done
 	active.mu.Lock()
 	defer active.mu.Unlock()
 	for use, n := range active.uses { // mostUsed sorts them
-		use.Requests, use.Bytes = n[0], n[1]
+		use.Requests, use.Bytes = n.requests, n.bytes
 		uses = append(uses, use)
 	}
 	return mostUsed(uses)

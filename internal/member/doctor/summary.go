@@ -15,10 +15,10 @@ type problem struct{ kind, subject string }
 
 func problemOf(f kv.Finding) problem { return problem{f.Kind, shorten(f.Subject)} }
 
-// period is a time in milliseconds since 1970.
+// period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds that report what happened up to [wiring.Linger] ago. The time of such a finding is no duration.
+// occurrences lists the kinds of findings that report a single event for [wiring.Linger]. Such findings have no duration.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (

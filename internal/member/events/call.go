@@ -198,7 +198,9 @@ func opOf(t *kv.Txn) observe.Op {
 	if !onlyReads(t.Failure) {
 		return observe.OpTxn
 	}
-	single, unconditional := len(t.Success) == 1, len(t.Compare) == 0 && len(t.Failure) == 0
+	single := len(t.Success) == 1
+	unconditional := len(t.Compare) == 0 && len(t.Failure) == 0
+	deletesOneKey := kind == kv.OpDelete && single && len(t.Success[0].End) == 0
 	switch {
 	case kind == kv.OpPut && single && unconditional:
 		return observe.OpPut
@@ -206,9 +208,9 @@ func opOf(t *kv.Txn) observe.Op {
 		return observe.OpPutIf
 	case kind == kv.OpPut && unconditional:
 		return observe.OpPutMany
-	case kind == kv.OpDelete && single && unconditional && len(t.Success[0].End) == 0:
+	case deletesOneKey && unconditional:
 		return observe.OpDelete
-	case kind == kv.OpDelete && single && len(t.Success[0].End) == 0:
+	case deletesOneKey:
 		return observe.OpDeleteIf
 	case kind == kv.OpDelete && unconditional:
 		return observe.OpDeleteMany

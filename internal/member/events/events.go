@@ -66,7 +66,8 @@ func (e *Events) OnTiming(setTiming func(bool)) {
 	c := &e.calls
 	e.Hub.OnChange(func(o *observe.Observer) {
 		traces := o.Traced != nil || o.Proposal != nil
-		stages := c.slowThreshold > 0 || o.API != nil || traces || c.count.Load() != nil
+		reportsCalls := o.API != nil || c.count.Load() != nil
+		stages := c.slowThreshold > 0 || reportsCalls || traces
 		setTiming(stages)
 		c.api.Store(o.API != nil)
 		c.traces.Store(traces)

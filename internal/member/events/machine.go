@@ -56,8 +56,9 @@ func (m *observedMachine) Apply(at replica.Position, commands [][]byte, results 
 // needsDetails reports whether an observer needs the results of the commands. The result of a put
 // is never needed.
 func needsDetails(o *observe.Observer, commands [][]byte) bool {
-	return (o.Lease != nil || o.Expiry != nil || o.Compaction != nil || o.Membership != nil) &&
-		slices.ContainsFunc(commands, machine.HasDetails)
+	observesExpiry := o.Lease != nil || o.Expiry != nil
+	observesDetails := observesExpiry || o.Compaction != nil || o.Membership != nil
+	return observesDetails && slices.ContainsFunc(commands, machine.HasDetails)
 }
 
 func (m *observedMachine) reportProposals(o *observe.Observer, at replica.Position, commands [][]byte) {

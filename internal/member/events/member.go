@@ -48,7 +48,8 @@ func (e *Events) raftChanged(change func(*raftState)) {
 		Member: last.Member, Before: last.Before, Term: s.current.Term, Leader: s.current.Leader,
 		Leaderless: s.current.Leaderless, Stalled: s.current.DiskStalled,
 	}
-	switch next.Role = roles[s.current.Role].String(); {
+	next.Role = roles[s.current.Role].String()
+	switch {
 	case s.recovering && s.current.Role == replica.Follower:
 		next.Role = "recovering"
 	case s.current.Role == replica.Follower && s.isLearner():

@@ -57,6 +57,7 @@ func (s *slowLog) admit(now time.Time) (unlogged int, ok bool) {
 		return 0, false
 	}
 	s.lines++
-	unlogged, s.unlogged = s.unlogged, 0
+	unlogged = s.unlogged
+	s.unlogged = 0
 	return unlogged, true
 }

@@ -39,25 +39,36 @@ type Host struct {
 	OthersServe func(context.Context) bool
 }
 
-// checker tells the replica about the faults of its storage.
+// checker reports the faults of the storage to the replica.
 type checker struct {
-	host                                Host
-	unit                                time.Duration // the election timeout, unless that is very short
-	detached, unwritable, damaged, full atomic.Bool
-	logDir                              vfs.Identity // at the start
-	probeStart                          atomic.Pointer[time.Time]
+	host   Host
+	unit   time.Duration // the election timeout, unless that is very short
+	logDir vfs.Identity  // of the directory of the log at the start
+
+	detached   atomic.Bool               // the data directory was deleted, moved or replaced
+	unwritable atomic.Bool               // the last test write has failed
+	damaged    atomic.Bool               // a file is damaged or missing, and is not yet replaced
+	full       atomic.Bool               // less than minFree bytes are free
+	probeStart atomic.Pointer[time.Time] // the start of the running test write, or nil
 }
 
 const (
 	poll = time.Second / 4
 	// minFree is the size of a log segment. With less space, only the files that the log has prepared accept writes.
 	minFree = 16 << 20
-	// These times are in units.
-	probeInterval, probeLimit = 2, 2
-	lossDelay                 = 5  // the same command may delete the directories of the other members too
-	minPause                  = 20 // between two checks of all files
-	// These rates are in bytes per second.
-	readRate, averageRate = 16 << 20, 256 << 10
+
+	// These times are multiples of checker.unit.
+	probeInterval = 2 // between two test writes
+	probeLimit    = 2 // after which a test write counts as stalled
+	// lossDelay is the wait before a member without its directory ends. The same command may delete the directories of the
+	// other members too, and the memory of this member would then be the last copy of the data.
+	lossDelay = 5
+	minPause  = 20 // between two checks of all files
+
+	// readRate limits the speed of a check of all files, and averageRate the average including the pauses. Both are in bytes
+	// per second.
+	readRate    = 16 << 20
+	averageRate = 256 << 10
 )
 
 // Loops returns the background loops. They are separate, because a hung disk blocks all but the first.
@@ -77,13 +88,16 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// publish regularly passes the most serious fault to the replica.
 func (c *checker) publish(ctx context.Context) error {
 	for sleep(ctx, poll) {
 		fault := replica.NoFault
-		switch started := c.probeStart.Load(); {
+		started := c.probeStart.Load()
+		probeHangs := started != nil && time.Since(*started) > probeLimit*c.unit
+		switch {
 		case c.detached.Load():
 			fault = replica.FaultNoDirectory
-		case c.unwritable.Load() || started != nil && time.Since(*started) > probeLimit*c.unit:
+		case c.unwritable.Load() || probeHangs:
 			fault = replica.FaultStalled
 		case c.host.WAL.DiskFull() || c.full.Load():
 			fault = replica.FaultFull
@@ -100,13 +114,15 @@ func (c *checker) publish(ctx context.Context) error {
 // watchDirectory ends a member that has lost its directory, unless its memory may contain the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
-	for since := time.Now(); sleep(ctx, min(c.unit, time.Second)); {
+	since := time.Now()
+	for sleep(ctx, min(c.unit, time.Second)) {
 		detached := c.isDetached()
 		if !detached {
 			c.sampleFiles()
 		}
-		switch was := c.detached.Swap(detached); {
-		case detached && !was:
+		wasDetached := c.detached.Swap(detached)
+		switch {
+		case detached && !wasDetached:
 			since = time.Now()
 			h.Log.Error("the data directory was deleted, moved or replaced; this member stores no more writes", "dir", h.Dir)
 		case detached && time.Since(since) > lossDelay*c.unit && h.OthersServe(ctx):
@@ -133,6 +149,7 @@ func (c *checker) isDetached() bool {
 	return detached
 }
 
+// lacks reports whether a file or directory is certainly missing in the data directory.
 func (c *checker) lacks(name string) bool {
 	_, err := vfs.Identify(c.host.Files, filepath.Join(c.host.Dir, name))
 	return c.logDir.IsKnown() && errors.Is(err, os.ErrNotExist)
@@ -143,7 +160,9 @@ func (c *checker) sampleFiles() {
 	h := &c.host
 	log := filepath.Join(h.Dir, "wal")
 	missing := h.Snapshots.Incomplete(filepath.Join(h.Dir, "snap"))
-	if !h.WAL.Overwritten(log) && len(missing) == 0 && !c.lacks("snap") && !c.lacks(memberfile.Name) || h.WAL.Detached(log) {
+	logOrSnapshotChanged := h.WAL.Overwritten(log) || len(missing) > 0
+	foundDamage := logOrSnapshotChanged || c.lacks("snap") || c.lacks(memberfile.Name)
+	if !foundDamage || h.WAL.Detached(log) { // watchDirectory handles the loss of the whole directory
 		return
 	}
 	for _, index := range missing {
@@ -155,22 +174,27 @@ func (c *checker) sampleFiles() {
 	}
 }
 
-// probeDisk finds a hung or full disk while no client writes, so that the status does not count on it.
+// probeDisk makes a test write while the log does not grow. A member with a hung or full disk would otherwise count as
+// working until the next write of a client.
 func (c *checker) probeDisk(ctx context.Context) error {
-	for logged, idle := uint64(0), 0; sleep(ctx, c.unit); idle++ {
+	var logged uint64 // the last index of the log at the previous check
+	for idle := 0; sleep(ctx, c.unit); idle++ {
 		size, free := stats.DiskSpace(c.host.Dir)
 		c.full.Store(size > 0 && free < minFree)
 		s := c.host.Replica.Status()
 		if s.LastIndex != logged && !c.unwritable.Load() {
 			logged, idle = s.LastIndex, 0
 		}
-		if idle%probeInterval != 1 || len(s.Voters)+len(s.Learners) < 2 || c.detached.Load() {
+		isDue := idle%probeInterval == 1
+		hasPeers := len(s.Voters)+len(s.Learners) > 1
+		if !isDue || !hasPeers || c.detached.Load() {
 			continue
 		}
 		c.probeStart.Store(new(time.Now()))
 		err := memberfile.ProbeDisk(c.host.Files, c.host.Dir)
 		c.probeStart.Store(nil)
-		if !c.unwritable.Swap(err != nil) && err != nil {
+		wasUnwritable := c.unwritable.Swap(err != nil)
+		if err != nil && !wasUnwritable {
 			c.host.Log.Error("cannot write to the data directory", "error", err)
 		}
 	}
@@ -179,22 +203,27 @@ func (c *checker) probeDisk(ctx context.Context) error {
 
 // pacer is a writer that discards its input at the rate readRate.
 type pacer struct {
-	ctx         context.Context
-	bytes, paid int64
+	ctx   context.Context
+	bytes int64 // all input
+	paid  int64 // the input for which Write has already waited
 }
 
 func (p *pacer) Write(b []byte) (int, error) {
-	for p.bytes += int64(len(b)); p.bytes-p.paid >= readRate/4; p.paid += readRate / 4 {
+	p.bytes += int64(len(b))
+	for p.bytes-p.paid >= readRate/4 {
 		if !sleep(p.ctx, time.Second/4) {
 			return 0, p.ctx.Err()
 		}
+		p.paid += readRate / 4
 	}
 	return len(b), nil
 }
 
+// checkFiles regularly verifies member.json, the log and the snapshots.
 func (c *checker) checkFiles(ctx context.Context) error {
 	h := &c.host
-	for pause := time.Duration(0); sleep(ctx, max(pause, minPause*h.ElectionTimeout)); {
+	var pause time.Duration
+	for sleep(ctx, max(pause, minPause*h.ElectionTimeout)) {
 		read := &pacer{ctx: ctx}
 		if c.damaged.Load() || h.WAL.Detached(filepath.Join(h.Dir, "wal")) {
 			continue
@@ -209,14 +238,17 @@ func (c *checker) checkFiles(ctx context.Context) error {
 	return nil
 }
 
+// checkIdentity writes member.json again if it is damaged or missing.
 func (c *checker) checkIdentity() {
 	_, err := memberfile.Load(c.host.Files, c.host.Dir)
-	if _, damaged := errors.AsType[*memberfile.CorruptError](err); damaged || errors.Is(err, os.ErrNotExist) {
-		c.host.Log.Error("writing the damaged or missing file "+memberfile.Name+" again", "error", c.host.SaveIdentity())
+	_, damaged := errors.AsType[*memberfile.CorruptError](err)
+	if damaged || errors.Is(err, os.ErrNotExist) {
+		saveErr := c.host.SaveIdentity()
+		c.host.Log.Error("writing the damaged or missing file "+memberfile.Name+" again", "error", saveErr)
 	}
 }
 
-// findDamage ignores other errors, such as a lack of file descriptors.
+// findDamage reads the log and the snapshots, and returns their damage. It ignores other errors, such as a lack of file descriptors.
 func (c *checker) findDamage(read *pacer) (damage error) {
 	h := &c.host
 	if err := h.WAL.Check(filepath.Join(h.Dir, "wal"), read); h.WAL.Damaged() {
@@ -231,15 +263,16 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 	return damage
 }
 
-// repair takes snapshots until no damaged file is needed. The first can be older than the end of a damaged segment.
+// repair takes snapshots until no damaged file is needed. One snapshot may not be sufficient, because it can be older than the
+// end of a damaged segment.
 func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
-		if c.damaged.Load() && !h.WAL.Damaged() && len(h.Snapshots.Damaged()) == 0 && !c.lacks("snap") {
+		if c.damaged.Load() && !c.hasDamagedFiles() && !c.lacks("snap") {
 			c.damaged.Store(false)
 			h.Log.Warn("the damaged data was replaced; check the disk", "dir", h.Dir)
 		}
-		if !c.damaged.Load() || !c.trustsMemory() || c.detached.Load() || c.lacks("wal") {
+		if !c.damaged.Load() || !c.canRepair() {
 			pause = poll
 			continue
 		}
@@ -248,6 +281,14 @@ func (c *checker) repair(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (c *checker) hasDamagedFiles() bool {
+	return c.host.WAL.Damaged() || len(c.host.Snapshots.Damaged()) > 0
+}
+
+func (c *checker) canRepair() bool {
+	return c.trustsMemory() && !c.detached.Load() && !c.lacks("wal")
 }
 
 // trustsMemory is false on a quarantined member. A repair would delete files that may be right, and keep the wrong state.
@@ -264,7 +305,7 @@ func (c *checker) replaceFiles(ctx context.Context) error {
 	return h.Replica.FreeDiskSpace(ctx)
 }
 
-// lastRepair runs before a clean stop, after which the memory is gone.
+// lastRepair replaces damaged files before a clean stop. This is the last chance, because the stop loses the state in memory.
 func (c *checker) lastRepair() {
 	h := &c.host
 	ctx, cancel := context.WithTimeout(context.Background(), minPause*c.unit)
@@ -273,10 +314,11 @@ func (c *checker) lastRepair() {
 		return
 	}
 	c.sampleFiles()
-	for ; h.WAL.Damaged() || len(h.Snapshots.Damaged()) > 0; sleep(ctx, poll/5) { // the log removes its files in the background
+	for c.hasDamagedFiles() {
 		if err := cmp.Or(ctx.Err(), c.replaceFiles(ctx)); err != nil {
 			h.Log.Error("cannot replace the damaged data before the stop", "error", err)
 			return
 		}
+		sleep(ctx, poll/5) // the log removes its files in the background
 	}
 }

@@ -77,7 +77,7 @@ func checkHistoryQuery(q *kv.HistoryQuery) error {
 	return nil
 }
 
-// viewer checks the permissions for q, and returns what the caller may see.
+// viewer checks the permissions for q, and returns the filter that hides the records that the caller may not see.
 func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.Viewer, error) {
 	caller := s.host.Caller(ctx)
 	subject := s.machine.Subject(caller)
@@ -96,7 +96,12 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
 		// A revision in a series of quotas always has a key with a quota, so only the writers of such keys can own it.
-		v.Scope = func(prefix string) bool { return permitted(prefix) && (!q.Own || prefix != kv.ReservedPrefix) }
+		v.Scope = func(prefix string) bool {
+			if !permitted(prefix) {
+				return false
+			}
+			return !q.Own || prefix != kv.ReservedPrefix
+		}
 	}
 	err := subject.CheckKeys(kv.ReadAccess, []byte{0}, []byte{0})
 	if errors.Is(err, kv.ErrPermissionDenied) {
@@ -148,7 +153,8 @@ func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err 
 		if err != nil {
 			return err
 		}
-		if out, err = s.journal.Status(); err != nil && !errors.Is(err, kv.ErrHistoryDisabled) {
+		out, err = s.journal.Status()
+		if err != nil && !errors.Is(err, kv.ErrHistoryDisabled) {
 			return err
 		}
 		state, status := s.machine.History(), s.machine.Status()
@@ -174,7 +180,7 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 	}
 	if s.machine.ClusterLevel() < machine.HistoryLevel {
 		switch {
-		case c.Enabled != nil && *c.Enabled:
+		case c.Enabled != nil && *c.Enabled: // only this change raises the level
 		case c.MaxAge == nil && c.MaxBytes == nil && len(c.AddExclude) == 0:
 			return nil // nothing changes
 		default:
@@ -185,7 +191,7 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 		}
 	}
 	_, err := s.host.Propose(ctx, func(dst []byte) []byte { return machine.EncodeHistory(dst, &c, time.Now()) })
-	if err == nil { // lower limits also delete the record of this change
+	if err == nil { // log the change, because lower limits can delete its record in the history
 		h, author := s.machine.History(), cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 		s.host.Log.Info("changed the settings of the history", "enabled", h.Enabled, "max_age", h.MaxAge, "max_bytes", h.MaxBytes,
 			"user", trust.AuthorName(s.host.Caller(ctx)), "author", author.Name, "reason", author.Message)

@@ -29,7 +29,7 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 // silentPause is the time for which queries do not wait again for a member that has not responded.
 const silentPause = 10 * time.Second
 
-// isLocal reports whether other members can have records of a gap.
+// isLocal reports whether a gap may exist only on this member, so that other members can have its records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
 // nameHolders adds to each gap the member that has most of its records between two revisions. to can be 0 for no bound.
@@ -50,9 +50,13 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 			continue
 		}
 		for k, g := range gaps {
-			g.From, g.To = max(g.From, from), min(g.To, cmp.Or(to, g.To))
-			if n := revisionsOutside(g, responses[i].Gaps); isLocal(g) && n > most[k] {
-				most[k], gaps[k].Holder, gaps[k].HolderAddr = n, m.Name, cmp.Or(m.ClientAddrs...)
+			g.From = max(g.From, from)
+			g.To = min(g.To, cmp.Or(to, g.To))
+			held := revisionsOutside(g, responses[i].Gaps)
+			if isLocal(g) && held > most[k] {
+				most[k] = held
+				gaps[k].Holder = m.Name
+				gaps[k].HolderAddr = cmp.Or(m.ClientAddrs...)
 			}
 		}
 	}
@@ -78,9 +82,12 @@ type search struct {
 
 // find reports whether this member has a selected change, and otherwise whether other members can have one.
 func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _ error) {
-	for q := (kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}); ; {
+	q := kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}
+	for {
 		page, err := s.journal.Records(ctx, &q, new(journal.Viewer))
-		found, elsewhere, q.Continue = len(page.Records) > 0, elsewhere || slices.ContainsFunc(page.Gaps, isLocal), page.Continue
+		found = len(page.Records) > 0
+		elsewhere = elsewhere || slices.ContainsFunc(page.Gaps, isLocal)
+		q.Continue = page.Continue
 		if err != nil || found || q.Continue == "" {
 			return found, elsewhere, err
 		}
@@ -89,8 +96,12 @@ func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _
 
 // mayHaveRecords returns false only if it is certain that no member has a selected change.
 func (s *Service) mayHaveRecords(ctx context.Context, r *search) bool {
-	if found, elsewhere, err := s.find(ctx, r); found || err != nil || !elsewhere {
-		return found || err != nil
+	found, elsewhere, err := s.find(ctx, r)
+	if found || err != nil {
+		return true
+	}
+	if !elsewhere {
+		return false
 	}
 	_, responses := s.askOthers(ctx, journalCall{Search: r}, func(kv.MemberID) bool { return false })
 	return slices.ContainsFunc(responses, func(r *Response) bool { return r == nil || r.Found })

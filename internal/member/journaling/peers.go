@@ -28,7 +28,7 @@ type (
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
 		// MissingOf requests the records of this history that the receiver has yet to copy.
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
-		// GapsOf requests all gaps of this history. Members of version 0.2.0 reject it, and Search.
+		// GapsOf requests all gaps of this history. Members of version 0.2.0 reject both GapsOf and Search.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}
@@ -83,7 +83,9 @@ func (p *peerJournal) call(ctx context.Context, call journalCall) (r Response, e
 		short, cancel := context.WithTimeout(ctx, callTimeout)
 		err = p.s.host.CallAddr(short, p.addrs[0], Request{call}, &r)
 		cancel()
-		if err == nil && r.Member == p.id || errors.As(err, new(*kv.Error)) {
+		succeeded := err == nil && r.Member == p.id
+		refused := errors.As(err, new(*kv.Error))
+		if succeeded || refused {
 			return r, err
 		}
 		p.addrs = p.addrs[1:] // outdated or unreachable
@@ -132,7 +134,8 @@ func (s *Service) Fill(ctx context.Context) error {
 			missing, pause, next = now, 0, time.Time{}
 		}
 		if missing > 0 && s.replayed() && !time.Now().Before(next) {
-			for peers := s.peerJournals(); s.journal.Fill(ctx, peers); {
+			peers := s.peerJournals()
+			for s.journal.Fill(ctx, peers) {
 				s.journal.Expire(s.machine.Status().Time)
 			}
 			pause = backoff.Next(pause, time.Second, maxFillPause)
@@ -170,7 +173,11 @@ func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Membe
 	var group sync.WaitGroup
 	for i, m := range members {
 		group.Go(func() {
-			for done[i] = s.purgedBy(ctx, m, h.ID) >= h.PurgeCount; !done[i]; done[i] = s.purgedBy(ctx, m, h.ID) >= h.PurgeCount {
+			for {
+				done[i] = s.purgedBy(ctx, m, h.ID) >= h.PurgeCount
+				if done[i] {
+					return
+				}
 				select {
 				case <-ctx.Done():
 					return
@@ -211,7 +218,7 @@ const (
 )
 
 // AwaitHandover returns an error if the removal of the member id would delete the last copy of a part of the history.
-// A new member gets its vote before it has copied the journal.
+// This can happen after a replacement, because a new member gets its vote before it has copied the journal.
 func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 	wait := handoverWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -260,8 +267,12 @@ func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 		}
 	}
 	for _, records := range lacking {
-		if r, err := s.askJournal(ctx, members[i], journalCall{List: &records}); err != nil || len(r.Listing.Files) > 0 {
-			return err == nil
+		r, err := s.askJournal(ctx, members[i], journalCall{List: &records})
+		if err != nil { // a member that has failed must be removable
+			return false
+		}
+		if len(r.Listing.Files) > 0 {
+			return true
 		}
 	}
 	return false

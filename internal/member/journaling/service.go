@@ -94,7 +94,7 @@ type journaledMachine struct {
 	s *Service
 }
 
-// Apply waits for the journal during the replay of the log, which is faster than any client.
+// Apply waits for the journal while the member replays its log, because a replay produces records faster than any client.
 func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	m.Machine.Apply(at, commands, results)
 	if at.Index <= m.s.replayEnd {
@@ -167,7 +167,9 @@ func (s *Service) Maintain(ctx context.Context) error {
 		again := true
 		if s.replayed() {
 			// The state has the cluster time of the last entry, which can be old in an idle cluster.
-			if t := s.machine.Status().Time; t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
+			// Add the local time since that entry, but only while there is a leader.
+			t := s.machine.Status().Time
+			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
 				entryTime, entrySeen = t, time.Now()
 			}
 			s.journal.Purge(ctx)
@@ -241,7 +243,11 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	}
 	space := s.journalSpace()
 	s.journal.SetSpace(space)
-	return space.Budget, s.journal.Stats().Bytes > max(space.Budget, 0) && !s.journal.Shrink(space.Budget, kv.SeriesBusy)
+	if s.journal.Stats().Bytes <= max(space.Budget, 0) {
+		return space.Budget, false
+	}
+	fits := s.journal.Shrink(space.Budget, kv.SeriesBusy)
+	return space.Budget, !fits
 }
 
 // maxRetainedForJournal is the size of the compacted changes that a slow journal may retain while memory is full.

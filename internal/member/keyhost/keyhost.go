@@ -64,22 +64,23 @@ var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its pro
 
 // Rotate passes the request of a caller with the role root to the service.
 func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotationResult, err error) {
-	if _, err := h.Members(ctx); err != nil { // applies earlier revocations
+	if _, err := h.Members(ctx); err != nil { // a linearizable read, so that a revoked token is rejected below
 		return none, err
 	}
 	if caller := h.Machine.Subject(h.Caller(ctx)); !caller.IsRoot() {
 		return none, kv.ErrPermissionDenied
 	}
-	if s := h.service.Load(); s != nil {
-		if r.Start || r.Finish {
-			h.Audit(ctx, "rotate-keys request", "", fmt.Sprintf("now %t, finish %t, skip %q", r.Now, r.Finish, r.Skip))
-		}
-		if h.Machine.ClusterLevel() >= machine.Level4 { // the record above names the caller
-			ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
-		}
-		return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
+	s := h.service.Load()
+	if s == nil {
+		return none, errNoService
 	}
-	return none, errNoService
+	if r.Start || r.Finish {
+		h.Audit(ctx, "rotate-keys request", "", fmt.Sprintf("now %t, finish %t, skip %q", r.Now, r.Finish, r.Skip))
+	}
+	if h.Machine.ClusterLevel() >= machine.Level4 { // the record above names the caller
+		ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
+	}
+	return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 }
 
 // CheckLevel returns an error if the cluster cannot record the machines of tokens.

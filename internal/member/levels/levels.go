@@ -44,7 +44,7 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// Programs for version 0.3.0 ask a new cluster for level 3.
+	// A request for level 3 succeeds at a higher level too, because programs for version 0.3.0 send it to each new cluster.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -79,7 +79,8 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
 	reaches3 := a.Machine.ClusterLevel() < machine.Level3 && level >= machine.Level3
-	if odd := (voters - 1) | 1; reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
+	odd := (voters - 1) | 1 // rounded down to an odd number
+	if reaches3 && a.Machine.Settings().Voters == 0 && odd > a.Machine.VoterTarget() {
 		c.Voters = &odd
 	}
 	return c
@@ -87,7 +88,10 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 
 // below returns the members that have started with a program that does not support the level.
 func (a *Admin) below(level uint32) []kv.Member {
-	return slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Level >= level || m.Level == 0 && m.Name == "" })
+	return slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool {
+		neverStarted := m.Level == 0 && m.Name == ""
+		return m.Level >= level || neverStarted
+	})
 }
 
 // olderMembers returns an error that names the members that prevent the level, or nil if the cluster has the level.

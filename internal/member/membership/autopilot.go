@@ -58,14 +58,19 @@ func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	group.Wait()
 }
 
-// canLead adds to what the leader knows. It is false during the pause after this member has lost the leadership.
+// canLead reports whether this member could take over the leadership. It checks what the leader cannot see: a recent failure
+// of this member as the leader, and its local faults and health conditions.
 func (ms *Membership) canLead() bool {
-	hinders := func(c kv.Condition) bool { return c.Reason != "" && (!c.Minor || c.Name == "disk_latency") }
-	return !ms.host.Replica.FailedAsLeader() && ms.host.Replica.Fault() == replica.NoFault &&
-		!slices.ContainsFunc(ms.host.Reports.Conditions(), hinders)
+	if ms.host.Replica.FailedAsLeader() || ms.host.Replica.Fault() != replica.NoFault {
+		return false
+	}
+	return !slices.ContainsFunc(ms.host.Reports.Conditions(), func(c kv.Condition) bool {
+		hindersLeader := !c.Minor || c.Name == "disk_latency"
+		return c.Reason != "" && hindersLeader
+	})
 }
 
-// Rank orders the voters for an election.
+// Rank returns the rank of a voter by its placement; see [autopilot.View.Rank].
 func (ms *Membership) Rank(voter uint64) int {
 	v := autopilot.View{LeaderZone: ms.host.Machine.Settings().LeaderZone}
 	for _, m := range ms.host.Machine.Members() {

@@ -48,9 +48,13 @@ func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	var changes []machine.MemberChange
 	members := ms.host.Machine.Members()
 	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == id && m.Learner && m.Name != "" })
-	for _, old := range members {
-		if i >= 0 && !old.Learner && old.Name == members[i].Name && SharesAddr(old, members[i]) {
-			changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: old.ID}})
+	if i >= 0 {
+		learner := members[i]
+		for _, old := range members {
+			isOldIdentity := !old.Learner && old.Name == learner.Name && SharesAddr(old, learner)
+			if isOldIdentity {
+				changes = append(changes, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: old.ID}})
+			}
 		}
 	}
 	promoted := kv.Member{ID: id, Demoted: slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == id && m.Demoted })}
@@ -79,7 +83,10 @@ func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 
 // UpdateMember changes the name and the addresses of a member.
 func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
-	m.Zone, m.NeverVote, m.Demoted = "", false, false // an update ignores them, and older programs cannot decode them
+	// An update ignores these fields, and older programs cannot decode them.
+	m.Zone = ""
+	m.NeverVote = false
+	m.Demoted = false
 	_, err := ms.host.Propose(ctx, nil, func(dst []byte) []byte { return machine.EncodeUpdateMember(dst, m) })
 	return err
 }
@@ -124,7 +131,8 @@ func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.Memb
 			if _, responded := errors.AsType[*kv.Error](err); err != nil && !responded {
 				return kv.Errorf(kv.Unavailable, "%v: %w", err, kv.ErrUnavailable)
 			}
-			if err == nil || kv.CodeOf(err) != kv.FailedPrecondition || ms.leaderAddr() == addr {
+			refusedByFormerLeader := err != nil && kv.CodeOf(err) == kv.FailedPrecondition && ms.leaderAddr() != addr
+			if !refusedByFormerLeader {
 				return err
 			}
 		}
@@ -173,11 +181,12 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 	return cmp.Or(ms.AwaitChanges(ctx), err)
 }
 
-// AwaitChanges waits until the changes that this member has applied are complete.
+// AwaitChanges waits until the changes that this member has applied are complete: a majority of the new voters has stored that
+// they are committed. Before that, a restart could bring back the previous voters, and these may need a removed member.
 func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
-	if ms.host.Machine.Removed(ms.host.ID) { // it receives no more heartbeats
+	if ms.host.Machine.Removed(ms.host.ID) { // a removed member receives no more heartbeats, so it must ask the others
 		return ms.host.AwaitRemoval(ctx)
 	}
 	applied, _ := ms.host.Machine.Hash()

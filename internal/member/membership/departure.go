@@ -20,8 +20,8 @@ type (
 	}
 )
 
-// Depart announces the end of this member, and waits until the autopilot has given its vote to a learner, if it can.
-// It reports whether the time ran out first.
+// Depart announces that this member stops or leaves. If a learner can take its vote, Depart waits until the autopilot has moved
+// the vote. It reports whether the time ran out first.
 func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinished bool) {
 	h := &ms.host
 	if h.Transport == nil || h.OperatorManaged || !h.Machine.Settings().Autopilot {
@@ -31,7 +31,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 	before := h.Replica.Status()
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(h.ElectionTimeout))
 	defer cancel()
-	for pause := time.Duration(0); ms.isNeeded(ctx); {
+	var pause time.Duration
+	for ms.isNeeded(ctx) {
 		pause = backoff.Next(pause, time.Millisecond, h.Heartbeat/2)
 		select {
 		case <-h.Done:
@@ -42,7 +43,9 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 		case <-time.After(pause):
 		}
 	}
-	if d == replica.Stopping && len(before.Learners) > 0 && ms.reachesMajority() { // its successor may still copy the history
+	// A learner gets the vote before it has copied the history. A member that leaves waits for the copy in RemoveMember.
+	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
+	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
 			h.Log.Warn("this member stops before the others have copied its history")
 		}
@@ -50,25 +53,32 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 	return false
 }
 
+// isNeeded asks the leader whether this member should delay its end.
 func (ms *Membership) isNeeded(ctx context.Context) bool {
-	s, request := ms.host.Replica.Status(), departRequest{ms.host.ID}
-	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 { // s lacks a voter that is being demoted
+	s := ms.host.Replica.Status()
+	request := departRequest{Member: ms.host.ID}
+	// Count the member list, because s lacks a voter that is being demoted.
+	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, ms.host.Peers.Limit(kv.MemberID(s.Leader)))
 	defer cancel()
 	response, err := ms.ServeDeparture(ctx, request)
-	if addr := ms.leaderAddr(); err != nil && addr != "" && s.Role != replica.Leader {
+	addr := ms.leaderAddr()
+	knowsOtherLeader := addr != "" && s.Role != replica.Leader
+	if err != nil && knowsOtherLeader {
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
-	if err != nil { // the leadership may be moving
-		isLearner := func(m kv.Member) bool { return m.Learner }
-		return kv.CodeOf(err) != kv.Unsupported && !s.Leaderless && slices.ContainsFunc(ms.host.Machine.Members(), isLearner)
+	if err != nil {
+		// The leadership may be moving. Wait if a later request can succeed, and a learner could take the vote.
+		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
+		return canRetry && slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
 	}
 	return response.Needed
 }
 
-// reachesMajority is false for the last members of a cluster that shuts down.
+// reachesMajority reports whether this member and its connected peers contain a majority of the voters. It is false for the last
+// members of a cluster that shuts down, so they stop without a wait.
 func (ms *Membership) reachesMajority() bool {
 	voters := ms.host.Replica.Status().Voters
 	reached := []uint64{uint64(ms.host.ID)}
@@ -77,7 +87,8 @@ func (ms *Membership) reachesMajority() bool {
 			reached = append(reached, p.ID)
 		}
 	}
-	return len(slices.DeleteFunc(reached, func(id uint64) bool { return !slices.Contains(voters, id) })) > len(voters)/2
+	reachedVoters := slices.DeleteFunc(reached, func(id uint64) bool { return !slices.Contains(voters, id) })
+	return len(reachedVoters) > len(voters)/2
 }
 
 // ServeDeparture tells a member whether it should delay its end.

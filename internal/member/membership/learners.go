@@ -52,8 +52,11 @@ func (ms *Membership) learnerStatus(ctx context.Context, m kv.Member) *kv.Member
 	connected := func(p transport.PeerStatus) bool { return kv.MemberID(p.ID) == m.ID && p.Connected }
 	for attempt := 1; ; attempt++ {
 		s := ms.host.Reports.ReportOf(ctx, m)
-		if s != nil || attempt == statusAttempts || ms.host.Transport == nil || !slices.ContainsFunc(ms.host.Transport.Peers(), connected) {
+		if s != nil || attempt == statusAttempts {
 			return s
+		}
+		if ms.host.Transport == nil || !slices.ContainsFunc(ms.host.Transport.Peers(), connected) {
+			return nil
 		}
 	}
 }

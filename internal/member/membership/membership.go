@@ -41,7 +41,7 @@ type Host struct {
 	MapError func(error) error
 	// PeerAddr returns the best address of another member.
 	PeerAddr func(kv.Member) string
-	// AwaitHandover waits until the history can do without a member.
+	// AwaitHandover waits until the other members have copied the history records that only the given member has.
 	AwaitHandover func(context.Context, kv.MemberID) error
 	// AwaitRemoval waits until another member confirms that the removal of this member is complete.
 	AwaitRemoval func(context.Context) error
@@ -66,5 +66,5 @@ func New(h Host) *Membership {
 // RunAutopilot manages the members while this member is the leader, until ctx ends.
 func (ms *Membership) RunAutopilot(ctx context.Context) error { return ms.autopilot.Run(ctx) }
 
-// LastDecision returns the report of the own autopilot. Its term is 0 unless this member is the leader.
+// LastDecision returns the report of this member's autopilot. Its term is 0 unless this member is the leader.
 func (ms *Membership) LastDecision() autopilot.Report { return ms.autopilot.Report() }

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// NeverVoteFeature is the subject of messages.
+// NeverVoteFeature names the option NeverVote in error messages.
 const NeverVoteFeature = "a member that never votes"
 
 // PublishPlacement writes the zone of this member, and whether it may vote, to the member list. Below feature level 3,
@@ -26,7 +26,7 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 		var failure error
 		switch err := ms.publishOnce(ctx); {
 		case err == nil:
-		case kv.CodeOf(err) != kv.FailedPrecondition || ms.host.Machine.ClusterLevel() >= machine.Level3 || ms.host.Conflict() != nil:
+		case !ms.isLevelTooLow(err):
 			failure, retry = err, time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
 			return err
@@ -44,9 +44,20 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 	}
 }
 
+// isLevelTooLow reports whether the feature level is the cause of an error of publishOnce. A conflict of clusters causes the
+// same error code, and must not end the member.
+func (ms *Membership) isLevelTooLow(err error) bool {
+	if kv.CodeOf(err) != kv.FailedPrecondition {
+		return false
+	}
+	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
+}
+
+// publishOnce updates the placement of this member in the member list, if it differs from the settings of the member.
 func (ms *Membership) publishOnce(ctx context.Context) error {
 	outdated := func(m kv.Member) bool {
-		return m.ID == ms.host.ID && (m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote)
+		differs := m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote
+		return m.ID == ms.host.ID && differs
 	}
 	if !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return nil
@@ -71,7 +82,7 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	m.Learner = true
 	if ms.host.Machine.ClusterLevel() < machine.Level3 {
 		m.Zone = ""
-		if m.NeverVote { // the code makes the new member stop its attempts
+		if m.NeverVote { // the new member does not retry after the code Unsupported
 			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
 		}
 	}
@@ -80,7 +91,7 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 	return m, nil
 }
 
-// IsAbsent reports whether the member has not responded to this member for some time.
+// IsAbsent reports whether the member is disconnected from this member, and has been silent for at least d.
 func (ms *Membership) IsAbsent(id kv.MemberID, d time.Duration) bool {
 	return slices.ContainsFunc(ms.host.Transport.Peers(), func(s transport.PeerStatus) bool {
 		return s.ID == uint64(id) && !s.Connected && s.Silent >= d
@@ -125,9 +136,11 @@ func (ms *Membership) RemoveIfAbsent(ctx context.Context, members []kv.Member) e
 	}
 	var changes []machine.MemberChange
 	for _, m := range members {
-		if !slices.ContainsFunc(o.Members, func(now kv.MemberOverview) bool {
-			return now.ID == m.ID && now.Learner && now.Report == nil && !now.Connected
-		}) {
+		isAbsentLearner := func(now kv.MemberOverview) bool {
+			isAbsent := now.Report == nil && !now.Connected
+			return now.ID == m.ID && now.Learner && isAbsent
+		}
+		if !slices.ContainsFunc(o.Members, isAbsentLearner) {
 			return nil
 		}
 		changes = append(changes, ms.host.Machine.AbsentRemoval(m.ID))

@@ -53,7 +53,8 @@ func Unless[T comparable](p *T, old T) *T {
 
 // AddPlacement checks the settings of the autopilot that need feature level 3, and adds them to c.
 func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter time.Duration, leaderZone string) error {
-	if removeAfter != 0 && (removeAfter < time.Second || removeAfter > kv.MaxTTL) {
+	outOfRange := removeAfter < time.Second || removeAfter > kv.MaxTTL
+	if removeAfter != 0 && outOfRange {
 		return kv.Errorf(kv.InvalidArgument, "invalid setting RemoveAfter %v: must be 1s to %v", removeAfter, kv.MaxTTL)
 	}
 	switch err := kv.CheckZone(leaderZone); {
@@ -71,7 +72,8 @@ func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter tim
 
 // ValidateAutopilot checks the autopilot settings and replaces a deadAfter of 0 by the default.
 func ValidateAutopilot(voters int, deadAfter *time.Duration) error {
-	if voters < 0 || voters > machine.MaxVoters || voters%2 == 0 && voters != 0 {
+	isOddOrDefault := voters%2 != 0 || voters == 0
+	if voters < 0 || voters > machine.MaxVoters || !isOddOrDefault {
 		return kv.Errorf(kv.InvalidArgument, "invalid number of voters %d: must be odd and at most %d, or 0 for the default; "+
 			"3 or 5 are recommended, because 4 voters tolerate no more failures than 3", voters, machine.MaxVoters)
 	}

@@ -51,7 +51,11 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 		}
 		return max(live-temporary(), 0)
 	}
-	return h.lowest(now, uint64(value(6)), permanent) + value(2) - objects - value(3) - value(4) - value(5)
+	total := value(2)
+	idle := value(3) + value(4) + value(5) // the free, unused and released parts of the heap
+	cycle := uint64(value(6))
+	outsideHeap := total - objects - idle
+	return h.lowest(now, cycle, permanent) + outsideHeap
 }
 
 // lowest returns the smallest recently measured heap size. If a garbage collection has run since

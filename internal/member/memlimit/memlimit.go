@@ -125,29 +125,38 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.limit > 0 {
-		was := m.full
+		wasFull := m.full
 		m.readUse()
 		// m.heap() returns the value from the last garbage collection, which can be outdated. If
 		// the limit seems to be reached, run a garbage collection and measure again.
-		if (m.used >= m.Usable() || m.full) && now.Sub(m.collected) >= CollectInterval {
+		seemsFull := m.used >= m.Usable() || m.full
+		if seemsFull && now.Sub(m.collected) >= CollectInterval {
 			m.collected = now
 			m.collectGarbage()
 			m.readUse()
 		}
-		if resume := m.used <= m.Usable()-m.limit/resumeShare; m.used >= m.Usable() || m.rejected && !resume {
+		switch {
+		case m.used >= m.Usable():
 			m.full = true
-		} else if resume {
+		case m.used <= m.resumeLevel():
 			m.full = false
+		case m.rejected: // between the two levels, only a rejected write of a common size changes the state
+			m.full = true
 		}
-		if !was {
+		if !wasFull {
 			m.fullState = m.state()
 		}
 		m.maxState = m.state() + max(0, m.Usable()-m.used) + m.limit/collectShare
-		m.rejected, m.borrowed, changed = false, 0, m.full != was
+		m.rejected = false
+		m.borrowed = 0
+		changed = m.full != wasFull
 	}
 	m.updateFree(now)
 	return m.full, changed
 }
+
+// resumeLevel returns the memory use, in bytes, at which a full member accepts writes again.
+func (m *Monitor) resumeLevel() int64 { return m.Usable() - m.limit/resumeShare }
 
 // readUse updates used and other. mu must be held.
 func (m *Monitor) readUse() {
@@ -229,7 +238,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers reports whether a write of size bytes fits into members whose memory is not scarce, and no member forbids it.
+// FitsOthers reports whether another member whose memory is not scarce would accept a write of size bytes. The result is false
+// for a large write, and while a full peer stops the writes of the whole cluster.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -293,7 +303,7 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 // isTight reports whether new connections of clients could raise the memory use above the value at
 // which a full member accepts writes again. mu must be held.
 func (m *Monitor) isTight() bool {
-	return m.used+m.limit/resources.ClientMemoryDivisor >= m.Usable()-m.limit/resumeShare
+	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }
 
 // MinHistory returns the size in bytes of the history that is retained while memory is scarce.
@@ -304,8 +314,15 @@ func (m *Monitor) MinHistory() int64 { return m.limit / tightHistory }
 func (m *Monitor) Admit(ctx context.Context, size int64) error { return m.admit(ctx, size, false) }
 
 func (m *Monitor) admit(ctx context.Context, size int64, upload bool) error {
-	if size < m.free.Load() && (m.limit == 0 || m.unchecked.Add(size) < m.limit/checkShare) {
-		return nil
+	// Most writes are accepted without the lock.
+	if size < m.free.Load() {
+		if m.limit == 0 {
+			return nil
+		}
+		unchecked := m.unchecked.Add(size)
+		if unchecked < m.limit/checkShare {
+			return nil
+		}
 	}
 	for {
 		collecting, err := m.tryAdmit(size, upload)
@@ -340,7 +357,9 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 			// Remember that a write of normal size (up to 1/resumeShare of the limit) was rejected.
 			// The next measurement then reports this member as full, unless enough memory is free
 			// again.
-			m.rejected = m.rejected || size <= m.limit/resumeShare && !upload
+			if size <= m.limit/resumeShare && !upload {
+				m.rejected = true
+			}
 			return nil, outOfMemory("a write of %d bytes exceeds the %d bytes that are free below the memory limit", size, max(0, free))
 		}
 		m.unchecked.Store(0)

@@ -31,10 +31,14 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
-	wait := m.paces.reserve(prefix, time.Duration(float64(paceTime)*float64(size)/float64(max(free, m.limit/fullHistory, size))))
+	// The write costs the same share of paceTime that it takes of the free memory.
+	available := max(free, m.limit/fullHistory, size)
+	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))
+	wait := m.paces.reserve(prefix, cost)
 	if wait <= 0 {
 		return nil
-	} else if wait > maxPaceWait && !shrinks() {
+	}
+	if wait > maxPaceWait && !shrinks() {
 		message := fmt.Sprintf("the writes to %q are too fast for the free memory; nothing was done, try again later", prefix)
 		return &kv.Error{Code: kv.ResourceExhausted, Message: message, Err: kv.ErrOverloaded}
 	}
@@ -46,12 +50,12 @@ func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks f
 	}
 }
 
-// reserve returns how long a write must wait, and adds its cost unless that is too long.
+// reserve returns how long a write must wait. It charges the cost to the prefix, unless the wait exceeds maxPaceWait.
 func (p *paces) reserve(prefix string, cost time.Duration) (wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if len(p.until) > 2*kv.MaxQuotas { // of removed quotas
+	if len(p.until) > 2*kv.MaxQuotas { // the map still contains prefixes whose quotas were removed
 		maps.DeleteFunc(p.until, func(_ string, t time.Time) bool { return t.Before(now) })
 	}
 	ahead := max(0, p.until[prefix].Sub(now))

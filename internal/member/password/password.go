@@ -133,7 +133,10 @@ type argonHash struct {
 // parseArgon parses a hash in the PHC string format.
 func parseArgon(hash string) (h argonHash, ok bool) {
 	parts := strings.Split(hash, "$")
-	if len(parts) != 6 || parts[0] != "" || parts[1] != "argon2id" || parts[2] != fmt.Sprintf("v=%d", argon2.Version) {
+	if len(parts) != 6 || parts[0] != "" {
+		return h, false
+	}
+	if parts[1] != "argon2id" || parts[2] != fmt.Sprintf("v=%d", argon2.Version) {
 		return h, false
 	}
 	if _, err := fmt.Sscanf(parts[3], "m=%d,t=%d,p=%d", &h.memory, &h.passes, &h.threads); err != nil {
@@ -142,7 +145,11 @@ func parseArgon(hash string) (h argonHash, ok bool) {
 	var saltErr, keyErr error
 	h.salt, saltErr = base64.RawStdEncoding.DecodeString(parts[4])
 	h.key, keyErr = base64.RawStdEncoding.DecodeString(parts[5])
-	ok = saltErr == nil && keyErr == nil && len(h.salt) >= 8 && len(h.key) >= 16 && h.threads > 0 &&
-		h.passes > 0 && h.passes <= maxArgonPasses && h.memory <= maxArgonMemory
-	return h, ok
+	if saltErr != nil || keyErr != nil {
+		return h, false
+	}
+	isLongEnough := len(h.salt) >= 8 && len(h.key) >= 16
+	isComputable := h.threads > 0 && h.passes > 0
+	isAffordable := h.passes <= maxArgonPasses && h.memory <= maxArgonMemory
+	return h, isLongEnough && isComputable && isAffordable
 }

@@ -61,8 +61,8 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted removes what the caller may not read, and fails if nothing remains. A program that has lost one permission must
-// stay visible to the authors of its other keys.
+// keepPermitted removes the prefixes and keys that the caller may not read from r, and fails if none remains. A program that has
+// lost one permission must stay visible to the authors of its other keys.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {
@@ -98,9 +98,11 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	value, _ = json.Marshal(r)
 	sum := sha256.Sum256(key)
 	lease := kv.LeaseID(binary.BigEndian.Uint64(sum[:])>>1 | 1)
-	if _, err = h.Store.KeepAlive(own, lease); errors.Is(err, kv.ErrLeaseNotFound) || err == nil && len(old.KVs) == 0 {
+	_, err = h.Store.KeepAlive(own, lease)
+	switch {
+	case errors.Is(err, kv.ErrLeaseNotFound), err == nil && len(old.KVs) == 0: // the report is new
 		err = h.admit(own, h.keyOf(ctx, ""), lease)
-	} else if err == nil && bytes.Equal(old.KVs[0].Value, value) {
+	case err == nil && bytes.Equal(old.KVs[0].Value, value): // the report is unchanged
 		return nil
 	}
 	if err == nil {

@@ -43,7 +43,7 @@ func (rep *Reporter) ServeCallers(context.Context, callersRequest) (*callersResp
 
 // busiestCallers sorts all, and returns its first [kv.MaxCallers] elements.
 func busiestCallers(all []kv.CallerUsage) (_ []kv.CallerUsage, truncated bool) {
-	const requestBytes = 4 << 10 // they cost about as much as a request
+	const requestBytes = 4 << 10 // this many bytes cost about as much as one request
 	cost := func(c *kv.CallerUsage) *kv.CallerCost { return cmp.Or(c.Cost, &kv.CallerCost{}) }
 	total := func(c *kv.CallerUsage) int64 { return c.Requests + cost(c).Bytes/requestBytes }
 	load := func(c *kv.CallerUsage) float64 {
@@ -106,11 +106,12 @@ func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err e
 	return report, ctx.Err()
 }
 
-// addCost can change its arguments, which can be nil.
+// addCost returns the sum of two costs. Both arguments can be nil, and addCost can modify them.
 func addCost(sum, c *kv.CallerCost) *kv.CallerCost {
 	if sum == nil || c == nil {
 		return cmp.Or(sum, c)
-	} else if sum.Refusals == nil {
+	}
+	if sum.Refusals == nil { // add to the argument that has a map
 		sum, c = c, sum
 	}
 	sum.Seconds, sum.SecondsRate, sum.WatchLag = sum.Seconds+c.Seconds, sum.SecondsRate+c.SecondsRate, max(sum.WatchLag, c.WatchLag)

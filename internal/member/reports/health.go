@@ -39,7 +39,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 		diskSpace.Reason = "the disk has no space for another log file"
 	}
 	memory, caughtUp := rep.host.Memory.Condition(), lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	if slices.Contains(s.Learners, uint64(rep.host.ID)) { // the cluster continues to write, so clients must use other members
+	// A full learner is a serious condition: the cluster continues to write, so its clients must use other members.
+	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor, diskSpace.Minor = !full, diskSpace.Reason == ""
 	}

@@ -116,10 +116,14 @@ func (rep *Reporter) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 }
 
 func equalViews(a, b *kv.MembershipView) bool {
-	return a.Leader == b.Leader && a.Term == b.Term && a.Role == b.Role &&
-		slices.EqualFunc(a.Members, b.Members, func(a, b kv.Member) bool {
-			return a.ID == b.ID && a.Name == b.Name && a.Learner == b.Learner &&
-				a.Zone == b.Zone && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted &&
-				slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs)
-		})
+	sameRaftState := a.Leader == b.Leader && a.Term == b.Term && a.Role == b.Role
+	return sameRaftState && slices.EqualFunc(a.Members, b.Members, equalMembers)
+}
+
+// equalMembers ignores the version and the level of the members.
+func equalMembers(a, b kv.Member) bool {
+	sameIdentity := a.ID == b.ID && a.Name == b.Name && a.Zone == b.Zone
+	sameVote := a.Learner == b.Learner && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted
+	sameAddrs := slices.Equal(a.PeerAddrs, b.PeerAddrs) && slices.Equal(a.ClientAddrs, b.ClientAddrs)
+	return sameIdentity && sameVote && sameAddrs
 }

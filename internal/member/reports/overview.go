@@ -62,7 +62,11 @@ type memberStatus struct {
 
 // leads reports whether the member was a working leader.
 func (s *memberStatus) leads() bool {
-	return s != nil && s.Report.Role == kv.LeaderRole && (s.Members == nil || len(s.Acknowledging) > 0)
+	if s == nil || s.Report.Role != kv.LeaderRole {
+		return false
+	}
+	isOlderProgram := s.Members == nil
+	return isOlderProgram || len(s.Acknowledging) > 0
 }
 
 // acknowledgedBy reports whether a member acknowledges the log of the leader s.
@@ -70,8 +74,11 @@ func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
 	if s.Members != nil {
 		return slices.Contains(s.Acknowledging, id)
 	}
-	p := peerReport(s, id)
-	return id == s.Report.Member || p != nil && p.Connected
+	if id == s.Report.Member {
+		return true
+	}
+	p := peerReport(s, id) // an older program reports only its connections
+	return p != nil && p.Connected
 }
 
 func (rep *Reporter) memberStatus() *memberStatus {
@@ -114,9 +121,11 @@ func (rep *Reporter) memberStatus() *memberStatus {
 	if fault := rep.host.Replica.Fault(); fault == replica.FaultNoDirectory || fault == replica.FaultStalled {
 		s.Fault = fault.String()
 	}
-	for _, m := range s.Members {
-		if s.Verdict != nil && (m.ID == rep.host.ID || s.Verdict.works(m.ID)) {
-			s.Acknowledging = append(s.Acknowledging, m.ID)
+	if s.Verdict != nil {
+		for _, m := range s.Members {
+			if m.ID == rep.host.ID || s.Verdict.works(m.ID) {
+				s.Acknowledging = append(s.Acknowledging, m.ID)
+			}
 		}
 	}
 	return s
@@ -125,7 +134,7 @@ func (rep *Reporter) memberStatus() *memberStatus {
 type statusResult struct {
 	status *memberStatus
 	err    error
-	clock  *time.Duration
+	clock  *time.Duration // how far the clock of the member is ahead of the local one; nil if that is unknown
 }
 
 // Overview requests the status of all members. It also works without a leader.
@@ -187,7 +196,11 @@ func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, re
 		known[m.ID] = results[i]
 	}
 	for _, r := range results {
-		if s := r.status; s != nil && s.Report.Member != rep.host.ID && s.Report.Applied > newest && len(s.Members) > 0 {
+		s := r.status
+		if s == nil || s.Report.Member == rep.host.ID {
+			continue
+		}
+		if s.Report.Applied > newest && len(s.Members) > 0 {
 			members, newest = s.Members, s.Report.Applied
 		}
 	}
@@ -214,7 +227,9 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 		return statusResult{err: err}
 	}
 	result := statusResult{status: response.Status}
-	if theirs := time.UnixMilli(response.Status.Now); response.Status.Now != 0 { // it was read at some moment during the call
+	if response.Status.Now != 0 {
+		// The member has read its clock at some moment during the call, so only a time outside the call shows a difference.
+		theirs := time.UnixMilli(response.Status.Now)
 		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
 	}
 	return result
@@ -232,7 +247,9 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 			continue
 		}
 		byID[members[i].ID] = r.status
-		if s := &r.status.Report.Status; s.Term > o.Term || s.Term == o.Term && o.Leader == 0 {
+		s := &r.status.Report.Status
+		mayNameLeader := s.Term == o.Term && o.Leader == 0
+		if s.Term > o.Term || mayNameLeader {
 			o.Term, o.Leader = s.Term, s.Leader
 		}
 	}
@@ -293,7 +310,11 @@ func peerReport(s *memberStatus, id kv.MemberID) *kv.PeerReport {
 func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest time.Duration) {
 	known := false
 	for _, s := range byID {
-		if p := peerReport(s, id); p != nil && (!known || p.Silent < shortest) {
+		p := peerReport(s, id)
+		if p == nil {
+			continue
+		}
+		if !known || p.Silent < shortest {
 			shortest, known = p.Silent, true
 		}
 	}

@@ -52,8 +52,8 @@ type Host struct {
 type Reporter struct {
 	host        Host
 	history     stats.History
-	failures    sync.Map // of failure, by member ID
-	emptyStarts sync.Map // of emptyStart, by the ID of the member whose data is lost
+	failures    sync.Map // maps a member ID to a failure
+	emptyStarts sync.Map // maps the ID of a member whose data is lost to an emptyStart
 
 	// Set by the server or the program around the member.
 	serverStats   atomic.Pointer[func() kv.ServerStats]
@@ -80,12 +80,13 @@ func (rep *Reporter) Status() kv.Status {
 	s.Committed = max(kv.Index(r.Commit), s.Applied)
 	s.Logged = max(kv.Index(r.LastIndex), s.Applied)
 	s.Role = events.RoleOf(r.Role)
-	if slices.Contains(r.Learners, uint64(rep.host.ID)) {
-		s.Role = kv.LearnerRole
-	} else if !rep.host.OperatorManaged && len(r.Voters) == 0 { // the member has joined, and waits for its data
+	awaitsFirstData := !rep.host.OperatorManaged && len(r.Voters) == 0 // the member has just joined
+	if slices.Contains(r.Learners, uint64(rep.host.ID)) || awaitsFirstData {
 		s.Role = kv.LearnerRole
 	}
-	s.Version, s.Blocked = rep.host.Version, r.Paused || r.DiskStalled && r.Role != replica.Leader
+	s.Version = rep.host.Version
+	isStalledFollower := r.DiskStalled && r.Role != replica.Leader
+	s.Blocked = r.Paused || isStalledFollower
 	return s
 }
 

@@ -101,7 +101,10 @@ func (rep *Reporter) membershipStats(s *replica.Status, peers []kv.PeerStats, v 
 	}
 	members := rep.host.Machine.Members()
 	up := func(i int) bool {
-		return v.works(members[i].ID) || v.Members == nil && connected[uint64(members[i].ID)]
+		if v.Members == nil { // only the leader has a verdict
+			return connected[uint64(members[i].ID)]
+		}
+		return v.works(members[i].ID)
 	}
 	for _, z := range kv.ZonesOf(members, up) {
 		if z.Voters+z.Spares > 0 {

@@ -40,7 +40,9 @@ func (rep *Reporter) verdict() *verdict {
 	ctx, cancel := context.WithTimeout(context.Background(), peercall.Unit(rep.host.ElectionTimeout)/2)
 	defer cancel()
 	peers, err := rep.host.Replica.Peers(ctx)
-	if (err != nil || peers.Term == 0) && (len(s.Voters) > 1 || s.DiskStalled) { // the only voter needs no acknowledgements
+	leadershipConfirmed := err == nil && peers.Term != 0
+	worksAlone := len(s.Voters) <= 1 && !s.DiskStalled // the only voter needs no acknowledgements
+	if !leadershipConfirmed && !worksAlone {
 		return nil
 	}
 	v := &verdict{peers.Tolerance, map[kv.MemberID]memberVerdict{rep.host.ID: {Fault: peers.Self.Fault.String()}}}
@@ -57,8 +59,11 @@ func (rep *Reporter) verdict() *verdict {
 // AllWork reports whether this member leads, and knows of no fault, missing link or alarm.
 func (rep *Reporter) AllWork() bool {
 	v := rep.verdict()
-	return v != nil && len(rep.host.Machine.Alarms()) == 0 &&
-		!slices.ContainsFunc(slices.Collect(maps.Values(v.Members)), func(m memberVerdict) bool { return m.Fault != "" || len(m.Unlinked) > 0 })
+	if v == nil || len(rep.host.Machine.Alarms()) > 0 {
+		return false
+	}
+	hasProblem := func(m memberVerdict) bool { return m.Fault != "" || len(m.Unlinked) > 0 }
+	return !slices.ContainsFunc(slices.Collect(maps.Values(v.Members)), hasProblem)
 }
 
 // hearsLeader reports whether this member is connected to another one that leads.
@@ -78,7 +83,7 @@ func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
 	rep.failures.Store(id, failure{fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), time.Now()})
 }
 
-// knownFailures omits the members that have run again.
+// knownFailures returns the errors with which other members have ended. It omits the members that have run again since then.
 func (rep *Reporter) knownFailures() map[kv.MemberID]string {
 	if rep.host.Transport == nil {
 		return nil

@@ -21,8 +21,8 @@ var errNoValidator = kv.Errorf(kv.FailedPrecondition,
 // Check is the result of [Host.Check].
 type Check struct {
 	machine.Verdict
-	causes    []error // of Verdict.Invalid
-	rejection error   // of Verdict.Rejected
+	causes    []error // the error of each write in Verdict.Invalid
+	rejection error   // the cause of Verdict.Rejected
 }
 
 // Check checks the writes in all branches of t against the schemas that this member knows. Only the state machine
@@ -116,8 +116,9 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict requires the permission to read the prefix of a strict schema. Whether the keys meet a schema reveals
-// their values, one pattern after the other. An override needs it too, because each later write gives that answer.
+// authorizeStrict requires the permission to read the prefix of a strict schema. A caller could otherwise find out the values
+// of the keys, by trying one schema after the other. An override needs the permission too, because each later write shows
+// whether the keys meet the schema.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
@@ -132,12 +133,16 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read what has this name among keys: a key, a map, or both.
+// mayRead reports whether the caller may read the subject of a violation. In keys, name can be a key, a map of the keys
+// below name+"/", or both. The caller must be permitted to read each of these that exists.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
 	readsKey, readsMap := view.AuthorizeRange([]byte(name), nil) == nil, authorizePrefix(view, name+"/") == nil
-	if isKey && !readsKey || isMap && !readsMap {
+	if isKey && !readsKey {
+		return false
+	}
+	if isMap && !readsMap {
 		return false
 	}
 	return readsKey || readsMap

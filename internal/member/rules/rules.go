@@ -42,7 +42,7 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit returns an error unless the caller can change the rule of a prefix. rule is the subject of the messages.
+// admit returns an error unless the caller can change the rule of a prefix. rule names the kind of rule in errors.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
@@ -113,7 +113,8 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn { // older clients do not know the mode
+	// A strict schema remains strict, because older clients do not know that mode and would turn it off by accident.
+	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}
 	if s.Strict && s.Warn {
@@ -150,12 +151,15 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 		return err
 	}
 	steps, old := []*kv.Schema{s}, h.Machine.Schemas().Get(s.Prefix)
-	if old != nil { // an undo needs the key of a schema that is older than the level
+	if old != nil {
+		// A schema from before feature level 4 has no key. Write that key first, so that an undo can restore the old schema.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {
 		op := schemakey.Op(step)
-		if stored, _ := h.Machine.Get(op.Key); old != nil && *step == old.Schema && bytes.Equal(stored.Value, op.Value) {
+		stored, _ := h.Machine.Get(op.Key)
+		isOldSchema := old != nil && *step == old.Schema
+		if isOldSchema && bytes.Equal(stored.Value, op.Value) {
 			continue
 		}
 		if _, err := h.Txn(ctx, kv.Txn{Success: []kv.Op{op}}); err != nil {

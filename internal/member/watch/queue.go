@@ -9,7 +9,7 @@ import (
 // goroutine per watch would spend 15 % of the CPU time on growing its stack.
 type queue struct {
 	mu      sync.Mutex
-	waiting []*Watch // from first on
+	waiting []*Watch // workers have already taken the elements before the index first
 	first   int
 	taken   int64    // number of watches that workers have taken
 	paused  []*Watch // see [queue.pause]
@@ -101,10 +101,12 @@ func (q *queue) take(starting bool) (w *Watch, call func()) {
 	}
 	switch {
 	case len(q.deferred) > 0 && q.deferred[0].due <= q.taken:
-		call, q.deferred[0].call = q.deferred[0].call, nil
+		call = q.deferred[0].call
+		q.deferred[0].call = nil
 		q.deferred = q.deferred[1:]
 	case q.first < len(q.waiting):
-		w, q.waiting[q.first] = q.waiting[q.first], nil
+		w = q.waiting[q.first]
+		q.waiting[q.first] = nil
 		q.first++
 		q.taken++
 	default:

@@ -23,6 +23,7 @@ const (
 	eventOverhead = 150
 )
 
+// revisions is a set of revisions that a watch has to read.
 type revisions struct {
 	from, to kv.Revision   // the first and the last one
 	list     []kv.Revision // all of them in ascending order; nil means each revision from the first to the last one
@@ -67,6 +68,7 @@ func (r revisions) each(read func(from, to kv.Revision) (more bool, err error)) 
 	return nil
 }
 
+// readChanged delivers the revisions that have changed the range of the watch since the last call.
 func (w *Watch) readChanged() (more bool, err error) {
 	w.pace.busy = false
 	var buf [16]kv.Revision // usually sufficient
@@ -106,8 +108,8 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 
 // OrderedHandler is a [kv.WatchHandler] whose events can have to wait for other watches.
 type OrderedHandler interface {
-	// Admit waits until the handler can take the revision from without a wait for other watches. It returns the last
-	// such revision, which is between from and to. All events before from have been passed to the handler.
+	// Admit waits until no other watch must deliver before the revision from. It returns the last revision between from and to
+	// that the handler can also take without a wait. The caller has passed all events before from to the handler.
 	Admit(from, to kv.Revision) kv.Revision
 }
 
@@ -153,8 +155,10 @@ type readLimit struct {
 	rev          kv.Revision // revision of the last event
 }
 
+// admit counts an event. skip is true if the reader must not copy the event, and more is false if the read ends.
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
-	if rev != l.rev && (l.events >= maxReadEvents || l.size >= maxReadBytes) {
+	isFull := l.events >= maxReadEvents || l.size >= maxReadBytes
+	if isFull && rev != l.rev {
 		l.last, l.ended = rev-1, true
 		return true, false
 	}

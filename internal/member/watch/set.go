@@ -65,7 +65,9 @@ func (s *Set) remove(w *Watch) {
 	defer s.mu.Unlock()
 	end := len(s.open) - 1
 	last := s.open[end]
-	s.open[w.position], last.position = last, w.position
+	// The last watch takes the place of w.
+	s.open[w.position] = last
+	last.position = w.position
 	s.open[end] = nil
 	s.open = s.open[:end]
 }
@@ -118,8 +120,11 @@ func (s *Set) clearUnread(w *Watch) {
 	defer s.mu.Unlock()
 	end := len(s.unread) - 1
 	last := s.unread[end]
-	s.unread[w.unreadPosition-1], last.watch.unreadPosition = last, w.unreadPosition
-	s.unread[end], w.unreadPosition = unreadEvents{}, 0
+	// The last element takes the place of w.
+	s.unread[w.unreadPosition-1] = last
+	last.watch.unreadPosition = w.unreadPosition
+	s.unread[end] = unreadEvents{}
+	w.unreadPosition = 0
 	s.unread = s.unread[:end]
 }
 
@@ -173,8 +178,10 @@ func (s *Set) Lags() map[string]Lag {
 	unread := slices.Clone(s.unread)
 	s.mu.Unlock()
 	for _, u := range unread {
-		if name, address := events.ClientOf(u.watch.ctx); name != "" && int64(current-u.from) > lags[name].Revisions {
-			lags[name] = Lag{u.from, int64(current - u.from), address}
+		name, address := events.ClientOf(u.watch.ctx)
+		behind := int64(current - u.from)
+		if name != "" && behind > lags[name].Revisions {
+			lags[name] = Lag{From: u.from, Revisions: behind, Address: address}
 		}
 	}
 	return lags

@@ -243,7 +243,8 @@ func (w *Watch) follow() error {
 			continue
 		}
 		var err error
-		if progress, err = w.wait(); err != nil {
+		progress, err = w.wait()
+		if err != nil {
 			return err
 		}
 	}
@@ -265,10 +266,13 @@ func isClosed(c <-chan struct{}) bool {
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
 		// A paused watch does not have the state parked, so that Wake does not add it to the queue.
-		if w.pace.busy && w.set.woken.pause(w) || w.state.CompareAndSwap(running, parked) {
+		if w.pace.busy && w.set.woken.pause(w) {
 			return false, errParked
 		}
-		return false, nil
+		if w.state.CompareAndSwap(running, parked) {
+			return false, errParked
+		}
+		return false, nil // the watch was woken while it ran, so it must look for events again
 	}
 	select {
 	case <-w.ctx.Done():
@@ -295,11 +299,17 @@ func (w *Watch) deliverNew(progress bool) (more bool, err error) {
 	if more, err := w.readChanged(); !more || err != nil {
 		return more, err
 	}
-	if t := w.signals.idle; !progress && (t == nil || time.Since(t.since) < w.req.Progress) {
+	if !progress && !w.isProgressDue() {
 		return true, nil
 	}
 	w.reported = max(rev, w.reported)
 	return w.take(kv.WatchBatch{Revision: w.reported}), nil
+}
+
+// isProgressDue reports whether the watch has delivered nothing for its interval of progress notifications.
+func (w *Watch) isProgressDue() bool {
+	t := w.signals.idle
+	return t != nil && time.Since(t.since) >= w.req.Progress
 }
 
 func (w *Watch) take(b kv.WatchBatch) (more bool) {

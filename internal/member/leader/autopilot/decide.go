@@ -33,24 +33,27 @@ type Decision struct {
 	Explanation []string
 }
 
-// Decide returns the next change that brings the cluster closer to the desired state.
-// It follows these rules:
+// Decide returns the next change that brings the cluster closer to the desired state. It uses the states of members that
+// [View] defines.
 //
-//   - Without a majority of voters in contact, there is no change. No change reduces
-//     the number of failures that the cluster tolerates, also not while the
-//     configuration is joint. The only exception is a lower target.
-//   - A learner with the name and address of a voter is a member that has lost its
-//     data. When it has caught up, it replaces its old identity immediately.
-//   - A voter that stops or leaves hands its vote to a learner; see handover.go.
-//   - Another learner replaces a voter if the voter is dead. The dead voter becomes a learner.
-//     A learner with the name of a silent voter replaces only this voter.
-//   - One or two learners are promoted at a time, up to the target, so that the number
-//     of voters is odd.
-//   - A dead voter without a replacement remains a voter.
-//   - Voters above the target are demoted, so that the number of voters is odd.
-//   - While all voters work, votes move to spread them over the zones.
-//   - Dead learners are removed after RemoveAfter.
-//   - The leadership moves to the leader zone.
+// There is no change while the autopilot is off, while an earlier change is pending, or without a majority of the voters in
+// contact. Otherwise Decide returns the action of the first rule that has one:
+//
+//  1. restoreVote: a learner with the name and address of a voter is that member after a loss of its data. It replaces the
+//     voter when it has caught up and the voter is out of contact, without a wait for DeadAfter.
+//  2. handOver: a voter that has announced its stop or its leaving hands its vote to a learner that has caught up.
+//  3. reduceVoters: with more voters than TargetVoters, one or two lose their vote, so that an odd number remains.
+//  4. replaceDeadVoter: a learner that has caught up replaces a dead voter, which becomes a learner. Without such a learner,
+//     the dead voter remains a voter. A learner with the name of a silent voter replaces only that voter.
+//  5. promoteLearners: with fewer voters than TargetVoters, one or two learners that have caught up are promoted, so that the
+//     number of voters becomes odd.
+//  6. moveVote: while all voters work, a steady learner takes the vote of a voter that should never vote, or takes a vote to
+//     improve the placement in the zones.
+//  7. removeDeadLearner: a dead learner is removed after RemoveAfter, or at once if a running member has its name.
+//  8. moveLeader: the leadership moves to the leader zone, and away from a member that should never vote.
+//
+// Decide skips an action after which the cluster would tolerate fewer failures; see keepsFaultTolerance. The only exception is
+// a step towards a lower target.
 //
 // Without CanDemote, dead voters are removed instead of demoted, and no other voter loses its vote.
 func Decide(v View) Decision {
@@ -60,16 +63,23 @@ func Decide(v View) Decision {
 	case v.ChangePending:
 		d.explain("an earlier membership change is not complete")
 		return d
-	case c.responding < quorum(len(c.voters)):
-		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.responding, len(c.voters))
+	case !c.hasMajorityInContact():
+		d.explain("only %d of %d voters respond: without a majority, no change is possible", c.respondingVoters, len(c.voters))
 		return d
 	}
 	rules := [...]func(*Decision) *Action{
-		c.restoreVote, c.handOver, c.reduceVoters, c.replaceDeadVoter, c.promoteLearners, c.moveVote,
-		c.removeDeadLearner, c.moveLeader,
+		c.restoreVote,
+		c.handOver,
+		c.reduceVoters,
+		c.replaceDeadVoter,
+		c.promoteLearners,
+		c.moveVote,
+		c.removeDeadLearner,
+		c.moveLeader,
 	}
 	for _, rule := range rules {
-		if action := rule(&d); action != nil && c.keepsFaultTolerance(action) {
+		action := rule(&d)
+		if action != nil && c.keepsFaultTolerance(action) {
 			d.Action = action
 			d.Explanation = append([]string{action.Reason}, d.Explanation...)
 			break
@@ -86,12 +96,14 @@ func (d *Decision) explain(format string, args ...any) {
 	d.Explanation = append(d.Explanation, fmt.Sprintf(format, args...))
 }
 
+// cluster is a View whose members are sorted into groups. Its methods are the rules of [Decide].
 type cluster struct {
 	*View
-	voters, learners          []*Member
-	workingVoters, responding int       // numbers of voters
-	deadVoters                []*Member // longest silence first
-	promotable                []*Member // learners that can replace any voter, smallest lag first
+	voters, learners []*Member
+	workingVoters    int
+	respondingVoters int       // the number of voters in contact
+	deadVoters       []*Member // longest silence first
+	promotable       []*Member // learners that can replace any voter, smallest lag first
 	// namesakes are learners with the name of a silent voter, but another address. Each can replace only that voter.
 	namesakes map[*Member]*Member // by voter
 }
@@ -105,7 +117,9 @@ func newCluster(v *View) *cluster {
 			continue
 		}
 		c.voters = append(c.voters, m)
-		c.responding += oneIf(v.inContact(m))
+		if v.inContact(m) {
+			c.respondingVoters++
+		}
 		if v.works(m) {
 			c.workingVoters++
 		}
@@ -114,13 +128,20 @@ func newCluster(v *View) *cluster {
 		}
 	}
 	for _, m := range c.learners {
+		if !v.isCandidate(m) || !m.CaughtUp {
+			continue
+		}
+		if c.oldIdentity(m) != nil { // only restoreVote promotes this learner
+			continue
+		}
+		// A machine that has lost its data and changed its address must not become a second voter with the same name.
 		sameName := func(o *Member) bool { return o.Name != "" && o.Name == m.Name }
 		silent := slices.IndexFunc(c.voters, func(o *Member) bool { return sameName(o) && !v.inContact(o) })
 		switch {
-		case !v.inContact(m) || !m.CaughtUp || !mayVote(m) || c.oldIdentity(m) != nil:
 		case silent >= 0:
 			c.namesakes[c.voters[silent]] = m
-		case !m.Steady && slices.ContainsFunc(c.voters, sameName): // the leader may not have noticed the silence yet
+		case !m.Steady && slices.ContainsFunc(c.voters, sameName):
+			// A new leader counts the old process as in contact at first, so wait until its silence would show.
 		default:
 			c.promotable = append(c.promotable, m)
 		}
@@ -130,6 +151,9 @@ func newCluster(v *View) *cluster {
 	return c
 }
 
+func (c *cluster) hasMajorityInContact() bool { return c.respondingVoters >= quorum(len(c.voters)) }
+
+// inContact reports whether the leader has received a message from the member within ContactTimeout.
 func (v *View) inContact(m *Member) bool { return m.ID == v.Self || m.SilentFor < v.ContactTimeout }
 
 // outOfContact reports whether a member has sent no message for at least 2*ContactTimeout. The
@@ -139,9 +163,11 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
+// works reports whether the member is in contact, and the replica knows no [replica.Fault] of it.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
-// downFor returns the time that counts towards DeadAfter. A learner that runs does no harm, and may be copying the data.
+// downFor returns the time that counts towards DeadAfter. For a voter, this includes the time with a fault. For a learner, only
+// silence counts: a running learner with a fault does no harm, and may be copying the data.
 func (v *View) downFor(m *Member) time.Duration {
 	switch {
 	case m.ID == v.Self:
@@ -152,8 +178,10 @@ func (v *View) downFor(m *Member) time.Duration {
 	return max(m.SilentFor, m.FailedFor)
 }
 
+// isDead reports whether the member has been down for DeadAfter, and at least for twice the ContactTimeout.
 func (v *View) isDead(m *Member) bool { return v.downFor(m) >= max(2*v.ContactTimeout, v.DeadAfter) }
 
+// mayVote is false if an operator has excluded the member from voting, by its settings or by a demotion.
 func mayVote(m *Member) bool { return !m.NeverVote && !m.Demoted }
 
 func quorum(voters int) int { return voters/2 + 1 }
@@ -176,8 +204,11 @@ func shareAddr(a, b *Member) bool {
 // isRejoining reports whether the voter has lost its data and rejoined as a learner with a new ID.
 // Only learners that are in contact with the leader and may vote count.
 func (c *cluster) isRejoining(voter *Member) bool {
-	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.inContact(m) && mayVote(m) && c.oldIdentity(m) == voter })
+	return slices.ContainsFunc(c.learners, func(m *Member) bool { return c.isCandidate(m) && c.oldIdentity(m) == voter })
 }
+
+// isCandidate reports whether the learner can become a voter when it has caught up.
+func (v *View) isCandidate(learner *Member) bool { return v.inContact(learner) && mayVote(learner) }
 
 // canStay reports whether the voter can remain as a learner. It cannot if it has never started, or if a learner
 // has its address.
@@ -200,7 +231,7 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	for _, m := range c.learners {
 		old := c.oldIdentity(m)
 		switch {
-		case old == nil || !c.inContact(m) || !mayVote(m):
+		case old == nil || !c.isCandidate(m):
 		case !c.outOfContact(old):
 			d.explain("%s is running, and another process has the same name and address: stop one of them, or change its name", label(old))
 		case !m.CaughtUp:
@@ -257,9 +288,11 @@ func (c *cluster) removeExtraVoters(d *Decision) *Action {
 	return &Action{Remove: ids(removed...), Reason: reason}
 }
 
+// replaceDeadVoter gives the vote of one dead voter to a learner. It leaves a voter that is rejoining to restoreVote.
 func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	for _, m := range c.voters {
-		if c.downFor(m) >= 2*c.ContactTimeout && !c.isDead(m) && !c.isRejoining(m) {
+		isDownButNotDead := c.downFor(m) >= 2*c.ContactTimeout && !c.isDead(m)
+		if isDownButNotDead && !c.isRejoining(m) {
 			d.explain("%s; after %s, a learner can replace it", formatSilence([]*Member{m}), kv.FormatDuration(c.DeadAfter))
 		}
 	}
@@ -274,7 +307,9 @@ func (c *cluster) replaceDeadVoter(d *Decision) *Action {
 	}
 	spare := c.mostUseful(c.promotable, without(c.voters, dead...))
 	if i := slices.IndexFunc(dead, func(m *Member) bool { return c.namesakes[m] != nil }); i >= 0 {
-		spare, dead = c.namesakes[dead[i]], dead[i:]
+		// Replace a voter with a namesake first.
+		spare = c.namesakes[dead[i]]
+		dead = dead[i:]
 	}
 	if spare == nil {
 		d.explain("%s, and there is no learner that has caught up and can replace it: restart it, or start another member",
@@ -303,7 +338,7 @@ func (c *cluster) promoteLearners(d *Decision) *Action {
 		return &Action{Promote: ids(promoted...), Reason: reason}
 	}
 	for _, m := range c.learners {
-		if c.inContact(m) && !m.CaughtUp && mayVote(m) && c.oldIdentity(m) == nil {
+		if c.isCandidate(m) && !m.CaughtUp && c.oldIdentity(m) == nil {
 			d.explain("%s becomes a voter when it has caught up: %s", label(m), formatLag(m))
 		}
 	}
@@ -325,7 +360,7 @@ func (c *cluster) demotedAdvice() string {
 
 // removeDeadLearner removes a learner that is dead and silent for RemoveAfter, or that a running member with its
 // name has replaced. A learner remains if an operator has added it and it was never started. It also remains if
-// an operator has demoted it, because it could be promoted after it has joined again.
+// an operator has demoted it: after a removal, it would join as a new member, which the autopilot could promote.
 func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	var dead []*Member
 	for _, m := range c.learners {
@@ -355,14 +390,17 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 // majority of both the old and the new voters, so it tolerates as many failures as the weaker of
 // these two sets. A step towards a lower target is also accepted if all remaining voters work.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
-	voters, working := len(c.voters), c.workingVoters
+	// Count the voters, and the working voters, after the action.
+	voters := len(c.voters)
+	working := c.workingVoters
 	for i := range c.Members {
 		m := &c.Members[i]
 		change := 0
 		if slices.Contains(a.Promote, m.ID) {
 			change++
 		}
-		if !m.Learner && (slices.Contains(a.Remove, m.ID) || slices.Contains(a.Demote, m.ID)) {
+		removedOrDemoted := slices.Contains(a.Remove, m.ID) || slices.Contains(a.Demote, m.ID)
+		if !m.Learner && removedOrDemoted {
 			change--
 		}
 		voters += change
@@ -370,13 +408,17 @@ func (c *cluster) keepsFaultTolerance(a *Action) bool {
 			working += change
 		}
 	}
-	if len(a.Remove) > 0 && c.workingVoters < quorum(len(c.voters)) {
+	// The tolerance is the number of working voters that can fail before the majority is lost.
+	toleranceBefore := c.workingVoters - quorum(len(c.voters))
+	toleranceAfter := working - quorum(voters)
+	if len(a.Remove) > 0 && toleranceBefore < 0 {
 		return false // older programs disconnect a removed member at once, but the joint configuration may need it
 	}
-	if len(a.Demote) > 0 && voters >= c.TargetVoters && working == voters {
+	demotesTowardsTarget := len(a.Demote) > 0 && voters >= c.TargetVoters
+	if demotesTowardsTarget && working == voters {
 		return true
 	}
-	return voters > 0 && working-quorum(voters) >= c.workingVoters-quorum(len(c.voters))
+	return voters > 0 && toleranceAfter >= toleranceBefore
 }
 
 func without(members []*Member, omitted ...*Member) []*Member {

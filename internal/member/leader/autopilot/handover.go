@@ -9,17 +9,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// This file handles planned stops. A member announces its departure, and runs on while [View.Needs] it.
+// This file handles planned stops. A member announces its departure to the leader, and continues to run while [View.Needs]
+// returns true. An heir is a learner that can take the vote of such a member.
 
 func departs(m *Member) bool { return m.Departure != replica.Staying }
 
 // Needs reports whether a member that wants to stop or leave should wait.
 func (v *View) Needs(id kv.MemberID) bool {
-	c, m := newCluster(v), v.find(id)
+	c := newCluster(v)
+	m := v.find(id)
 	switch {
-	case m == nil || !v.Enabled || c.responding < quorum(len(c.voters)):
+	case m == nil || !v.Enabled || !c.hasMajorityInContact(): // no handover can happen
 		return false
-	case v.ChangePending || v.Unsettled || !departs(m): // until its announcement arrives, a learner can still be promoted
+	case v.ChangePending || v.Unsettled: // the last change may still need the vote of the member
+		return true
+	case !departs(m): // its announcement has not arrived, so the autopilot could still promote it
 		return true
 	case m.Learner:
 		return false
@@ -30,19 +34,38 @@ func (v *View) Needs(id kv.MemberID) bool {
 
 // heirs returns the learners that can take the vote of a departing voter when they have caught up.
 func (c *cluster) heirs(voter *Member) []*Member {
-	// Below level 3, the learner is promoted first, and the voter then removes itself.
-	promoteFirst := !c.CanDemote && voter.Departure == replica.Leaving && c.inContact(voter) && len(c.voters)%2 == 1
-	if !departs(voter) || !c.canStay(voter) && !promoteFirst {
+	if !departs(voter) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool {
-		hopeless := m.Fault != replica.NoFault && m.Fault < replica.FaultApply || m.Fault == replica.FaultSilent ||
-			m.Fault == replica.FaultMemory
-		return !c.inContact(m) || !mayVote(m) || departs(m) || hopeless ||
-			slices.ContainsFunc(c.voters, func(o *Member) bool { return o != voter && o.Name == m.Name })
-	})
+	if !c.canStay(voter) && !c.mayPromoteBeforeLeave(voter) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
 }
 
+// mayPromoteBeforeLeave reports whether the voter hands over its vote without a demotion, which needs feature level 3. The
+// learner is then promoted first, and the voter removes itself. An even number of voters shows that the promotion is done.
+func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
+	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
+	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
+}
+
+func (c *cluster) isHeir(learner, voter *Member) bool {
+	if !c.isCandidate(learner) || departs(learner) || hasLastingFault(learner) {
+		return false
+	}
+	hasNameOfOtherVoter := slices.ContainsFunc(c.voters, func(o *Member) bool { return o != voter && o.Name == learner.Name })
+	return !hasNameOfOtherVoter
+}
+
+// hasLastingFault reports whether the learner has a fault for whose end a departing voter does not wait. The other faults
+// can end while the learner catches up.
+func hasLastingFault(learner *Member) bool {
+	hasStorageFault := learner.Fault != replica.NoFault && learner.Fault < replica.FaultApply // includes the quarantine
+	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
+}
+
+// losesMajority reports whether the working voters are no majority after the announced departures.
 func (c *cluster) losesMajority() bool {
 	staying := 0
 	for _, m := range c.voters {
@@ -51,22 +74,34 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether the cluster keeps its shape if the heir takes the vote. A voter that only stops usually returns soon.
+// suits reports whether the heir should take the vote. A voter that leaves accepts any heir. A voter that only stops usually
+// returns soon, so its heir must not make the placement worse, except to save the majority.
 func (c *cluster) suits(heir, voter *Member) bool {
+	if voter.Departure == replica.Leaving {
+		return true
+	}
+	isNear := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
+	if !isNear {
+		return false
+	}
 	others := without(c.voters, voter)
-	near := slices.ContainsFunc(c.voters, func(m *Member) bool { return heir.RoundTrip < m.RoundTrip+distanceStep })
-	return voter.Departure == replica.Leaving || near && (inZone(others, heir.Zone) <= inZone(others, voter.Zone) || c.losesMajority())
+	keepsSpread := inZone(others, heir.Zone) <= inZone(others, voter.Zone)
+	return keepsSpread || c.losesMajority()
 }
 
-// handOver gives the vote of a departing voter to a learner. Voters that still run are first, and the leader is the last
-// of these, so that the leadership moves only once.
+// handOver gives the vote of one departing voter to a learner. It handles the working voters first. Among them it handles the
+// leader last, so that the leadership moves only once.
 func (c *cluster) handOver(*Decision) *Action {
 	heirOf := func(voter *Member) *Member {
 		ready := slices.DeleteFunc(c.heirs(voter), func(m *Member) bool { return !m.CaughtUp || !c.suits(m, voter) })
 		return c.mostUseful(ready, without(c.voters, voter))
 	}
 	voter := lowest(c.voters, func(m *Member) []int {
-		return []int{oneIf(heirOf(m) == nil), oneIf(!c.works(m)), oneIf(m.ID == c.Self)}
+		return []int{
+			oneIf(heirOf(m) == nil), // voters with an heir first
+			oneIf(!c.works(m)),
+			oneIf(m.ID == c.Self),
+		}
 	})
 	heir := heirOf(voter)
 	if heir == nil {
@@ -83,7 +118,8 @@ func (c *cluster) handOver(*Decision) *Action {
 	return action
 }
 
-// yield transfers the leadership to a voter that stays, if there is one. A leader that stops cannot wait for a pause.
+// yield transfers the leadership to the best other voter that can lead, or returns nil. It ignores the pause between two
+// changes of the leader, because a leader that stops cannot wait.
 func (c *cluster) yield(self *Member) *Action {
 	next := c.bestLeader(slices.DeleteFunc(without(c.voters, self), func(m *Member) bool { return m.CannotLead }))
 	if next == nil {

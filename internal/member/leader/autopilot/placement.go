@@ -34,7 +34,8 @@ func oneIf(b bool) int {
 	return 0
 }
 
-// lowest returns the first member with the lowest key, or nil if there are no members.
+// lowest returns the first member with the lowest key, or nil if there are no members. A key is a list of criteria, and a later
+// criterion counts only if the earlier ones are equal.
 func lowest(members []*Member, key func(*Member) []int) *Member {
 	if len(members) == 0 {
 		return nil
@@ -44,20 +45,32 @@ func lowest(members []*Member, key func(*Member) []int) *Member {
 
 func (v *View) inLeaderZone(m *Member) bool { return v.LeaderZone != "" && m.Zone == v.LeaderZone }
 
-// mostUseful returns the learner that best adds to these voters, or nil.
+// mostUseful returns the learner that is the best addition to these voters, or nil.
 func (c *cluster) mostUseful(learners, voters []*Member) *Member {
-	return lowest(learners, func(m *Member) []int { return []int{inZone(voters, m.Zone), -oneIf(c.inLeaderZone(m)), distance(m)} })
+	return lowest(learners, func(m *Member) []int {
+		return []int{
+			inZone(voters, m.Zone),    // in the zone with the fewest voters
+			-oneIf(c.inLeaderZone(m)), // in the leader zone
+			distance(m),               // near the leader
+		}
+	})
 }
 
 // leastUseful returns the selected voter whose vote the others need least, or nil. It never returns the leader.
 func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
-		return m.ID == c.Self || !selected(m) || !c.canStay(m) && !c.isDead(m)
+		mayLoseVote := c.canStay(m) || c.isDead(m) // a voter that cannot stay as a learner would be removed
+		return m.ID == c.Self || !selected(m) || !mayLoseVote
 	})
 	return lowest(candidates, func(m *Member) []int {
 		return []int{
-			-oneIf(c.isDead(m)), oneIf(c.works(m)), -oneIf(m.NeverVote), -inZone(voters, m.Zone),
-			oneIf(c.inLeaderZone(m)), oneIf(m.ID == c.LastPromoted), -distance(m),
+			-oneIf(c.isDead(m)),           // dead
+			oneIf(c.works(m)),             // not working
+			-oneIf(m.NeverVote),           // should never vote
+			-inZone(voters, m.Zone),       // in the zone with the most voters
+			oneIf(c.inLeaderZone(m)),      // outside the leader zone
+			oneIf(m.ID == c.LastPromoted), // not the newest voter
+			-distance(m),                  // far from the leader
 		}
 	})
 }
@@ -69,7 +82,8 @@ func (c *cluster) moveVote(d *Decision) *Action {
 	if !c.CanDemote || c.workingVoters < len(c.voters) {
 		return nil
 	}
-	if from, to, why := c.betterVoter(slices.DeleteFunc(slices.Clone(c.promotable), func(m *Member) bool { return !m.Steady })); to != nil {
+	steady := slices.DeleteFunc(slices.Clone(c.promotable), func(m *Member) bool { return !m.Steady })
+	if from, to, why := c.betterVoter(steady); to != nil {
 		return &Action{Promote: ids(to), Demote: ids(from), Reason: fmt.Sprintf("%s takes the vote of %s, %s", label(to), label(from), why)}
 	}
 	if from, to, why := c.betterVoter(c.promotable); to != nil {
@@ -102,7 +116,8 @@ func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string)
 	return nil, nil, ""
 }
 
-// misplacement is 0 for a member that should be the leader. It is higher the less the member should.
+// misplacement rates a member as the leader; a lower value is better. It is 0 for a member in the right place, 1 for one
+// outside the leader zone, and at least 2 for one that should never vote.
 func (v *View) misplacement(m *Member) int {
 	return 2*oneIf(m.NeverVote) + oneIf(v.LeaderZone != "" && !v.inLeaderZone(m))
 }
@@ -117,15 +132,21 @@ func (v *View) find(id kv.MemberID) *Member {
 // Successors returns the voters in contact that are better placed than the leader. Usually there are none.
 func (v *View) Successors() (voters []*Member) {
 	self := v.find(v.Self)
+	if self == nil {
+		return nil
+	}
 	for i := range v.Members {
-		if m := &v.Members[i]; self != nil && !m.Learner && v.inContact(m) && v.misplacement(m) < v.misplacement(self) {
+		m := &v.Members[i]
+		isBetterPlaced := v.misplacement(m) < v.misplacement(self)
+		if !m.Learner && v.inContact(m) && isBetterPlaced {
 			voters = append(voters, m)
 		}
 	}
 	return voters
 }
 
-// moveLeader transfers the leadership to a voter that is better placed. Elections are not restricted.
+// moveLeader transfers the leadership to a voter that is better placed, steady, caught up and able to lead. Any voter can
+// still win an election, so the placement never leaves the cluster without a leader.
 func (c *cluster) moveLeader(d *Decision) *Action {
 	self := c.find(c.Self)
 	if self == nil || c.misplacement(self) == 0 {
@@ -180,8 +201,8 @@ func (v *View) Rank(id kv.MemberID) int {
 // steadyAfter is how long a member must be in contact before it gets a vote or the leadership from a running member.
 func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
 
-// Contacts records since when the members have been in contact with this leader. A member that restarts
-// again and again therefore takes nothing from a running one. The zero value is ready to use.
+// Contacts records since when each member has worked for this leader, and derives [Member.Steady] from that. Without it, a member
+// that restarts again and again would take the vote or the leadership from a running one. The zero value is ready to use.
 type Contacts struct {
 	term  kv.Term
 	since map[kv.MemberID]time.Duration

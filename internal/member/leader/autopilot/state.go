@@ -11,7 +11,14 @@ import (
 )
 
 // View is the state of the cluster from the leader's point of view. It is the only
-// input of [Decide].
+// input of [Decide]. The rules of Decide use these states of a member:
+//
+//   - In contact: the leader has received a message from it within ContactTimeout.
+//   - Out of contact: the leader has received none for twice that time.
+//   - Working: it is in contact, and has no [replica.Fault], such as a full disk.
+//   - Steady: it has worked for ten times ContactTimeout, or for DeadAfter if that is shorter; see [Contacts].
+//   - Dead: it has been silent for DeadAfter, and at least for twice ContactTimeout. A voter is also dead if it has had a
+//     fault for that time.
 type View struct {
 	// Term is the current term. Self is the ID of the leader.
 	Term kv.Term
@@ -57,7 +64,7 @@ type Member struct {
 	Lag uint64
 	// RoundTrip is the round-trip time from the leader, or 0 if it is unknown.
 	RoundTrip time.Duration
-	// Steady means that the member has been in contact for some time; see [Contacts].
+	// Steady means that the member has worked without interruption for some time; see [Contacts].
 	Steady bool
 	// CannotLead means that the member has a problem, such as a slow disk.
 	CannotLead bool
@@ -79,24 +86,34 @@ func NewView(m *machine.Machine, peers *replica.Peers, electionTimeout time.Dura
 	members := m.Members()
 	for _, entry := range members {
 		p, ok := inRaft[entry.ID]
-		v.ChangePending = v.ChangePending || !ok || len(inRaft) != len(members) // Raft has not applied the change of the list yet
+		if !ok || len(inRaft) != len(members) { // Raft has not applied the change of the member list yet
+			v.ChangePending = true
+		}
 		member := Member{
 			Member: entry, SilentFor: p.SilentFor, AbsentFor: p.AbsentFor, Fault: p.Fault, FailedFor: p.FailedFor, Departure: p.Departure,
 			Lag: p.Lag, CannotLead: !p.CanLead, Standing: p.Standing,
 		}
-		switch {
-		case !entry.Learner:
-		case p.Fault != replica.NoFault && p.Fault != replica.FaultLog:
-			member.Unfit = "it " + p.Fault.String()
-		case p.Departure != replica.Staying:
-			member.Unfit = "it stops"
-		case slices.ContainsFunc(p.Unlinked, func(id uint64) bool { return inRaft[kv.MemberID(id)].Departure == replica.Staying }):
-			member.Unfit = "it cannot reach all voters"
+		if entry.Learner {
+			member.Unfit = whyUnfit(&p, inRaft)
 		}
 		member.CaughtUp = p.CaughtUp && p.Fault == replica.NoFault && member.Unfit == ""
 		v.Members = append(v.Members, member)
 	}
 	return v
+}
+
+// whyUnfit returns [Member.Unfit] for a learner. all contains the members of the Raft configuration.
+func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
+	stays := func(id uint64) bool { return all[kv.MemberID(id)].Departure == replica.Staying }
+	switch {
+	case learner.Fault != replica.NoFault && learner.Fault != replica.FaultLog:
+		return "it " + learner.Fault.String()
+	case learner.Departure != replica.Staying:
+		return "it stops"
+	case slices.ContainsFunc(learner.Unlinked, stays): // it needs no link to a voter that stops
+		return "it cannot reach all voters"
+	}
+	return ""
 }
 
 // ReadSettings sets the fields of v that the replicated state determines, except the members.

@@ -132,8 +132,8 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow is a round of a member that does not lead. It remembers a dispute until an alarm records it, because the member
-// can lead again before another leader has seen the difference.
+// follow is a round of a member that does not lead. It retains disputedAt until an alarm records the difference. The member
+// could otherwise lead again before another leader has found the difference, and copy disputed data to another member.
 func (c *Checker) follow() {
 	c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
 	clear(c.clearFrom)
@@ -143,6 +143,8 @@ func (c *Checker) follow() {
 	}
 }
 
+// check is a round of the leader. It compares the hashes at the indexes that the previous round has selected, and selects
+// those for the next round.
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
@@ -158,7 +160,8 @@ func (c *Checker) check(ctx context.Context) {
 	for _, index := range indexes {
 		result := c.compareAt(ctx, members, responses, index)
 		c.trackDispute(index, &result)
-		if result.NoMajority || len(result.Matching) > 0 { // the newest result decides
+		isConclusive := result.NoMajority || len(result.Matching) > 0
+		if isConclusive { // the indexes ascend, so the newest result decides
 			noMajority, compared = result.NoMajority, true
 		}
 	}
@@ -189,8 +192,9 @@ func (c *Checker) trackAlarms() {
 // after that index since. The alarm follows only some rounds later.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute must not receive the comparison of a slow member. Few members still have a hash for its index, so it can
-// lack a majority although one matches at a later index.
+// trackDispute updates disputedAt after the comparison at an index. It must not receive the comparison of a slow member. Few
+// members still have a hash for that index, so it can lack a majority although a majority matches at a later index. The leader
+// would then refuse to send the snapshot that repairs the slow member.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -200,6 +204,7 @@ func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	}
 }
 
+// countNoMajority raises the NoMajorityAlarm after maxNoMajority consecutive rounds without a majority.
 func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
 		c.noMajority = 0
@@ -211,8 +216,8 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember compares the members at the index of one member that has not applied the index compared. Such members
-// take turns, so that a round needs a fixed number of requests.
+// checkSlowMember selects one member that has not yet applied the index compared, and compares all members at that member's
+// last index. Each round selects the next such member, so that a round needs a fixed number of requests.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -245,6 +250,7 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	if len(result.Groups) > 1 {
 		c.logDifference(index, &result)
 	}
+	// Notify the members before the alarms are raised, because the cluster may be unable to commit an alarm.
 	for _, m := range members {
 		if slices.Contains(result.Differing, m.ID) {
 			c.quarantine(ctx, m, index)
@@ -258,7 +264,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	for _, id := range result.Matching {
 		c.clearAlarm(ctx, MismatchAlarm(id), index)
 	}
-	if len(result.Matching) > 0 && allRaised { // last, so that no differing member serves requests
+	// End the dispute only when each differing member has its own alarm. Such a member could otherwise serve its wrong data.
+	if len(result.Matching) > 0 && allRaised {
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
 	return result
@@ -284,8 +291,9 @@ func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) 
 	}
 }
 
-// AwaitMatch compares the state of this member, which has the ID self, with that of the voters, at most interval apart. It
-// returns true after a match with their majority at or after the index that from returns, and false when ctx ends.
+// AwaitMatch repeatedly compares the state of this member, which has the ID self, with that of the voters. interval is the
+// longest pause between two comparisons. AwaitMatch returns true when this member matches a majority of the voters at an index
+// of at least from(). It returns false when ctx ends.
 func AwaitMatch(ctx context.Context, cluster Cluster, self kv.MemberID, from func() kv.Index, interval time.Duration) bool {
 	var indexes []kv.Index
 	for pause := time.Millisecond; ; pause = backoff.Next(pause, 0, interval) {
@@ -370,6 +378,7 @@ func hashesAt(responses map[kv.MemberID]Hashes, index kv.Index) map[kv.MemberID]
 	return hashes
 }
 
+// clearStaleAlarms clears the mismatch alarms of members that were removed.
 func (c *Checker) clearStaleAlarms(ctx context.Context, members []kv.Member) {
 	for _, a := range c.cfg.Cluster.Alarms() {
 		if a.Type == kv.AlarmDataMismatch && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == a.Member }) {
@@ -458,7 +467,7 @@ func Compare(members []kv.Member, hashes map[kv.MemberID]uint64) (c Comparison) 
 	for i, hash := range order {
 		c.Groups = append(c.Groups, groups[hash])
 		switch {
-		case votes[order[0]] <= voters/2:
+		case votes[order[0]] <= voters/2: // even the largest group is no majority
 			c.NoMajority = len(order) > 1 && votes[order[1]] > 0
 		case i == 0:
 			c.Matching = groups[hash]

@@ -1,6 +1,6 @@
 // Package expiry lets the leader expire leases and keys whose TTL has ended. A
 // [Scheduler] runs on every member and acts only on the leader: it proposes a command
-// for what is due. The state machine decides what expires. A lease that is renewed
+// for the leases and keys that are due. The state machine decides what expires. A lease that is renewed
 // before the command is applied remains, and a command of an old leader has no effect.
 //
 // While there are deadlines, the scheduler also proposes commands that only record the
