@@ -93,8 +93,11 @@ func (n *Node) newBootstrapper(
 	set.History = n.cfg.History && n.cfg.level() >= machine.HistoryLevel
 	set.Level = min(cmp.Or(n.cfg.InitialLevel, n.cfg.level()), n.cfg.level())
 	if g := &n.cfg.Cluster; g.Name != "" {
-		set.ClusterName, set.Expect, set.Addrs = g.Name, g.Size, g.Advertise
-		set.Search, set.JoinOnly = g.ListenFirst, g.JoinOnly || store.file.JoinOnly || n.cfg.NeverVote
+		set.ClusterName = g.Name
+		set.Expect = g.Size
+		set.Addrs = g.Advertise
+		set.Search = g.ListenFirst
+		set.JoinOnly = g.JoinOnly || store.file.JoinOnly || n.cfg.NeverVote
 	} else {
 		set.Peers = map[string][]string{n.cfg.Name: nil}
 		for name, addr := range n.cfg.Peers {
@@ -102,7 +105,7 @@ func (n *Node) newBootstrapper(
 		}
 	}
 	b, err := bootstrap.New(bootstrap.Config{
-		Settings: set, Record: adapt(record), Client: bootstrapClient{n.transport}, Store: store, Logger: n.log,
+		Settings: set, Record: adapt(record), Client: bootstrapClient{Transport: n.transport}, Store: store, Logger: n.log,
 		OnWaiting: n.cfg.OnWaiting, OnDuplicate: n.addConflict,
 		SeedsPending: func() bool { return n.discovery != nil && n.discovery.SeedsPending() },
 		Leaderless: func() bool {

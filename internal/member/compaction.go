@@ -22,11 +22,16 @@ type Compaction struct {
 // retained.
 func (n *Node) compactor(l leader) *compaction.Scheduler {
 	cfg := compaction.Config{
-		Leader: l, History: limitedHistory{n.machine, n.memory, n.replica}, Encode: machine.EncodeCompact, Logger: n.log,
-		OldestWatched: n.watches.OldestUnread, Wake: n.memoryScarce,
+		Leader:        l,
+		History:       limitedHistory{Machine: n.machine, memory: n.memory, replica: n.replica},
+		Encode:        machine.EncodeCompact,
+		Logger:        n.log,
+		OldestWatched: n.watches.OldestUnread,
+		Wake:          n.memoryScarce,
 	}
 	if c := n.cfg.Compaction; c != nil {
-		cfg.History, cfg.OldestWatched = configuredHistory{n.machine, *c}, nil
+		cfg.History = configuredHistory{Machine: n.machine, retain: *c}
+		cfg.OldestWatched = nil
 		switch {
 		case c.Age > 0:
 			cfg.Interval = min(c.Age, time.Hour) / 10

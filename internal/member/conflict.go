@@ -140,7 +140,7 @@ func (n *Node) addConflict(d *bootstrap.DuplicateCluster) {
 		others := n.conflicts.others
 		isKnown := others[d.Other].DuplicateCluster != nil
 		if isKnown || len(others) < maxConflicts {
-			others[d.Other] = foreignCluster{d, time.Now()}
+			others[d.Other] = foreignCluster{DuplicateCluster: d, seen: time.Now()}
 		}
 	})
 }
@@ -248,7 +248,8 @@ func (n *Node) conflictCondition() kv.Condition {
 		return c
 	}
 	if _, _, onlyCopy := n.duplicates(); onlyCopy {
-		c.Reason, c.Next = "two processes have the ID of this member: "+reason, resolveCopy
+		c.Reason = "two processes have the ID of this member: " + reason
+		c.Next = resolveCopy
 	}
 	return c
 }

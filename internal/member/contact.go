@@ -159,7 +159,8 @@ func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {
 		if c.Cluster.Name != "" {
-			c.Cluster.SeedAddrs, c.Cluster.JoinOnly = slices.Concat(c.Cluster.SeedAddrs, o.Addrs), true
+			c.Cluster.SeedAddrs = slices.Concat(c.Cluster.SeedAddrs, o.Addrs)
+			c.Cluster.JoinOnly = true
 		}
 	}
 }

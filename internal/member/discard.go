@@ -37,12 +37,16 @@ func (s *startup) discard(d start.Decision) *discardError {
 	switch {
 	case d.State == start.RemovedWhileAbsent:
 		e.message = "the cluster removed this member while it was absent; joining with a new member ID"
-		e.next.Name, e.next.ClusterName = old.Name, old.ClusterName
-		e.next.RejoinAt, e.next.HealedAt = old.RejoinAt, old.HealedAt
+		e.next.Name = old.Name
+		e.next.ClusterName = old.ClusterName
+		e.next.RejoinAt = old.RejoinAt
+		e.next.HealedAt = old.HealedAt
 	case s.facts.Answer == start.Replaceable:
 		e.message = "the data is damaged; joining with a new member ID"
-		e.next.Name, e.next.ClusterName = old.Name, old.ClusterName
-		e.next.RejoinAt, e.next.HealedAt = s.answerAddrs, time.Now().Unix()
+		e.next.Name = old.Name
+		e.next.ClusterName = old.ClusterName
+		e.next.RejoinAt = s.answerAddrs
+		e.next.HealedAt = time.Now().Unix()
 	}
 	return e
 }

@@ -39,7 +39,10 @@ var _ discovery.Handler = (*peerDiscovery)(nil)
 
 // SetClusterName makes the member discover the other members of the cluster with this name. Only
 // this method refers to the gossip code, so the linker omits that code if a program does not call it.
-func (c *Config) SetClusterName(name string) { c.Cluster.Name, c.newDiscovery = name, discovery.New }
+func (c *Config) SetClusterName(name string) {
+	c.Cluster.Name = name
+	c.newDiscovery = discovery.New
+}
 
 func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandler) error {
 	g := &n.cfg.Cluster
@@ -61,7 +64,8 @@ func (n *Node) startDiscovery(id memberfile.File, listen net.Addr, h *peerHandle
 		ClientAddrs: n.cfg.ClientAddrs, Incarnation: id.StartCount, Version: Version,
 	})
 	cfg := n.discoveryConfig()
-	cfg.Self, cfg.Handler = func() discovery.Announcement { return *d.self.Load() }, d
+	cfg.Self = func() discovery.Announcement { return *d.self.Load() }
+	cfg.Handler = d
 	cfg.Gossip = discovery.Gossip{Addr: g.Gossip}
 	if addr, ok := listen.(*net.TCPAddr); ok && !addr.IP.IsUnspecified() {
 		cfg.Gossip.Host = addr.IP.String() // do not open a port on other addresses than the peer port
@@ -84,7 +88,8 @@ func (n *Node) discoveryConfig() discovery.Config {
 		Identify: n.identify, Logger: n.log,
 	}
 	if n.keys != nil {
-		cfg.BeaconKey, cfg.GossipKeys = n.keys.Beacon(), n.keys.Gossip()
+		cfg.BeaconKey = n.keys.Beacon()
+		cfg.GossipKeys = n.keys.Gossip()
 	}
 	return cfg
 }
@@ -149,7 +154,8 @@ func (d *peerDiscovery) setAddrs(peer, client []string) {
 		return
 	}
 	a := *d.self.Load()
-	a.PeerAddrs, a.ClientAddrs = peer, client
+	a.PeerAddrs = peer
+	a.ClientAddrs = client
 	d.self.Store(&a)
 	d.Announce()
 }
@@ -265,7 +271,8 @@ func discoveryResult(r *discovery.ScanResult) (out DiscoveryResult) {
 			fmt.Sprintf("%s: %s (%v) and %s (%v)", c.Kind, c.A.Name, kv.ClusterID(c.A.ClusterID), c.B.Name, kv.ClusterID(c.B.ClusterID)))
 	}
 	for _, p := range r.Problems {
-		source, reason := p.Source, p.Err.Error()
+		source := p.Source
+		reason := p.Err.Error()
 		if p.Target != "" {
 			source += " " + p.Target
 		}

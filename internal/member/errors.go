@@ -15,19 +15,19 @@ var replicaErrors = []struct {
 	from error
 	to   *kv.Error
 }{
-	{replica.ErrNoLeader, kv.ErrNoLeader},
-	{replica.ErrNotLeader, kv.ErrNotLeader},
-	{replica.ErrOverloaded, kv.ErrOverloaded},
-	{replica.ErrTooLarge, kv.ErrRequestTooLarge},
-	{replica.ErrClosed, kv.ErrClosed},
-	{replica.ErrChangePending, kv.ErrUnhealthyCluster},
-	{replica.ErrLearnerNotReady, kv.ErrLearnerNotReady},
-	{replica.ErrTransferFailed, kv.ErrNotMoved},
-	{replica.ErrInvalidChange, kv.ErrUnhealthyCluster},
-	{replica.ErrLeaderChanged, kv.ErrLeaderChanged},
-	{replica.ErrTimeout, kv.ErrTimeout},
-	{replica.ErrStopped, kv.ErrUnavailable},
-	{replica.ErrOutcomeUnknown, kv.ErrUnavailable},
+	{from: replica.ErrNoLeader, to: kv.ErrNoLeader},
+	{from: replica.ErrNotLeader, to: kv.ErrNotLeader},
+	{from: replica.ErrOverloaded, to: kv.ErrOverloaded},
+	{from: replica.ErrTooLarge, to: kv.ErrRequestTooLarge},
+	{from: replica.ErrClosed, to: kv.ErrClosed},
+	{from: replica.ErrChangePending, to: kv.ErrUnhealthyCluster},
+	{from: replica.ErrLearnerNotReady, to: kv.ErrLearnerNotReady},
+	{from: replica.ErrTransferFailed, to: kv.ErrNotMoved},
+	{from: replica.ErrInvalidChange, to: kv.ErrUnhealthyCluster},
+	{from: replica.ErrLeaderChanged, to: kv.ErrLeaderChanged},
+	{from: replica.ErrTimeout, to: kv.ErrTimeout},
+	{from: replica.ErrStopped, to: kv.ErrUnavailable},
+	{from: replica.ErrOutcomeUnknown, to: kv.ErrUnavailable},
 }
 
 func isOwnError(err error) bool {

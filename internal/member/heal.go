@@ -134,16 +134,19 @@ func (s *startup) askOthers(ctx context.Context, cause error) error {
 		}
 	}
 	request := newFailureRequest(id, cause)
-	request.Committed, request.Recovery = n.lastReadableCommit(), lastRecovery(branches.Recoveries)
+	request.Committed = n.lastReadableCommit()
+	request.Recovery = lastRecovery(branches.Recoveries)
 	n.log.Error("the data is damaged; asking the other members whether they can replace it", "error", request.Cause)
 	response, err := n.sendFailure(ctx, request, s.peers)
 	switch {
 	case err != nil:
-		s.facts.Answer, s.answerErr = start.MayBeNeeded, err
+		s.facts.Answer = start.MayBeNeeded
+		s.answerErr = err
 	case response.Copy:
 		s.facts.Answer = start.OriginalRuns
 	default:
-		s.facts.Answer, s.answerAddrs = start.Replaceable, response.Addrs
+		s.facts.Answer = start.Replaceable
+		s.answerAddrs = response.Addrs
 	}
 	return nil
 }

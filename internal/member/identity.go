@@ -93,7 +93,7 @@ func memberFileError(err error) error {
 	case errors.As(err, &format):
 		return kv.Errorf(kv.FailedPrecondition, "%w", err)
 	case errors.As(err, &corrupt):
-		return kv.Errorf(kv.DataLoss, "%w", &damageError{err})
+		return kv.Errorf(kv.DataLoss, "%w", &damageError{error: err})
 	}
 	return err
 }

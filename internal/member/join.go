@@ -19,10 +19,12 @@ import (
 // processes and to those at addrs. After an error, join can be called again.
 func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (memberfile.File, error) {
 	self := n.memberEntry()
-	self.ID, self.Zone, self.NeverVote = kv.MemberID(id.ID), n.cfg.Zone, n.cfg.NeverVote
-	var request any = joinRequest{self}
+	self.ID = kv.MemberID(id.ID)
+	self.Zone = n.cfg.Zone
+	self.NeverVote = n.cfg.NeverVote
+	var request any = joinRequest{Member: self}
 	if self.NeverVote {
-		request = neverVoteRequest{self}
+		request = neverVoteRequest{Member: self}
 	}
 	var response joinResponse
 	err := n.callAny(ctx, request, &response, append(addrs, id.RejoinAt...), kv.Unsupported, kv.NotFound)
@@ -38,7 +40,10 @@ func (n *Node) join(ctx context.Context, id memberfile.File, addrs ...string) (m
 	if err != nil {
 		return id, fmt.Errorf("join the cluster: %w", err)
 	}
-	id.ClusterID, id.Bootstrap, id.RejoinAt, id.JoinOnly = uint64(response.Cluster), nil, nil, false
+	id.ClusterID = uint64(response.Cluster)
+	id.Bootstrap = nil
+	id.RejoinAt = nil
+	id.JoinOnly = false
 	if err := n.saveJoined(id); err != nil {
 		return id, err
 	}
@@ -127,7 +132,7 @@ func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse,
 	if err := n.barrier(ctx, kv.Strong); err != nil {
 		return membersResponse{}, err
 	}
-	return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
+	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
 }
 
 // admissionChanges returns the changes of the member list that admit m, by the rules of admitMember.
@@ -167,12 +172,13 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 		n.transport = n.newTransport(id, nil, nil) // for calls only
 		self := kv.Member{ID: kv.MemberID(id.ID), Name: n.cfg.Name, PeerAddrs: []string{n.cfg.Peers[n.cfg.Name]}}
 		var response membersResponse
-		err := n.callAny(ctx, claimRequest{self}, &response, nil, kv.FailedPrecondition, kv.InvalidArgument, kv.Unsupported)
+		err := n.callAny(ctx, claimRequest{Member: self}, &response, nil, kv.FailedPrecondition, kv.InvalidArgument, kv.Unsupported)
 		n.transport = nil
 		if err != nil {
 			return id, nil, err
 		}
-		id.ClusterID, id.Bootstrap = uint64(response.Cluster), nil
+		id.ClusterID = uint64(response.Cluster)
+		id.Bootstrap = nil
 		if id.ClusterID != 0 {
 			return id, response.Members, n.saveJoined(id)
 		}
@@ -225,7 +231,7 @@ func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersRespons
 			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: "+
 				"if that directory is lost, remove the member and add it again", other.ID)
 		}
-		return membersResponse{n.machine.Cluster(), members}, nil
+		return membersResponse{Cluster: n.machine.Cluster(), Members: members}, nil
 	}
 	return membersResponse{}, kv.Errorf(kv.FailedPrecondition,
 		"no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
@@ -242,7 +248,7 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 					break
 				}
 				var response membersResponse
-				if err := n.callPeer(ctx, addr, membersRequest{true}, &response); err == nil && uint64(response.Cluster) == id.ClusterID {
+				if err := n.callPeer(ctx, addr, membersRequest{Members: true}, &response); err == nil && uint64(response.Cluster) == id.ClusterID {
 					n.addPeers(response.Members)
 				}
 			}
@@ -259,5 +265,5 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 // serveJoin admits a member. The response also contains the recoveries that have led to this history.
 func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
-	return joinResponse{members, n.histories.Recoveries()}, err
+	return joinResponse{membersResponse: members, Recoveries: n.histories.Recoveries()}, err
 }

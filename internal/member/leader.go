@@ -47,7 +47,7 @@ func (l leader) ProposeAsLeader(ctx context.Context, term kv.Term, command []byt
 // leaderTasks returns the background loops that act only while this member is the leader. They change
 // the state by commands in the log, as clients do.
 func (n *Node) leaderTasks() []func(context.Context) error {
-	l := leader{n}
+	l := leader{Node: n}
 	expire := expiry.New(expiry.Config{
 		Leader: l, Deadlines: n.machine, InitialDelay: n.cfg.ElectionTimeout, Activity: n.counters.Activity.Next, Logger: n.log,
 	})

@@ -107,7 +107,8 @@ func (n *Node) leaseCall(
 		err = unexpectedResult(result)
 	}
 	if c != nil {
-		c.Revision, c.HasTTL = int64(res.Revision), op == observe.OpLeaseGrant
+		c.Revision = int64(res.Revision)
+		c.HasTTL = op == observe.OpLeaseGrant
 		n.events.End(ctx, c, err)
 	}
 	return res, err

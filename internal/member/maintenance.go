@@ -23,7 +23,8 @@ func (n *Node) registerTxn(ctx context.Context, c *events.Call, t *kv.Txn, size 
 		return res.KVs[0].Value, true
 	}
 	extended := *t
-	extended.Success, extended.Failure = servicekey.KeepDisabled(t.Success, get), servicekey.KeepDisabled(t.Failure, get)
+	extended.Success = servicekey.KeepDisabled(t.Success, get)
+	extended.Failure = servicekey.KeepDisabled(t.Failure, get)
 	view.Close()
 	if _, err := n.cfg.Limits.CheckTxn(&extended); err != nil {
 		// The extended transaction exceeds a limit. The leader then marks the instance as down a moment later.

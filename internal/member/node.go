@@ -131,7 +131,9 @@ type closer struct {
 	close func() error
 }
 
-func (n *Node) onClose(name string, f func() error) { n.closers = append(n.closers, closer{name, f}) }
+func (n *Node) onClose(name string, f func() error) {
+	n.closers = append(n.closers, closer{name: name, close: f})
+}
 
 // background runs f on a new goroutine. Close cancels the context of f and waits until f returns.
 func (n *Node) background(name string, f func(context.Context)) {

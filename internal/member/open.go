@@ -129,7 +129,7 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	if env := testhooks.FromContext(ctx); env != nil {
-		env.Member = hooks{n}
+		env.Member = hooks{Node: n}
 	}
 	return n, nil
 }
@@ -315,11 +315,11 @@ func (n *Node) corruptionError(err error) error {
 func (n *Node) dataLossError(err error) error {
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
-			&damageError{err})
+			&damageError{error: err})
 	}
 	if n.cfg.hasPeers() {
 		return kv.Errorf(kv.DataLoss, "%w; start this member with --rejoin (option Rejoin): "+
-			"it renames its data directory and copies the data from the other members", &damageError{err})
+			"it renames its data directory and copies the data from the other members", &damageError{error: err})
 	}
 	return withCause(ErrNoPeers, kv.Errorf(kv.DataLoss, "%w; restore a backup; "+
 		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))

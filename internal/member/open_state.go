@@ -29,7 +29,7 @@ type snapshotStore struct {
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
 func (s snapshotStore) SendTo(index uint64, w io.Writer) error {
-	return s.Store.SendTo(index, undisputedWriter{w, s.node})
+	return s.Store.SendTo(index, undisputedWriter{to: w, node: s.node})
 }
 
 // observedLog reports the writes of the log to observers.
@@ -45,7 +45,9 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 // openState opens the snapshots and the log, restores the state, and creates the parts of the member. It starts no loop.
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
-	n.id, n.healedAt, n.memberFile.file = kv.MemberID(id.ID), id.HealedAt, id
+	n.id = kv.MemberID(id.ID)
+	n.healedAt = id.HealedAt
+	n.memberFile.file = id
 	if n.snapshots, err = snapshot.Open(files, filepath.Join(dir, "snap"), snapshot.Options{}); err != nil {
 		return fmt.Errorf("open snapshots: %w", err)
 	}
@@ -55,7 +57,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.onClose("log", n.wal.Close)
 	n.openMachine()
 	n.memory = memlimit.New(n.cfg.MemoryLimit, n.machine.MemoryBytes, n.heapBytes)
-	n.watches = watch.NewSet(watchHost{n}, n.machine, &n.events.Hub)
+	n.watches = watch.NewSet(watchHost{node: n}, n.machine, &n.events.Hub)
 	n.Access = n.newAccess()
 	var m replica.Machine = n.machine
 	if n.cfg.Hooks.WrapMachine != nil {
@@ -64,7 +66,7 @@ func (n *Node) openState(id memberfile.File) (err error) {
 	n.journal = journaling.New(n.journalHost(), n.machine)
 	n.timeline = newTimeline(n.journal.Wrap(m), n.machine, func() uint64 { return n.replica.Term() })
 	cfg := replica.Config{
-		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{n.wal, n}, Snapshots: snapshotStore{n.snapshots, n},
+		ID: id.ID, Cluster: id.ClusterID, Log: observedLog{Log: n.wal, node: n}, Snapshots: snapshotStore{Store: n.snapshots, node: n},
 		Machine: n.events.WrapMachine(n.id, n.timeline, n.machine, n.wal.LastIndex()), StateBytes: n.machine.MemoryBytes,
 		Options: replica.Options{
 			HeartbeatInterval: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout,
@@ -75,7 +77,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		Observer: n.events.WrapObserver(n.replicaObserver()), EntryTimes: n.events.Times,
 	}
 	if n.transport != nil {
-		cfg.Transport, cfg.Options.JumboFrames = n.transport, contacts.HasJumboFrames()
+		cfg.Transport = n.transport
+		cfg.Options.JumboFrames = contacts.HasJumboFrames()
 		cfg.Receiving = func(from uint64) bool {
 			_, _, copying := n.replica.Receiving()
 			return copying || n.transport.Receiving(from, 2*n.cfg.ElectionTimeout)

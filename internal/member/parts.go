@@ -40,16 +40,24 @@ func (n *Node) newReporter(cluster kv.ClusterID) *reports.Reporter {
 }
 
 func (n *Node) addStats(s *kv.Stats) {
-	s.Watches, s.Journal, s.Backups, s.Access.Checking = n.watches.Stats(), n.journal.Stats(), n.Backups.Stats(), n.passwords.Pending()
+	s.Watches = n.watches.Stats()
+	s.Journal = n.journal.Stats()
+	s.Backups = n.Backups.Stats()
+	s.Access.Checking = n.passwords.Pending()
 	s.Findings = n.record.Counts()
-	s.SchemaRejections, s.SchemaWarnings = n.rules.Rejections.Load(), n.rules.Warnings.Load()
+	s.SchemaRejections = n.rules.Rejections.Load()
+	s.SchemaWarnings = n.rules.Warnings.Load()
 	if d, m := n.discovery, &s.Members; d != nil {
-		m.Known, m.Strangers, m.Problems = int64(len(d.Processes())), int64(len(d.Foreign())), int64(len(d.Problems()))
+		m.Known = int64(len(d.Processes()))
+		m.Strangers = int64(len(d.Foreign()))
+		m.Problems = int64(len(d.Problems()))
 	}
 }
 
 func (n *Node) addReport(r *kv.MemberReport) {
-	r.KeyIDs, r.Backups, r.NoValidator = n.Keys.Report(), n.Backups.Report(), n.cfg.CompileSchema == nil
+	r.KeyIDs = n.Keys.Report()
+	r.Backups = n.Backups.Report()
+	r.NoValidator = n.cfg.CompileSchema == nil
 	n.doctor.AddReport(r)
 	if healedRecently(n.healedAt) {
 		r.Wrong = append(r.Wrong, kv.Condition{

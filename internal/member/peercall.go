@@ -105,30 +105,30 @@ var peerMethods = []struct {
 	name   string
 	handle func(ctx context.Context, n *Node, request []byte) (any, error)
 }{
-	{"join", handler((*Node).serveJoin)},
-	{"join-never-vote", handler(func(n *Node, ctx context.Context, r neverVoteRequest) (joinResponse, error) {
+	{name: "join", handle: handler((*Node).serveJoin)},
+	{name: "join-never-vote", handle: handler(func(n *Node, ctx context.Context, r neverVoteRequest) (joinResponse, error) {
 		return n.serveJoin(ctx, joinRequest(r))
 	})},
-	{"depart", handler((*Node).ServeDeparture)},
-	{"failure", handler((*Node).serveFailure)},
-	{"lead", handler((*Node).ServeLead)},
-	{"removal", handler((*Node).serveRemoval)},
-	{"contact", handler((*Node).serveContact)},
-	{"claim", handler((*Node).confirmClaim)},
-	{"meet", handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
-		return membersResponse{n.machine.Cluster(), n.machine.Members()}, nil
+	{name: "depart", handle: handler((*Node).ServeDeparture)},
+	{name: "failure", handle: handler((*Node).serveFailure)},
+	{name: "lead", handle: handler((*Node).ServeLead)},
+	{name: "removal", handle: handler((*Node).serveRemoval)},
+	{name: "contact", handle: handler((*Node).serveContact)},
+	{name: "claim", handle: handler((*Node).confirmClaim)},
+	{name: "meet", handle: handler(func(n *Node, _ context.Context, _ membersRequest) (membersResponse, error) {
+		return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
 	})},
-	{"figures", handler((*Node).ServeStatus)},
-	{"judgement", handler((*Node).ServeAutopilot)},
-	{"journal", handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {
+	{name: "figures", handle: handler((*Node).ServeStatus)},
+	{name: "judgement", handle: handler((*Node).ServeAutopilot)},
+	{name: "journal", handle: handler(func(n *Node, ctx context.Context, r journaling.Request) (journaling.Response, error) {
 		return n.journal.Serve(ctx, r)
 	})},
-	{"keys", handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
-	{"diagnosis", handler(func(n *Node, ctx context.Context, r doctor.Request) (any, error) { return n.doctor.Serve(ctx, r) })},
-	{"callers", handler((*Node).ServeCallers)},
-	{"memory", handler((*Node).setPeerMemory)},
-	{"hashes", handler((*Node).serveHashes)},
-	{"change", handler((*Node).ServeChange)},
+	{name: "keys", handle: handler(func(n *Node, ctx context.Context, r keyhost.Request) (any, error) { return n.Keys.Serve(ctx, r) })},
+	{name: "diagnosis", handle: handler(func(n *Node, ctx context.Context, r doctor.Request) (any, error) { return n.doctor.Serve(ctx, r) })},
+	{name: "callers", handle: handler((*Node).ServeCallers)},
+	{name: "memory", handle: handler((*Node).setPeerMemory)},
+	{name: "hashes", handle: handler((*Node).serveHashes)},
+	{name: "change", handle: handler((*Node).ServeChange)},
 }
 
 func handler[Request, Response any](

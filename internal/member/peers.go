@@ -126,7 +126,9 @@ func (h *peerHandler) addBootstrapAddrs(addrs ...string) {
 // updatePeers adds and removes transport peers when the member list changes.
 func (n *Node) updatePeers(ctx context.Context) error {
 	for {
-		changed, found, announced := n.machine.ConfigChanged(), n.discovery.nextFound(), n.addresses.Changed()
+		changed := n.machine.ConfigChanged()
+		found := n.discovery.nextFound()
+		announced := n.addresses.Changed()
 		raftChanged := n.replica.Changed()
 		n.addPeers(n.knownMembers())
 		n.rejectRemovedPeers()
@@ -199,7 +201,8 @@ func (n *Node) peerAddrs(m kv.Member) []string {
 	var announced, listed, addrs []string
 	if n.addresses != nil { // it is nil while the member joins
 		applied, _ := n.machine.Hash()
-		announced, listed = n.addresses.Announced(m.ID), n.addresses.Listed(applied)[m.ID]
+		announced = n.addresses.Announced(m.ID)
+		listed = n.addresses.Listed(applied)[m.ID]
 	}
 	for _, addr := range slices.Concat(announced, n.discovery.memberAddrs(m.ID), listed, []string{n.cfg.Peers[m.Name]}, m.PeerAddrs) {
 		if addr != "" && !slices.Contains(addrs, addr) {

@@ -31,7 +31,7 @@ type comparedCluster struct{ *Node }
 var _ consistency.Cluster = comparedCluster{}
 
 func (n *Node) newComparison() *consistency.Checker {
-	return consistency.New(consistency.Config{Cluster: comparedCluster{n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
+	return consistency.New(consistency.Config{Cluster: comparedCluster{Node: n}, Interval: 2 * n.cfg.ElectionTimeout, Logger: n.log})
 }
 
 func (c comparedCluster) IsLeader() bool { return c.replica.Leadership().Term != 0 }
@@ -89,7 +89,7 @@ func (n *Node) serveHashes(_ context.Context, r hashesRequest) (hashesResponse, 
 	if r.Differing == n.id && len(r.Indexes) > 0 {
 		n.differsAt(r.Indexes[0])
 	}
-	return hashesResponse{n.stateHashes(r.Indexes)}, nil
+	return hashesResponse{Hashes: n.stateHashes(r.Indexes)}, nil
 }
 
 // stateHashes returns the hashes of this member's state at the log indexes in at. It omits indexes whose
@@ -301,9 +301,11 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	d := &n.service.difference
-	comparing, compared := false, make(chan struct{}, 1)
+	comparing := false
+	compared := make(chan struct{}, 1)
 	for {
-		configChanged, replicaChanged := n.machine.ConfigChanged(), n.replica.Changed()
+		configChanged := n.machine.ConfigChanged()
+		replicaChanged := n.replica.Changed()
 		n.updateQuarantine()
 		if err := n.saveMismatch(); err != nil {
 			return err
@@ -336,7 +338,7 @@ func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 		index = d.index.Load()
 		return kv.Index(min(index, n.wal.LastIndex())) // a leader may have removed uncommitted entries
 	}
-	if !consistency.AwaitMatch(ctx, comparedCluster{n}, n.id, from, n.cfg.ElectionTimeout) {
+	if !consistency.AwaitMatch(ctx, comparedCluster{Node: n}, n.id, from, n.cfg.ElectionTimeout) {
 		return
 	}
 	d.mu.Lock()

@@ -71,7 +71,8 @@ func (n *Node) Get(ctx context.Context, key string, level kv.ReadLevel) (kv.KeyV
 	c := n.events.Begin(ctx, new(events.Call), observe.OpGet)
 	found, err := n.get(ctx, key, level)
 	if c != nil {
-		c.Level, c.Bytes = level.String(), int64(len(key))
+		c.Level = level.String()
+		c.Bytes = int64(len(key))
 		if err == nil {
 			c.Keys = 1
 		}

@@ -94,7 +94,7 @@ func (n *Node) confirmRemoval(ctx context.Context) bool {
 
 // askRemoval returns the cause NotRemoved unless the member at addr confirms the removal of this member.
 func (n *Node) askRemoval(ctx context.Context, addr string) (r removalResponse) {
-	err := n.callPeer(ctx, addr, removalRequest{n.id}, &r)
+	err := n.callPeer(ctx, addr, removalRequest{Member: n.id}, &r)
 	if err == nil {
 		return r
 	}

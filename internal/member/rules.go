@@ -14,7 +14,8 @@ import (
 // checkRules checks t against the schemas and quotas, and returns the verdict that is proposed with t. size is the size of t
 // in bytes. checkRules delays t if the writes to its prefix with a quota are too fast.
 func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
-	check, prefix := n.rules.Check(ctx, t), n.machine.QuotaOf(t)
+	check := n.rules.Check(ctx, t)
+	prefix := n.machine.QuotaOf(t)
 	if prefix == "" {
 		return check, nil
 	}

@@ -40,7 +40,9 @@ func (n *Node) initSecurity() (err error) {
 			return kv.Errorf(kv.InvalidArgument, "%w", err)
 		}
 		if server == nil {
-			server, client, fromSecret = n.keys.Server(), n.keys.Client, true
+			server = n.keys.Server()
+			client = n.keys.Client
+			fromSecret = true
 		}
 	}
 	n.peerTLS = peertls.New(server, client, fromSecret)

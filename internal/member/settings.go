@@ -94,7 +94,8 @@ func (n *Node) ReadRules(ctx context.Context) (kv.ReadRules, error) {
 	s := n.machine.Settings()
 	r := kv.ReadRules{LeaderReads: s.LeaderReads, History: s.Retention, HistoryBytes: s.HistoryBytes}
 	if c := n.cfg.Compaction; c != nil { // it replaces the cluster settings
-		r.History, r.HistoryBytes = cmp.Or(c.Age, kv.MaxTTL), math.MaxInt64
+		r.History = cmp.Or(c.Age, kv.MaxTTL)
+		r.HistoryBytes = math.MaxInt64
 	}
 	return r, nil
 }

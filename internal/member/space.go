@@ -154,7 +154,8 @@ func (n *Node) watchDiskSpace(ctx context.Context) error {
 // another snapshot before it can remove files. That snapshot is at most as large as the data in
 // memory.
 func (n *Node) maxDiskUse() int64 {
-	data, times := n.machine.MemoryBytes(), int64(3)
+	data := n.machine.MemoryBytes()
+	times := int64(3)
 	if len(n.snapshots.List()) < 2 {
 		times--
 	}
@@ -183,7 +184,8 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 			return nil
 		case <-wakeup.After(diskPoll):
 		}
-		used, data := n.diskUse(), n.machine.MemoryBytes()
+		used := n.diskUse()
+		data := n.machine.MemoryBytes()
 		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
 		_, journalTooLarge := n.journal.Limit()
 		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()
@@ -194,7 +196,8 @@ func (n *Node) limitDiskUse(ctx context.Context) error {
 				n.log.Debug("cannot remove old snapshots and log entries", "error", err)
 			}
 			if err != nil || n.diskUse() >= used {
-				notBefore, dataAtFailure = time.Now().Add(max(time.Second, 10*time.Since(began))), data
+				notBefore = time.Now().Add(max(time.Second, 10*time.Since(began)))
+				dataAtFailure = data
 			} else if n.wal.DiskFull() {
 				continue // the log needs a moment to notice the free space
 			}
@@ -278,7 +281,7 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 		return
 	}
 	if r.Member != n.id {
-		_, _ = n.setPeerMemory(ctx, memoryRequest{r}) // fails only if the member was removed
+		_, _ = n.setPeerMemory(ctx, memoryRequest{Memory: r}) // fails only if the member was removed
 	}
 	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
 	defer cancel()
@@ -288,7 +291,7 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 		isReceiver := m.ID != n.id && m.ID != r.Member
 		if isReceiver && addr != "" {
 			group.Go(func() {
-				_ = n.callPeer(ctx, addr, memoryRequest{r}, new(emptyResponse))
+				_ = n.callPeer(ctx, addr, memoryRequest{Memory: r}, new(emptyResponse))
 			})
 		}
 	}

@@ -124,7 +124,7 @@ func (s *startup) cause(state start.State) error {
 		if s.facts.Identity == start.Unreadable {
 			return memberFileError(s.identityErr)
 		}
-		return &damageError{kv.Errorf(kv.DataLoss, "%s contains files of a member, but no %s: restore that file or a backup, "+
+		return &damageError{error: kv.Errorf(kv.DataLoss, "%s contains files of a member, but no %s: restore that file or a backup, "+
 			"or use an empty data directory", n.cfg.Dir, memberfile.Name)}
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))

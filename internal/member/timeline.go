@@ -67,7 +67,8 @@ func (l *timeline) Restore(r io.Reader) error {
 	s := l.state.Status()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.last, l.terms = replica.Position{}, []termClock{{start: s.Time, revision: s.Revision}}
+	l.last = replica.Position{}
+	l.terms = []termClock{{start: s.Time, revision: s.Revision}}
 	return nil
 }
 
@@ -90,7 +91,8 @@ func (l *timeline) record(at replica.Position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if term := &l.terms[len(l.terms)-1]; !term.measured || offset < term.offset {
-		term.offset, term.measured = offset, true
+		term.offset = offset
+		term.measured = true
 	}
 }
 

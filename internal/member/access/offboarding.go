@@ -56,7 +56,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 // planOffboarding returns the steps of one round. outcome says in an error what the earlier rounds have done.
 func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
-		o.Caller, o.Logins = s, a.host.Machine.ExternalLogins()
+		o.Caller = s
+		o.Logins = a.host.Machine.ExternalLogins()
 		return s.CheckRight(kv.ManageAuth)
 	})
 	if err != nil {

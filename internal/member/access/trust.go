@@ -102,7 +102,8 @@ var errNoLogin = &kv.Error{Code: kv.NotFound, Message: "this login is unknown, o
 func (a *Access) EndLogin(ctx context.Context, mark uint64) (none trust.CurrentLogin, _ error) {
 	var own, isRoot bool
 	t, _, err := a.readAuth(ctx, func(s auth.Subject) error {
-		own, isRoot = s.IsExternal() && a.Caller(ctx).Token == mark, s.IsRoot()
+		own = s.IsExternal() && a.Caller(ctx).Token == mark
+		isRoot = s.IsRoot()
 		if own {
 			return nil
 		}

@@ -16,7 +16,9 @@ import (
 
 // Write writes a backup of all acknowledged data to w for the caller in ctx, and reports it to the observers.
 func (h *Host) Write(ctx context.Context, w io.Writer) error {
-	c, start, counted := h.Events.Begin(ctx, new(events.Call), observe.OpSnapshot), time.Now(), &countingWriter{w: w}
+	c := h.Events.Begin(ctx, new(events.Call), observe.OpSnapshot)
+	start := time.Now()
+	counted := &countingWriter{w: w}
 	err := h.write(ctx, counted)
 	if c != nil {
 		c.Bytes = counted.n
@@ -37,7 +39,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	source := struct {
 		*replica.Replica
 		*snapshot.Store
-	}{h.Replica, h.Snapshots}
+	}{Replica: h.Replica, Store: h.Snapshots}
 	if _, err := Create(ctx, w, source); err != nil {
 		return fmt.Errorf("write backup: %w", h.MapError(err))
 	}

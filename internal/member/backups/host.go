@@ -49,7 +49,7 @@ type Handle struct{ host *Host }
 func (h Handle) backupHost() *Host { return h.host }
 
 // Handle returns the handle of h.
-func (h *Host) Handle() Handle { return Handle{h} }
+func (h *Host) Handle() Handle { return Handle{host: h} }
 
 // Owner is a type that embeds a [Handle], such as concord.Node.
 type Owner interface{ backupHost() *Host }
@@ -94,7 +94,7 @@ func (h *Host) Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error) {
 // SendTo writes a snapshot file to w. An open file occupies the disk even after its removal, so SendTo
 // stops if the disk is full and the member has removed the file.
 func (h *Host) SendTo(index uint64, w io.Writer) error {
-	return h.Snapshots.SendTo(index, snapshotReleaser{h, index, w})
+	return h.Snapshots.SendTo(index, snapshotReleaser{host: h, index: index, w: w})
 }
 
 type snapshotReleaser struct {

@@ -151,7 +151,8 @@ func (a *Addresses) learn(own, other *Card) {
 	changed := false
 	if other.Applied > max(own.Applied, a.listedAt) {
 		changed = !maps.EqualFunc(other.Members, own.Members, slices.Equal)
-		a.listed, a.listedAt = other.Members, other.Applied
+		a.listed = other.Members
+		a.listedAt = other.Applied
 	}
 	isMember := func(id kv.MemberID) bool {
 		_, inOwnList := own.Members[id]
@@ -210,12 +211,14 @@ func (a *Addresses) followMachine(members []kv.Member) {
 		return next
 	}
 	oldPeer, oldClient := a.Own()
-	peer, client := replace(a.configured.PeerAddrs, oldPeer), replace(a.configured.ClientAddrs, oldClient)
+	peer := replace(a.configured.PeerAddrs, oldPeer)
+	client := replace(a.configured.ClientAddrs, oldClient)
 	if slices.Equal(peer, oldPeer) && slices.Equal(client, oldClient) {
 		return
 	}
 	a.mu.Lock()
-	a.own.Addrs, a.clientAddrs = peer, client
+	a.own.Addrs = peer
+	a.clientAddrs = client
 	a.own.Change++
 	a.notify()
 	a.mu.Unlock()

@@ -149,10 +149,12 @@ func (e *Exchange) Round(ctx context.Context) {
 func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
 	own := h.Addresses.announcement().Addrs
-	linked, inUse := map[kv.MemberID]bool{h.Member: true}, slices.Clone(own)
+	linked := map[kv.MemberID]bool{h.Member: true}
+	inUse := slices.Clone(own)
 	for _, p := range h.Transport.Peers() {
 		if p.Connected && p.Inbound {
-			linked[kv.MemberID(p.ID)], inUse = true, append(inUse, p.Addr)
+			linked[kv.MemberID(p.ID)] = true
+			inUse = append(inUse, p.Addr)
 		}
 	}
 	addrs := append(h.Histories.targets(), h.Copies()...)

@@ -164,9 +164,11 @@ const (
 // recoveries of its own history if an older program has run it or admitted it. The member list then shows the
 // relation, because a recovery removes all members except the recovered one.
 func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
-	mine, theirs = own.Recoveries, c.Recoveries
+	mine = own.Recoveries
+	theirs = c.Recoveries
 	for len(mine) > 0 && len(theirs) > 0 && mine[0].ID == theirs[0].ID {
-		mine, theirs = mine[1:], theirs[1:]
+		mine = mine[1:]
+		theirs = theirs[1:]
 	}
 	joined := func(id kv.MemberID, cluster *Card, after []memberfile.Recovery) bool {
 		_, listed := cluster.Members[id]
@@ -197,7 +199,7 @@ func (h *Histories) observe(own, c *Card) relation {
 		fallthrough
 	case same:
 		if _, listed := own.Members[c.Member]; listed && c.Member != own.Member {
-			h.neighbours[c.Member] = neighbour{c, now}
+			h.neighbours[c.Member] = neighbour{Card: c, at: now}
 			if c.Decided > 0 {
 				h.abandon(now.Add(-c.Decided))
 			}
@@ -217,9 +219,12 @@ func (h *Histories) observe(own, c *Card) relation {
 			Member: uint64(c.Member), Name: c.Name, Addrs: c.Address.Addrs, Older: len(mine) > 0, Newer: len(theirs) > 0,
 			HadLeader: o.HadLeader || c.Leader,
 		}
-		o.last, o.missed = now, 0
+		o.last = now
+		o.missed = 0
 		if c.Leader { // the other history is in use, so an earlier decision of an operator no longer applies
-			o.led, o.abandoned, h.decided = now, false, time.Time{}
+			o.led = now
+			o.abandoned = false
+			h.decided = time.Time{}
 		}
 	}
 	h.update()
@@ -255,7 +260,8 @@ func (h *Histories) abandon(decided time.Time) {
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.Recoveries, c.Others = h.recoveries, h.ownOthers()
+	c.Recoveries = h.recoveries
+	c.Others = h.ownOthers()
 	if !h.decided.IsZero() {
 		c.Decided = max(1, time.Since(h.decided))
 	}
@@ -327,7 +333,8 @@ func (h *Histories) update() {
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
 	// Only an option that an operator sets after the conflict has begun counts as a decision. A forgotten option would otherwise
 	// discard or select the data at an ordinary restart.
-	state.Discardable, state.Keepable = next != nil && !h.cfg.Rejoin, next != nil && !h.cfg.Keep
+	state.Discardable = next != nil && !h.cfg.Rejoin
+	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {
 		err := h.cfg.Save(state)
 		if err == nil {

@@ -85,13 +85,14 @@ func (d *Doctor) files(ctx context.Context) (files []kv.MemberFile) {
 
 func (d *Doctor) ask(ctx context.Context, m *kv.MemberOverview, r kv.DiagnosisRequest) (*Response, error) {
 	if m.ID == d.host.ID {
-		return d.Serve(ctx, Request{r})
-	} else if m.Report == nil {
+		return d.Serve(ctx, Request{Diagnosis: r})
+	}
+	if m.Report == nil {
 		return nil, errors.New(m.Err)
 	}
 	peers := d.host.Peers
 	peers.Limit = func(kv.MemberID) time.Duration { return peercall.Timeout(d.host.ElectionTimeout) }
-	return peercall.Member(ctx, peers, m.Member, Request{r}, func(r *Response) kv.MemberID { return r.Member })
+	return peercall.Member(ctx, peers, m.Member, Request{Diagnosis: r}, func(r *Response) kv.MemberID { return r.Member })
 }
 
 func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Diagnosis, _ error) {
@@ -104,7 +105,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	}
 	health := o.Health()
 	all = kv.Diagnosis{Summary: health.Summary, Serving: health.Serving(), Findings: d.findingsOf(ctx, &o), Missing: []string{}}
-	responses, errs := make([]*Response, len(o.Members)), make([]error, len(o.Members))
+	responses := make([]*Response, len(o.Members))
+	errs := make([]error, len(o.Members))
 	var group sync.WaitGroup
 	for i := range o.Members {
 		group.Go(func() { responses[i], errs[i] = d.ask(ctx, &o.Members[i], r) })
@@ -123,7 +125,8 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 			all.Findings = append(all.Findings, silent.Findings()...)
 		}
 	}
-	all.Findings, all.Keys = summarize(all.Findings), mostUsed(all.Keys)
+	all.Findings = summarize(all.Findings)
+	all.Keys = mostUsed(all.Keys)
 	for i := range all.Findings {
 		all.Findings[i].Next = cmp.Or(all.Findings[i].Next, "if it lasts, read the log of the leader and of the named members")
 	}
@@ -155,10 +158,12 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 		all.Findings = append(all.Findings, f.Finding)
 	}
 	for _, s := range r.History.Slow {
-		s.Time, s.Member = s.Time-offset, m.Label()
+		s.Time = s.Time - offset
+		s.Member = m.Label()
 		all.Slow = append(all.Slow, s)
 	}
-	all.Keys, all.Files = append(all.Keys, r.Keys...), append(all.Files, r.Files...)
+	all.Keys = append(all.Keys, r.Keys...)
+	all.Files = append(all.Files, r.Files...)
 }
 
 // inRetrospect returns the texts of an episode that has ended. For an absent member, it uses the evidence of the first
@@ -180,8 +185,11 @@ func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
 	defer view.Close()
 	for i := range r.History.Findings {
 		if f := &r.History.Findings[i]; f.Key != "" && view.AuthorizeRange([]byte(f.Key), kv.Prefix([]byte(f.Key))) != nil {
-			f.Key, f.Subject, f.Next = "", "", "repeat the command with a token that can read all keys"
-			f.FirstProblem, f.FirstNext = "", ""
+			f.Key = ""
+			f.Subject = ""
+			f.Next = "repeat the command with a token that can read all keys"
+			f.FirstProblem = ""
+			f.FirstNext = ""
 			f.Problem = "keys that you may not read have a problem of the kind " + f.Kind
 		}
 	}

@@ -77,7 +77,8 @@ func (d *Doctor) SlowAfter() time.Duration { return d.host.SlowRequest }
 func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToken {
 	d.host.Events.Failed(kv.WithAuthor(context.Background(), kv.Author{Address: from}), 0, kv.ErrInvalidAuthToken)
 	id, err := kv.ParseSecretToken(token)
-	all, text := d.host.Machine.AuthTables().ExpiredTokens(), id.String()
+	all := d.host.Machine.AuthTables().ExpiredTokens()
+	text := id.String()
 	if i := slices.IndexFunc(all, func(e wiring.ExpiredToken) bool { return e.ID == text }); i >= 0 && err == nil {
 		return &all[i]
 	}
@@ -217,13 +218,14 @@ func lingering(examine func(context.Context) []kv.Finding) func(context.Context)
 		})
 		all := slices.Clone(found)
 		for _, m := range recent {
-			m.Ended, m.Problem = m.at.UnixMilli(), m.Problem+" (not in the latest measurement)"
+			m.Ended = m.at.UnixMilli()
+			m.Problem = m.Problem + " (not in the latest measurement)"
 			all = append(all, m.Finding)
 		}
 		for _, f := range found {
 			stopped := strings.Contains(f.Problem, "connection refused")
 			if !stopped && slices.Contains([]string{"no_report", "member_fault", "member_down", "link"}, f.Kind) {
-				recent = append(recent, measurement{f, time.Now()})
+				recent = append(recent, measurement{Finding: f, at: time.Now()})
 			}
 		}
 		return all
@@ -249,7 +251,10 @@ func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 	var next time.Time
 	var revision kv.Revision
 	return func(ctx context.Context) []kv.Finding {
-		s, began, previous, current := d.server.Load(), time.Now(), d.found("data"), d.host.Machine.Status().Revision
+		s := d.server.Load()
+		began := time.Now()
+		previous := d.found("data")
+		current := d.host.Machine.Status().Revision
 		if s == nil || !d.leads() {
 			revision = 0
 			return nil

@@ -19,7 +19,9 @@ var (
 )
 
 // Logger returns a logger that writes to next, records events, and adds the names of members to their IDs.
-func (r *Record) Logger(next *slog.Logger) *slog.Logger { return slog.New(handler{next.Handler(), r}) }
+func (r *Record) Logger(next *slog.Logger) *slog.Logger {
+	return slog.New(handler{Handler: next.Handler(), record: r})
+}
 
 type handler struct {
 	slog.Handler
@@ -31,11 +33,12 @@ func (h handler) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return handler{h.Handler.WithAttrs(attrs), h.record}
+	return handler{Handler: h.Handler.WithAttrs(attrs), record: h.record}
 }
 
 func (h handler) Handle(ctx context.Context, line slog.Record) error {
-	named, details := line.Clone(), ""
+	named := line.Clone()
+	details := ""
 	for a := range line.Attrs {
 		value := a.Value.String()
 		if name := h.record.nameOf(value); name != "" {
@@ -74,7 +77,8 @@ func (r *Record) setMembers(members []kv.Member) {
 	var pairs []string
 	for _, m := range members {
 		if id := m.ID.String(); m.Name != "" && len(id) > 8 { // a short ID could be any number
-			names[id], pairs = m.Name, append(pairs, id, m.Name)
+			names[id] = m.Name
+			pairs = append(pairs, id, m.Name)
 		}
 	}
 	r.mu.Lock()

@@ -169,7 +169,8 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 	var reported time.Time
 	var worst time.Duration
 	for before := time.Now(); sleep(ctx, step); before = time.Now() {
-		late, sum := time.Since(before)-step, time.Duration(0)
+		late := time.Since(before) - step
+		sum := time.Duration(0)
 		if late < short {
 			late = 0
 		}
@@ -189,7 +190,8 @@ func (d *Doctor) watchPauses(ctx context.Context) {
 		if worst == 0 || isLongPause {
 			d.host.Log.Warn("this process did not run: it was paused, or had no CPU time", "for", sum.Round(short))
 		}
-		reported, worst = time.Now(), max(worst, sum.Round(short))
+		reported = time.Now()
+		worst = max(worst, sum.Round(short))
 		f := kv.NewFinding("pause", d.host.Name, fmt.Sprintf("the process of %s did not run for %v", d.host.Name, worst), cpuAdvice)
 		f.Began = before.UnixMilli()
 		d.publish("pauses", []kv.Finding{f})

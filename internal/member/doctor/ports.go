@@ -24,7 +24,8 @@ type ports struct {
 }
 
 func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
-	p, last := &ports{Doctor: d}, time.Now().Add(-3*interval)
+	p := &ports{Doctor: d}
+	last := time.Now().Add(-3 * interval)
 	var seen streaks
 	return func(ctx context.Context) []kv.Finding {
 		if d.host.Transport == nil || d.server.Load() == nil || d.host.Reports.Status().Role == kv.LearnerRole {
@@ -34,7 +35,8 @@ func (d *Doctor) portExamination() func(context.Context) []kv.Finding {
 		if due {
 			last = time.Now()
 		}
-		members, peers := d.host.Machine.Members(), d.host.Transport.Peers()
+		members := d.host.Machine.Members()
+		peers := d.host.Transport.Peers()
 		found := make([][]kv.Finding, len(members))
 		var group sync.WaitGroup
 		for i, m := range members {
@@ -73,7 +75,8 @@ func connect(ctx context.Context, addrs []string) error {
 		failure = err
 		if err == nil {
 			return conn.Close()
-		} else if lacksDescriptors(err) {
+		}
+		if lacksDescriptors(err) {
 			return errUntested
 		}
 	}
@@ -111,7 +114,9 @@ func (p *ports) ofAbsent(ctx context.Context, m kv.Member) []kv.Finding {
 	case isClosedPort(err) && !p.sharesAddress(m) && connect(ctx, m.ClientAddrs) == nil:
 		found := p.closed(m, "peer", err)
 		if !p.leads() { // no majority confirms the links of this member, so it can itself be the cause
-			found[0].Kind, found[0].Subject, found[0].Next = "link", p.host.Name, "check the firewall and the link between them"
+			found[0].Kind = "link"
+			found[0].Subject = p.host.Name
+			found[0].Next = "check the firewall and the link between them"
 		}
 		return found
 	}

@@ -103,16 +103,20 @@ func (r *Record) addEvent(message, details string, repeats bool) {
 	const recent, kept = 30, 5
 	now := r.lock()
 	defer r.mu.Unlock()
-	events, count, last := r.history.Events, 0, 0
+	events := r.history.Events
+	count := 0
+	last := 0
 	for i := max(0, len(events)-recent); i < len(events) && repeats; i++ {
 		if strings.HasPrefix(events[i].Text, message) {
-			count, last = count+1, i
+			count = count + 1
+			last = i
 		}
 	}
 	if count >= kept {
 		events = slices.Delete(events, last, last+1)
 	}
-	r.history.Events, r.changed = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now, Text: shorten(message + details)}), true
+	r.history.Events = appendBounded(events, maxEvents, kv.ClusterEvent{Time: now, Text: shorten(message + details)})
+	r.changed = true
 }
 
 // RecordSlow adds a request.
@@ -120,7 +124,8 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 	r.lock()
 	defer r.mu.Unlock()
 	s.Caller = shorten(s.Caller)
-	r.history.Slow, r.changed = appendBounded(r.history.Slow, maxSlow, s), true
+	r.history.Slow = appendBounded(r.history.Slow, maxSlow, s)
+	r.changed = true
 }
 
 // setCurrent begins and ends findings. A finding whose field Ended is set lingers: it is current, but no longer measured.
@@ -130,24 +135,32 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	all := r.history.Findings
 	for i, e := range all {
 		if e.Ended == 0 && !slices.ContainsFunc(current, func(f kv.Finding) bool { return problemOf(f) == problemOf(e.Finding) }) {
-			all[i].Ended, r.changed = cmp.Or(e.Quiet, now), true
+			all[i].Ended = cmp.Or(e.Quiet, now)
+			r.changed = true
 		}
 	}
 	for _, f := range current {
 		lingers := f.Ended != 0
-		f.Subject, f.Problem, f.Began, f.Ended = shorten(f.Subject), shorten(f.Problem), min(cmp.Or(f.Began, now), now), 0
+		f.Subject = shorten(f.Subject)
+		f.Problem = shorten(f.Problem)
+		f.Began = min(cmp.Or(f.Began, now), now)
+		f.Ended = 0
 		i := slices.IndexFunc(all, func(e episode) bool { return e.Ended == 0 && problemOf(e.Finding) == problemOf(f) })
 		switch {
 		case i < 0:
 			var room bool
 			all, room = makeRoom(all, f.Kind)
 			if room {
-				all, r.changed = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstNext: f.Next}), true
+				all = append(all, episode{Finding: f, FirstProblem: f.Problem, FirstNext: f.Next})
+				r.changed = true
 			}
 		case lingers:
-			all[i].Problem, all[i].Quiet = f.Problem, cmp.Or(all[i].Quiet, now)
+			all[i].Problem = f.Problem
+			all[i].Quiet = cmp.Or(all[i].Quiet, now)
 		default:
-			all[i].Problem, all[i].Next, all[i].Quiet = f.Problem, f.Next, 0
+			all[i].Problem = f.Problem
+			all[i].Next = f.Next
+			all[i].Quiet = 0
 		}
 	}
 	r.history.Findings = all
@@ -244,7 +257,8 @@ func (r *Record) save(dir string) {
 		r.mu.Unlock()
 		return
 	}
-	r.changed, r.history.Saved = false, now
+	r.changed = false
+	r.history.Saved = now
 	data, _ := json.Marshal(r.history) // texts and numbers
 	r.mu.Unlock()
 	path := filepath.Join(dir, fileName)

@@ -55,7 +55,8 @@ func (s *Sampler) SampleTxn(ctx context.Context, t *kv.Txn, res *kv.TxnResult) {
 	ops := t.Success
 	if res == nil && len(t.Compare) > 0 {
 		return
-	} else if res != nil && !res.Succeeded {
+	}
+	if res != nil && !res.Succeeded {
 		ops = t.Failure
 	}
 	for i := range ops {
@@ -114,7 +115,8 @@ func (s *Sampler) sample() (uses []kv.KeyUse) {
 	active.mu.Lock()
 	defer active.mu.Unlock()
 	for use, n := range active.uses { // mostUsed sorts them
-		use.Requests, use.Bytes = n.requests, n.bytes
+		use.Requests = n.requests
+		use.Bytes = n.bytes
 		uses = append(uses, use)
 	}
 	return mostUsed(uses)
@@ -125,8 +127,10 @@ func mostUsed(all []kv.KeyUse) []kv.KeyUse {
 	sums := map[kv.KeyUse]kv.KeyUse{}
 	for _, use := range all {
 		id := use
-		id.Requests, id.Bytes = 0, 0
-		use.Requests, use.Bytes = use.Requests+sums[id].Requests, use.Bytes+sums[id].Bytes
+		id.Requests = 0
+		id.Bytes = 0
+		use.Requests = use.Requests + sums[id].Requests
+		use.Bytes = use.Bytes + sums[id].Bytes
 		sums[id] = use
 	}
 	all = slices.SortedFunc(maps.Values(sums), func(a, b kv.KeyUse) int {

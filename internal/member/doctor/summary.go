@@ -13,7 +13,7 @@ import (
 // problem identifies the findings that describe the same problem.
 type problem struct{ kind, subject string }
 
-func problemOf(f kv.Finding) problem { return problem{f.Kind, shorten(f.Subject)} }
+func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: shorten(f.Subject)} }
 
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
@@ -53,14 +53,15 @@ func summarize(all []kv.Finding) []kv.Finding {
 	periods := map[problem][]period{}
 	for _, f := range all {
 		if f.Began != 0 {
-			periods[problemOf(f)] = append(periods[problemOf(f)], period{f.Began, f.Began + f.Millis})
+			periods[problemOf(f)] = append(periods[problemOf(f)], period{from: f.Began, to: f.Began + f.Millis})
 		}
 	}
 	var groups [][]kv.Finding // each begins with its cause
 	for _, f := range kv.MergeFindings(all) {
 		id := problemOf(f)
 		periods[id] = join(periods[id])
-		f.Count, f.Millis = len(periods[id]), 0
+		f.Count = len(periods[id])
+		f.Millis = 0
 		if !slices.Contains(occurrences, f.Kind) {
 			for _, p := range periods[id] {
 				f.Millis += p.to - p.from
@@ -108,7 +109,7 @@ func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	tolerance := wiring.Linger.Milliseconds()
 	causes := slices.Clone(periods[problemOf(cause)])
 	if cause.Ended == 0 {
-		causes = append(causes, period{now(), math.MaxInt64 - tolerance})
+		causes = append(causes, period{from: now(), to: math.MaxInt64 - tolerance})
 	}
 	for _, e := range periods[problemOf(effect)] {
 		if !slices.ContainsFunc(causes, func(c period) bool { return c.from-tolerance <= e.to && e.from <= c.to+tolerance }) {

@@ -176,14 +176,18 @@ func (c *Call) SetRange(r *kv.Range, keys int, rev kv.Revision) {
 	if len(r.End) == 0 {
 		c.op = observe.OpGet
 	}
-	c.Level, c.Bytes = r.Level.String(), int64(len(r.Key)+len(r.End))
-	c.Keys, c.Revision = keys, int64(rev)
+	c.Level = r.Level.String()
+	c.Bytes = int64(len(r.Key) + len(r.End))
+	c.Keys = keys
+	c.Revision = int64(rev)
 }
 
 // SetLinearizable records that the call was a linearizable read. keys is the number of returned
 // keys, and rev the revision of the result.
 func (c *Call) SetLinearizable(keys int, rev kv.Revision) {
-	c.Level, c.Keys, c.Revision = kv.Strong.String(), keys, int64(rev)
+	c.Level = kv.Strong.String()
+	c.Keys = keys
+	c.Revision = int64(rev)
 }
 
 // opOf returns the operation name of a transaction.

@@ -45,7 +45,8 @@ type callSettings struct {
 // New returns the Events of a member. Calls that take slowThreshold or longer are logged, unless it is 0.
 func New(log *slog.Logger, observers []observe.Observer, slowThreshold time.Duration) *Events {
 	e := &Events{log: log, Times: new(replica.EntryTimes)}
-	e.calls.slowThreshold, e.calls.epoch = slowThreshold, time.Now()
+	e.calls.slowThreshold = slowThreshold
+	e.calls.epoch = time.Now()
 	e.Hub.OnPanic(func(name string, panicked any) {
 		log.Error("a function that observes events panicked; further panics of observers are not logged",
 			"event", name, "panic", panicked, "stack", string(debug.Stack()))
@@ -105,14 +106,14 @@ var limitNames = []struct {
 	err  error
 	name string
 }{
-	{kv.ErrOverloaded, "waiting"},
-	{kv.ErrNoMemory, "memory"},
-	{kv.ErrNoSpace, "space"},
-	{kv.ErrTooManyClients, "request ids"},
-	{kv.ErrTooManyUploads, "large values"},
-	{kv.ErrRequestTooLarge, "request size"},
-	{kv.ErrKeyTooLarge, "key size"},
-	{kv.ErrTooManyOps, "operations"},
+	{err: kv.ErrOverloaded, name: "waiting"},
+	{err: kv.ErrNoMemory, name: "memory"},
+	{err: kv.ErrNoSpace, name: "space"},
+	{err: kv.ErrTooManyClients, name: "request ids"},
+	{err: kv.ErrTooManyUploads, name: "large values"},
+	{err: kv.ErrRequestTooLarge, name: "request size"},
+	{err: kv.ErrKeyTooLarge, name: "key size"},
+	{err: kv.ErrTooManyOps, name: "operations"},
 }
 
 func limitOf(err error) string {

@@ -27,7 +27,8 @@ type observedMachine struct {
 func (e *Events) WrapMachine(member kv.MemberID, m replica.Machine, state *machine.Machine, replayUntil uint64) replica.Machine {
 	replayed := replayUntil <= uint64(state.Status().Applied)
 	e.raft.recovering = !replayed
-	e.member, e.raft.reported.Member = uint64(member), uint64(member)
+	e.member = uint64(member)
+	e.raft.reported.Member = uint64(member)
 	e.raft.isLearner = func() bool {
 		return slices.ContainsFunc(state.Members(), func(m kv.Member) bool { return m.ID == member && m.Learner })
 	}
@@ -79,7 +80,8 @@ func (m *observedMachine) reportProposals(o *observe.Observer, at replica.Positi
 // proposal returns the event for the entry that this member has just applied, with the times at which the
 // member received, logged, committed and applied it.
 func (e *Events) proposal(at replica.Position) observe.Proposal {
-	now, times := time.Now(), e.Times.Of(at.Index)
+	now := time.Now()
+	times := e.Times.Of(at.Index)
 	ev := observe.Proposal{Member: e.member, Role: e.role(), Index: at.Index, Term: at.Term, Start: now}
 	for _, t := range [...]time.Time{times.Committed, times.Logged, times.Queued} {
 		if !t.IsZero() {

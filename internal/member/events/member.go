@@ -142,7 +142,8 @@ func (e *Events) AppendLog(log *wal.Log, batches []wal.Batch) error {
 	}
 	start := time.Now()
 	err := log.Append(batches...)
-	ev.Duration, ev.Sync = time.Since(start), log.LastSyncDuration()
+	ev.Duration = time.Since(start)
+	ev.Sync = log.LastSyncDuration()
 	if err == nil {
 		f(ev)
 	}

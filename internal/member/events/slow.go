@@ -50,7 +50,8 @@ func (s *slowLog) admit(now time.Time) (unlogged int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now.Sub(s.second) >= time.Second {
-		s.second, s.lines = now, 0
+		s.second = now
+		s.lines = 0
 	}
 	if s.lines == maxSlowLines {
 		s.unlogged++

@@ -183,7 +183,8 @@ func (c *checker) probeDisk(ctx context.Context) error {
 		c.full.Store(size > 0 && free < minFree)
 		s := c.host.Replica.Status()
 		if s.LastIndex != logged && !c.unwritable.Load() {
-			logged, idle = s.LastIndex, 0
+			logged = s.LastIndex
+			idle = 0
 		}
 		isDue := idle%probeInterval == 1
 		hasPeers := len(s.Voters)+len(s.Learners) > 1

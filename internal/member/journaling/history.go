@@ -57,7 +57,8 @@ func (s *Service) Records(ctx context.Context, q kv.HistoryQuery) (page kv.Histo
 	})
 	from, to := q.MinRevision, q.MaxRevision
 	if len(q.Revisions) > 0 {
-		from, to = slices.Min(q.Revisions), slices.Max(q.Revisions)
+		from = slices.Min(q.Revisions)
+		to = slices.Max(q.Revisions)
 	}
 	s.nameHolders(ctx, page.Gaps, from, to)
 	return page, err
@@ -86,7 +87,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		v.Author = *a
 	}
 	if caller != nil {
-		v.Author.User, v.Created = trust.AuthorName(caller), subject.TokenCreated()
+		v.Author.User = trust.AuthorName(caller)
+		v.Created = subject.TokenCreated()
 	}
 	switch {
 	case q.Audit:
@@ -157,8 +159,11 @@ func (s *Service) HistoryStatus(ctx context.Context) (out kv.HistoryStatus, err 
 		if err != nil && !errors.Is(err, kv.ErrHistoryDisabled) {
 			return err
 		}
-		state, status := s.machine.History(), s.machine.Status()
-		out.Header, out.HistorySettings, out.Start = kv.Header{Revision: status.Revision, Time: status.Time}, state.HistorySettings, state.Start
+		state := s.machine.History()
+		status := s.machine.Status()
+		out.Header = kv.Header{Revision: status.Revision, Time: status.Time}
+		out.HistorySettings = state.HistorySettings
+		out.Start = state.Start
 		if state.Started != 0 {
 			out.Started = time.UnixMilli(state.Started).UTC()
 		}
@@ -192,7 +197,8 @@ func (s *Service) ChangeHistory(ctx context.Context, c kv.HistoryChange) error {
 	}
 	_, err := s.host.Propose(ctx, func(dst []byte) []byte { return machine.EncodeHistory(dst, &c, time.Now()) })
 	if err == nil { // log the change, because lower limits can delete its record in the history
-		h, author := s.machine.History(), cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
+		h := s.machine.History()
+		author := cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 		s.host.Log.Info("changed the settings of the history", "enabled", h.Enabled, "max_age", h.MaxAge, "max_bytes", h.MaxBytes,
 			"user", trust.AuthorName(s.host.Caller(ctx)), "author", author.Name, "reason", author.Message)
 	}
@@ -216,7 +222,7 @@ func (s *Service) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, e
 	if err != nil {
 		return kv.PurgeResult{}, err
 	}
-	if !s.mayHaveRecords(ctx, &search{key, end, header.Revision}) {
+	if !s.mayHaveRecords(ctx, &search{Key: key, End: end, Revision: header.Revision}) {
 		text := fmt.Sprintf("the history contains no change of %s; no value was purged", machine.DescribeRange(key, end))
 		return kv.PurgeResult{}, kv.WithNextStep(&kv.Error{Code: kv.NotFound, Message: text, Err: kv.ErrKeyNotFound},
 			"check the spelling; to purge all keys that start with a text, select it as a prefix")

@@ -20,7 +20,7 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 	responses := make([]*Response, len(members))
 	var group sync.WaitGroup
 	for i, m := range members {
-		group.Go(func() { responses[i], _ = s.host.CallMember(ctx, m, Request{call}) })
+		group.Go(func() { responses[i], _ = s.host.CallMember(ctx, m, Request{Journal: call}) })
 	}
 	group.Wait()
 	return members, responses

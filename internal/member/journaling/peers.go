@@ -81,7 +81,7 @@ type peerJournal struct {
 func (p *peerJournal) call(ctx context.Context, call journalCall) (r Response, err error) {
 	for len(p.addrs) > 0 {
 		short, cancel := context.WithTimeout(ctx, callTimeout)
-		err = p.s.host.CallAddr(short, p.addrs[0], Request{call}, &r)
+		err = p.s.host.CallAddr(short, p.addrs[0], Request{Journal: call}, &r)
 		cancel()
 		succeeded := err == nil && r.Member == p.id
 		refused := errors.As(err, new(*kv.Error))
@@ -110,7 +110,7 @@ func (s *Service) peerJournals() (peers []journal.Peer) {
 		if m.ID == s.host.ID || m.Name == "" {
 			continue
 		}
-		p := &peerJournal{s, m.ID, slices.Compact(s.host.PeerAddrs(m))}
+		p := &peerJournal{s: s, id: m.ID, addrs: slices.Compact(s.host.PeerAddrs(m))}
 		if m.ID == leader {
 			peers = append(peers, p)
 		} else {
@@ -131,7 +131,9 @@ func (s *Service) Fill(ctx context.Context) error {
 	for {
 		changed := s.machine.ConfigChanged()
 		if now := s.journal.Stats().Missing; now != missing {
-			missing, pause, next = now, 0, time.Time{}
+			missing = now
+			pause = 0
+			next = time.Time{}
 		}
 		if missing > 0 && s.replayed() && !time.Now().Before(next) {
 			peers := s.peerJournals()
@@ -139,7 +141,8 @@ func (s *Service) Fill(ctx context.Context) error {
 				s.journal.Expire(s.machine.Status().Time)
 			}
 			pause = backoff.Next(pause, time.Second, maxFillPause)
-			missing, next = s.journal.Stats().Missing, time.Now().Add(pause)
+			missing = s.journal.Stats().Missing
+			next = time.Now().Add(pause)
 		}
 		var tick <-chan time.Time
 		if s.machine.History().Enabled {
@@ -201,7 +204,7 @@ func (s *Service) purgedBy(ctx context.Context, m kv.Member, id uint64) uint64 {
 	if m.ID == s.host.ID {
 		return s.journal.Purged(id)
 	}
-	r, err := s.host.CallMember(ctx, m, Request{journalCall{PurgedOf: id}})
+	r, err := s.host.CallMember(ctx, m, Request{Journal: journalCall{PurgedOf: id}})
 	if err != nil {
 		return 0
 	}
@@ -239,7 +242,8 @@ func (s *Service) AwaitHandover(ctx context.Context, id kv.MemberID) error {
 
 // hasLastCopy reports whether the member id has records that all other members lack. It ignores members that do not respond.
 func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
-	h, members := s.machine.History(), s.machine.Members()
+	h := s.machine.History()
+	members := s.machine.Members()
 	i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID == id })
 	if !h.Enabled || i < 0 {
 		return false
@@ -281,9 +285,9 @@ func (s *Service) hasLastCopy(ctx context.Context, id kv.MemberID) bool {
 // askJournal sends a call to the journal of the member m, which can be this member.
 func (s *Service) askJournal(ctx context.Context, m kv.Member, call journalCall) (Response, error) {
 	if m.ID == s.host.ID {
-		return s.Serve(ctx, Request{call})
+		return s.Serve(ctx, Request{Journal: call})
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverCallTimeout)
 	defer cancel()
-	return (&peerJournal{s, m.ID, slices.Compact(s.host.PeerAddrs(m))}).call(ctx, call)
+	return (&peerJournal{s: s, id: m.ID, addrs: slices.Compact(s.host.PeerAddrs(m))}).call(ctx, call)
 }

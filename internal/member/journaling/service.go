@@ -87,7 +87,7 @@ func (s *Service) Close() error {
 func (s *Service) Stats() kv.JournalStats { return s.journal.Stats() }
 
 // Wrap returns m with the calls that the journal needs.
-func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{m, s} }
+func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{Machine: m, s: s} }
 
 type journaledMachine struct {
 	replica.Machine
@@ -170,7 +170,8 @@ func (s *Service) Maintain(ctx context.Context) error {
 			// Add the local time since that entry, but only while there is a leader.
 			t := s.machine.Status().Time
 			if t != entryTime || entrySeen.IsZero() || s.host.Leader() == 0 {
-				entryTime, entrySeen = t, time.Now()
+				entryTime = t
+				entrySeen = time.Now()
 			}
 			s.journal.Purge(ctx)
 			again = s.journal.Expire(entryTime.Add(time.Since(entrySeen)))
@@ -181,7 +182,8 @@ func (s *Service) Maintain(ctx context.Context) error {
 		}
 		var failure error
 		if now := uint64(s.journal.Stats().Errors); now != failures && !s.host.WAL.DiskFull() {
-			failures, failure = now, errFiles
+			failures = now
+			failure = errFiles
 		}
 		attempts.Record(ctx, "the storage of the history", failure)
 		var tick <-chan time.Time

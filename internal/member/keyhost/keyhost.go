@@ -49,7 +49,7 @@ type Handle struct{ host *Host }
 func (h Handle) keyHost() *Host { return h.host }
 
 // Handle returns the handle of h.
-func (h *Host) Handle() Handle { return Handle{h} }
+func (h *Host) Handle() Handle { return Handle{host: h} }
 
 // Owner is a type that embeds a [Handle], such as concord.Node.
 type Owner interface{ keyHost() *Host }
@@ -109,7 +109,7 @@ func (h *Host) Call(ctx context.Context, addr string, request, response any) err
 	if err != nil {
 		return err
 	}
-	return h.CallAddr(ctx, addr, Request{content}, response)
+	return h.CallAddr(ctx, addr, Request{Content: content}, response)
 }
 
 // Serve responds to [Host.Call].

@@ -51,7 +51,7 @@ func (ms *Membership) askSuccessors(ctx context.Context, v *autopilot.View) {
 	var group sync.WaitGroup
 	for _, m := range v.Successors() {
 		group.Go(func() {
-			r, err := peercall.Member(ctx, ms.host.Peers, m.Member, leadRequest{true}, func(r *leadResponse) kv.MemberID { return r.Member })
+			r, err := peercall.Member(ctx, ms.host.Peers, m.Member, leadRequest{Lead: true}, func(r *leadResponse) kv.MemberID { return r.Member })
 			m.CannotLead = m.CannotLead || err != nil || !r.CanLead
 		})
 	}
@@ -95,7 +95,8 @@ func (ms *Membership) Autopilot(ctx context.Context) (kv.AutopilotStatus, error)
 	}
 	out := kv.AutopilotStatus{Autopilot: ms.settings()}
 	if leader, r := ms.autopilotReport(ctx); r.Term != 0 {
-		out.Leader, out.Judgement = leader, r.Explanation
+		out.Leader = leader
+		out.Judgement = r.Explanation
 	}
 	return out, ctx.Err()
 }
@@ -114,7 +115,7 @@ func (ms *Membership) autopilotReport(ctx context.Context) (kv.MemberID, autopil
 	ctx, cancel := context.WithTimeout(ctx, ms.host.Peers.Limit(leader))
 	defer cancel()
 	var response autopilotResponse
-	if err := ms.host.Peers.Call(ctx, addr, autopilotRequest{true}, &response); err != nil || response.Report == nil {
+	if err := ms.host.Peers.Call(ctx, addr, autopilotRequest{Autopilot: true}, &response); err != nil || response.Report == nil {
 		return 0, autopilot.Report{}
 	}
 	return leader, *response.Report

@@ -127,7 +127,8 @@ func (ms *Membership) changeOnLeader(ctx context.Context, changes []machine.Memb
 			}
 		}
 		if addr := ms.leaderAddr(); addr != "" {
-			err := ms.host.Peers.Call(ctx, addr, ChangeRequest{changes, ms.host.Access.Caller(ctx), kv.AuthorOf(ctx)}, new(struct{}))
+			request := ChangeRequest{Changes: changes, Caller: ms.host.Access.Caller(ctx), Author: kv.AuthorOf(ctx)}
+			err := ms.host.Peers.Call(ctx, addr, request, new(struct{}))
 			if _, responded := errors.AsType[*kv.Error](err); err != nil && !responded {
 				return kv.Errorf(kv.Unavailable, "%v: %w", err, kv.ErrUnavailable)
 			}

@@ -101,5 +101,5 @@ func (ms *Membership) ServeDeparture(ctx context.Context, r departRequest) (depa
 	if needed {
 		ms.autopilot.Wake()
 	}
-	return departResponse{needed}, nil
+	return departResponse{Needed: needed}, nil
 }

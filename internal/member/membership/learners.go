@@ -81,7 +81,7 @@ func (ms *Membership) checkPromotions(ctx context.Context, changes []machine.Mem
 			reason = "it has reached its memory limit"
 		}
 		if reason != "" {
-			ms.unfit.add(m.ID, unfitReason{reason, time.Now().Add(unfitExpiry * ms.host.ElectionTimeout)})
+			ms.unfit.add(m.ID, unfitReason{text: reason, until: time.Now().Add(unfitExpiry * ms.host.ElectionTimeout)})
 			return kv.Errorf(kv.FailedPrecondition, "learner %s cannot become a voter, because %s: %w", m.Name, reason, kv.ErrLearnerNotReady)
 		}
 	}

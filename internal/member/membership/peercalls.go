@@ -35,12 +35,12 @@ type (
 
 // ServeAutopilot tells another member the last decision of the autopilot.
 func (ms *Membership) ServeAutopilot(context.Context, autopilotRequest) (autopilotResponse, error) {
-	return autopilotResponse{new(ms.LastDecision())}, nil
+	return autopilotResponse{Report: new(ms.LastDecision())}, nil
 }
 
 // ServeLead tells the leader whether this member can take over the leadership.
 func (ms *Membership) ServeLead(context.Context, leadRequest) (leadResponse, error) {
-	return leadResponse{ms.host.ID, ms.canLead()}, nil
+	return leadResponse{Member: ms.host.ID, CanLead: ms.canLead()}, nil
 }
 
 // ServeChange makes the change that another member has sent to the leader.

@@ -27,7 +27,8 @@ func (ms *Membership) PublishPlacement(ctx context.Context) error {
 		switch err := ms.publishOnce(ctx); {
 		case err == nil:
 		case !ms.isLevelTooLow(err):
-			failure, retry = err, time.After(ms.host.ElectionTimeout)
+			failure = err
+			retry = time.After(ms.host.ElectionTimeout)
 		case ms.host.NeverVote:
 			return err
 		case !warned:

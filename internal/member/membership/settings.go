@@ -13,7 +13,8 @@ func (ms *Membership) settings() kv.Autopilot {
 	s := ms.host.Machine.Settings()
 	a := kv.Autopilot{Enabled: s.Autopilot && !ms.host.OperatorManaged, Voters: ms.host.Machine.VoterTarget(), DeadAfter: s.DeadAfter}
 	if s.Level >= machine.Level3 {
-		a.RemoveAfter, a.LeaderZone = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), s.LeaderZone
+		a.RemoveAfter = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter)
+		a.LeaderZone = s.LeaderZone
 	}
 	return a
 }
@@ -61,7 +62,8 @@ func AddPlacement(m *machine.Machine, c *machine.SettingsChange, removeAfter tim
 	case err != nil:
 		return err
 	case m.ClusterLevel() >= machine.Level3:
-		c.RemoveAfter, c.LeaderZone = &removeAfter, &leaderZone
+		c.RemoveAfter = &removeAfter
+		c.LeaderZone = &leaderZone
 	case leaderZone != "":
 		return m.RequireLevel(machine.Level3, "a leader zone")
 	case removeAfter != 0:

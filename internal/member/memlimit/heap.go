@@ -39,7 +39,8 @@ func (h *Heap) Needed(now time.Time, temporary func() int64) int64 {
 	}
 	metrics.Read(s)
 	value := func(i int) int64 { return int64(s[i].Value.Uint64()) }
-	live, objects := value(0), value(1)
+	live := value(0)
+	objects := value(1)
 	if live == 0 { // before the first collection
 		live = objects
 	}
@@ -66,7 +67,7 @@ func (h *Heap) lowest(now time.Time, cycle uint64, bytes func() int64) int64 {
 	defer h.mu.Unlock()
 	if cycle != h.cycle || len(h.samples) == 0 {
 		h.cycle = cycle
-		h.samples = append(h.samples, heapSample{now, bytes()})
+		h.samples = append(h.samples, heapSample{at: now, bytes: bytes()})
 	}
 	for len(h.samples) > 1 && now.Sub(h.samples[0].at) > heapWindow {
 		h.samples = h.samples[1:]

@@ -168,7 +168,8 @@ func (m *Monitor) readUse() {
 // while the garbage collector runs.
 func (m *Monitor) collectGarbage() {
 	done := make(chan struct{})
-	m.collecting, m.allowance = done, min(m.limit/collectShare, m.maxState-m.state())
+	m.collecting = done
+	m.allowance = min(m.limit/collectShare, m.maxState-m.state())
 	m.free.Store(min(m.free.Load(), 0)) // so that Admit counts the writes
 	m.mu.Unlock()
 	m.collect()
@@ -208,7 +209,7 @@ func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.T
 	peer, was := m.fullPeers[id]
 	was = was && !now.After(peer.expiry)
 	if full {
-		m.fullPeers[id] = fullPeer{now.Add(reportExpiry), cmp.Or(limit, m.limit)}
+		m.fullPeers[id] = fullPeer{expiry: now.Add(reportExpiry), limit: cmp.Or(limit, m.limit)}
 	} else {
 		delete(m.fullPeers, id)
 	}
@@ -230,7 +231,8 @@ func (m *Monitor) ForReplica() replica.Memory {
 	if m.limit == 0 {
 		return replica.Memory{Size: m.state()}
 	}
-	size, margin := m.state(), m.limit/resumeShare
+	size := m.state()
+	margin := m.limit / resumeShare
 	capacity := m.Usable() - m.other
 	return replica.Memory{
 		Size: size, Limit: m.limit, Full: m.full, Scarce: m.full || size > capacity-margin,

@@ -62,7 +62,7 @@ func Member[Response any](
 			case from != m.ID:
 				err = kv.Errorf(kv.FailedPrecondition, "address %s belongs to member %v", addr, from)
 			}
-			results <- result{response, err}
+			results <- result{response: response, err: err}
 		}()
 	}
 	var errs []error

@@ -43,7 +43,7 @@ func (t *TLS) Listener(l net.Listener) net.Listener {
 	if t == nil {
 		return l
 	}
-	return listener{l, t}
+	return listener{Listener: l, tls: t}
 }
 
 type listener struct {
@@ -122,7 +122,7 @@ const (
 )
 
 // ErrOtherSecret means that the certificate of the other process is derived from another secret.
-var ErrOtherSecret error = &HandshakeError{otherSecret}
+var ErrOtherSecret error = &HandshakeError{Reason: otherSecret}
 
 // explain returns a [HandshakeError] if the cause of err is known, otherwise err. The text includes err,
 // unless err is about an authority that is derived from the cluster secret.
@@ -132,18 +132,18 @@ func (t *TLS) explain(err error) error {
 	var remote *net.OpError
 	switch {
 	case errors.As(err, &header):
-		return &HandshakeError{fmt.Sprintf(
+		return &HandshakeError{Reason: fmt.Sprintf(
 			"the other process does not use TLS between members; use the same secret or certificates on all members (%v)", err)}
 	case errors.As(err, &unknown) && t.fromSecret:
 		return ErrOtherSecret
 	case errors.As(err, &unknown):
-		return &HandshakeError{fmt.Sprintf("%s (%v)", otherAuthority, err)}
+		return &HandshakeError{Reason: fmt.Sprintf("%s (%v)", otherAuthority, err)}
 	case errors.As(err, &remote) && remote.Op == "remote error":
 		cause := otherCause
 		if t.fromSecret {
 			cause = otherSecret
 		}
-		return &HandshakeError{fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote, cause)}
+		return &HandshakeError{Reason: fmt.Sprintf("the other process rejected the certificate of this member (%v); %s", remote, cause)}
 	}
 	return err
 }

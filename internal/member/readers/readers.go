@@ -115,7 +115,9 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 // and would count as a verdict on changes that the program has never seen.
 func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	if r.Rejected > int64(current) {
-		r.Revision, r.Rejected, r.Reason = 0, 0, ""
+		r.Revision = 0
+		r.Rejected = 0
+		r.Reason = ""
 	}
 	if r.Revision > int64(current) {
 		r.Revision = 0
@@ -127,7 +129,8 @@ func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error
 	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
 	if err != nil {
 		return err
-	} else if others.Count >= maxPerCaller {
+	}
+	if others.Count >= maxPerCaller {
 		return kv.Errorf(kv.FailedPrecondition, "the caller has the maximum of %d reports", maxPerCaller)
 	}
 	if _, err = h.Store.Grant(ctx, kv.Grant{ID: lease, TTL: ttl}); errors.Is(err, kv.ErrLeaseExists) {

@@ -65,7 +65,8 @@ func (rep *Reporter) collectCallers(ctx context.Context, members []kv.Member) []
 			continue
 		}
 		group.Go(func() {
-			responses[i], _ = peercall.Member(ctx, rep.host.Peers, m, callersRequest{true}, func(r *callersResponse) kv.MemberID { return r.Member })
+			request := callersRequest{Callers: true}
+			responses[i], _ = peercall.Member(ctx, rep.host.Peers, m, request, func(r *callersResponse) kv.MemberID { return r.Member })
 		})
 	}
 	group.Wait()
@@ -84,7 +85,8 @@ func (rep *Reporter) Callers(ctx context.Context) (report kv.CallerReport, err e
 	for name, leases := range rep.host.Machine.LeaseCreators() {
 		sums[name] = kv.CallerUsage{Name: name, Limits: sums[name].Limits, Leases: leases}
 	}
-	members, truncated := rep.host.Machine.Members(), false
+	members := rep.host.Machine.Members()
+	truncated := false
 	for i, r := range rep.collectCallers(ctx, members) {
 		if r == nil {
 			report.Missing = append(report.Missing, cmp.Or(members[i].Name, members[i].ID.String()))
@@ -114,8 +116,11 @@ func addCost(sum, c *kv.CallerCost) *kv.CallerCost {
 	if sum.Refusals == nil { // add to the argument that has a map
 		sum, c = c, sum
 	}
-	sum.Seconds, sum.SecondsRate, sum.WatchLag = sum.Seconds+c.Seconds, sum.SecondsRate+c.SecondsRate, max(sum.WatchLag, c.WatchLag)
-	sum.Bytes, sum.BytesRate = sum.Bytes+c.Bytes, sum.BytesRate+c.BytesRate
+	sum.Seconds = sum.Seconds + c.Seconds
+	sum.SecondsRate = sum.SecondsRate + c.SecondsRate
+	sum.WatchLag = max(sum.WatchLag, c.WatchLag)
+	sum.Bytes = sum.Bytes + c.Bytes
+	sum.BytesRate = sum.BytesRate + c.BytesRate
 	sum.Addresses = slices.Compact(slices.Sorted(slices.Values(append(sum.Addresses, c.Addresses...))))
 	for reason, n := range c.Refusals { // the order has no effect
 		sum.Refusals[reason] += n

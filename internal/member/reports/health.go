@@ -15,13 +15,15 @@ import (
 var _ kv.HealthReporter = (*Reporter)(nil)
 
 func (rep *Reporter) Conditions() []kv.Condition {
-	now, s := time.Now(), rep.host.Replica.Status()
+	now := time.Now()
+	s := rep.host.Replica.Status()
 	diskWrites := kv.Condition{Name: "disk_writes", Next: "check the disk of the data directory, or move the member to another disk"}
 	if s.DiskStalled {
 		diskWrites.Reason = fmt.Sprintf("a disk write has not finished for more than %v", rep.host.ElectionTimeout)
 	}
 	if diskWrites.Reason == "" && rep.host.Replica.Fault() == replica.FaultStalled {
-		diskWrites.Reason, diskWrites.Minor = "a test write to its disk fails or does not finish", true
+		diskWrites.Reason = "a test write to its disk fails or does not finish"
+		diskWrites.Minor = true
 	}
 	if rep.host.Replica.Fault() == replica.FaultNoDirectory {
 		diskWrites.Reason = "the data directory was deleted, moved or replaced"
@@ -38,18 +40,22 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	if diskSpace.Reason == "" && rep.host.Replica.Fault() == replica.FaultFull {
 		diskSpace.Reason = "the disk has no space for another log file"
 	}
-	memory, caughtUp := rep.host.Memory.Condition(), lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
+	memory := rep.host.Memory.Condition()
+	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
 	// A full learner is a serious condition: the cluster continues to write, so its clients must use other members.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
-		memory.Minor, diskSpace.Minor = !full, diskSpace.Reason == ""
+		memory.Minor = !full
+		diskSpace.Minor = diskSpace.Reason == ""
 	}
 	if s.Paused {
-		memory.Reason, memory.Minor = "the memory limit is reached, and this member applies no writes until the data fits", false
+		memory.Reason = "the memory limit is reached, and this member applies no writes until the data fits"
+		memory.Minor = false
 		memory.Next = "give it more memory and raise its --memory-limit before its next start, or delete keys through another member"
 	}
 	if c := rep.CopyProgress(); c != nil {
-		caughtUp.Reason, caughtUp.Next = c.String(), "the member serves requests when the copy is complete"
+		caughtUp.Reason = c.String()
+		caughtUp.Next = "the member serves requests when the copy is complete"
 	}
 	return []kv.Condition{
 		rep.leaderCondition(now),
@@ -96,12 +102,15 @@ func (rep *Reporter) leaderCondition(now time.Time) kv.Condition {
 		c.Reason = "no leader for " + kv.FormatDuration(d)
 	}
 	if rep.host.Transport == nil && len(s.Voters)+len(s.Learners) > 1 {
-		c.Reason, c.Next = c.Reason+"; "+NoPeersReason, NoPeersAdvice
+		c.Reason = c.Reason + "; " + NoPeersReason
+		c.Next = NoPeersAdvice
 	}
 	if rep.host.Transport == nil || len(s.Voters) < 2 {
 		return c
 	}
-	others, connected, missing := 0, map[kv.MemberID]bool{}, []string(nil)
+	others := 0
+	connected := map[kv.MemberID]bool{}
+	missing := []string(nil)
 	for _, p := range rep.host.Transport.Peers() {
 		others++
 		if p.Connected {

@@ -94,7 +94,8 @@ func (rep *Reporter) Follow(ctx context.Context) iter.Seq[kv.MembershipView] {
 		var last *kv.MembershipView
 		for {
 			// Get the notification channels before reading the status, so that no change is missed.
-			raftChanged, configChanged := rep.host.Replica.Changed(), rep.host.Machine.ConfigChanged()
+			raftChanged := rep.host.Replica.Changed()
+			configChanged := rep.host.Machine.ConfigChanged()
 			s := rep.Status()
 			v := kv.MembershipView{Leader: s.Leader, Term: s.Term, Role: s.Role, Members: rep.host.Machine.Members()}
 			if last == nil || !equalViews(last, &v) {

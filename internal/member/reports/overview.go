@@ -31,7 +31,7 @@ func (rep *Reporter) ServeStatus(context.Context, StatusRequest) (StatusResponse
 	if rep.host.Replica.Stopped() {
 		return StatusResponse{}, kv.ErrClosed
 	}
-	return StatusResponse{rep.memberStatus()}, nil
+	return StatusResponse{Status: rep.memberStatus()}, nil
 }
 
 // ReportOf returns the report of a member, or nil if it does not respond.
@@ -163,7 +163,9 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 		return kv.Overview{}, err
 	}
 	o := newOverview(members, results)
-	o.Cluster, o.Asked, o.Alarms = rep.host.Cluster, rep.host.ID, rep.host.Machine.Alarms()
+	o.Cluster = rep.host.Cluster
+	o.Asked = rep.host.ID
+	o.Alarms = rep.host.Machine.Alarms()
 	if s := rep.host.Replica.Status(); o.Unconfirmed && !s.Stuck && rep.host.Replica.Fault() != replica.FaultNoDirectory {
 		o.Commits = read || rep.hearsLeader()
 	}
@@ -201,7 +203,8 @@ func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, re
 			continue
 		}
 		if s.Report.Applied > newest && len(s.Members) > 0 {
-			members, newest = s.Members, s.Report.Applied
+			members = s.Members
+			newest = s.Report.Applied
 		}
 	}
 	results = make([]statusResult, len(members))
@@ -217,7 +220,7 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 		return statusResult{status: rep.memberStatus(), clock: new(time.Duration)}
 	}
 	sent := time.Now()
-	response, err := peercall.Member(ctx, rep.host.Peers, m, StatusRequest{true}, func(r *StatusResponse) kv.MemberID {
+	response, err := peercall.Member(ctx, rep.host.Peers, m, StatusRequest{Status: true}, func(r *StatusResponse) kv.MemberID {
 		if r.Status == nil {
 			return 0
 		}
@@ -250,31 +253,36 @@ func newOverview(members []kv.Member, results []statusResult) (o kv.Overview) {
 		s := &r.status.Report.Status
 		mayNameLeader := s.Term == o.Term && o.Leader == 0
 		if s.Term > o.Term || mayNameLeader {
-			o.Term, o.Leader = s.Term, s.Leader
+			o.Term = s.Term
+			o.Leader = s.Leader
 		}
 	}
 	leader := byID[o.Leader]
 	o.Unconfirmed = !leader.leads()
 	if !o.Unconfirmed && leader.Verdict != nil {
-		o.Tolerance, o.Commits = &leader.Verdict.Tolerance, leader.Verdict.Tolerance >= 0
+		o.Tolerance = &leader.Verdict.Tolerance
+		o.Commits = leader.Verdict.Tolerance >= 0
 	}
 	for i, m := range members {
 		view := kv.MemberOverview{Member: m, Clock: results[i].clock}
 		if leader != nil {
 			view.Connected = m.ID == o.Leader
 			if p := peerReport(leader, m.ID); p != nil {
-				view.Connected, view.RoundTrip = p.Connected, p.RoundTrip
+				view.Connected = p.Connected
+				view.RoundTrip = p.RoundTrip
 			}
 		}
 		view.Unacknowledged = !o.Unconfirmed && !leader.acknowledgedBy(m.ID)
 		if o.Tolerance != nil {
-			view.Fault, view.Unlinked = leader.Verdict.Members[m.ID].Fault, leader.Verdict.Members[m.ID].Unlinked
+			view.Fault = leader.Verdict.Members[m.ID].Fault
+			view.Unlinked = leader.Verdict.Members[m.ID].Unlinked
 			view.Unacknowledged = !leader.Verdict.works(m.ID)
 		}
 		if s := byID[m.ID]; s != nil {
 			view.Report = &s.Report
 			if o.Tolerance == nil && s.Fault != "" {
-				view.Fault, view.Unacknowledged = s.Fault, true
+				view.Fault = s.Fault
+				view.Unacknowledged = true
 			}
 			view.LostData = s.Fault == replica.FaultNoDirectory.String()
 			if leader != nil && leader.Report.Committed > s.Report.Applied && m.ID != o.Leader {
@@ -315,7 +323,8 @@ func silentFor(byID map[kv.MemberID]*memberStatus, id kv.MemberID) (shortest tim
 			continue
 		}
 		if !known || p.Silent < shortest {
-			shortest, known = p.Silent, true
+			shortest = p.Silent
+			known = true
 		}
 	}
 	return shortest

@@ -52,7 +52,8 @@ func (rep *Reporter) SampleStats(ctx context.Context) error {
 }
 
 func (rep *Reporter) Figures() kv.Stats {
-	c, s := rep.host.Counters, rep.host.Replica.Status()
+	c := rep.host.Counters
+	s := rep.host.Replica.Status()
 	waiting, waitingBytes := rep.host.Replica.Pending()
 	v := cmp.Or(rep.verdict(), &verdict{Tolerance: -1})
 	access := rep.host.Machine.AuthTables()

@@ -45,7 +45,7 @@ func (rep *Reporter) verdict() *verdict {
 	if !leadershipConfirmed && !worksAlone {
 		return nil
 	}
-	v := &verdict{peers.Tolerance, map[kv.MemberID]memberVerdict{rep.host.ID: {Fault: peers.Self.Fault.String()}}}
+	v := &verdict{Tolerance: peers.Tolerance, Members: map[kv.MemberID]memberVerdict{rep.host.ID: {Fault: peers.Self.Fault.String()}}}
 	for _, p := range peers.List {
 		m := memberVerdict{Fault: p.Fault.String(), lag: p.Lag}
 		for _, id := range p.Unlinked {
@@ -80,7 +80,7 @@ type failure struct {
 
 // RecordFailure stores the error with which another member ends.
 func (rep *Reporter) RecordFailure(id kv.MemberID, cause string) {
-	rep.failures.Store(id, failure{fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), time.Now()})
+	rep.failures.Store(id, failure{cause: fmt.Sprintf("%.500s", strings.Join(strings.Fields(cause), " ")), at: time.Now()})
 }
 
 // knownFailures returns the errors with which other members have ended. It omits the members that have run again since then.
@@ -105,7 +105,7 @@ type emptyStart struct {
 
 // RecordEmptyStart stores that a process without data asks to join with the name and the address of the member m.
 func (rep *Reporter) RecordEmptyStart(m kv.Member) {
-	rep.emptyStarts.Store(m.ID, emptyStart{m.Name, time.Now()})
+	rep.emptyStarts.Store(m.ID, emptyStart{name: m.Name, at: time.Now()})
 }
 
 // EmptyStarts returns the names of the members for which RecordEmptyStart was called within the time d.

@@ -28,7 +28,8 @@ type Check struct {
 // Check checks the writes in all branches of t against the schemas that this member knows. Only the state machine
 // rejects t, because it selects the branches, and detects newer schemas and repeated requests.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
-	schemas, concerned := h.Machine.Schemas(), false
+	schemas := h.Machine.Schemas()
+	concerned := false
 	machine.EachWrite(t, func(op *kv.Op) { concerned = concerned || schemas.Concern(op) })
 	if !concerned {
 		return c
@@ -42,7 +43,8 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	if violation != nil {
 		rejection = violationError(violation)
 	}
-	schemas, c.rejection = effect.Schemas, rejection
+	schemas = effect.Schemas
+	c.rejection = rejection
 	c.Verdict = machine.Verdict{Schemas: schemas.Revision, Override: override, Basis: effect.Basis, Rejected: rejection != nil}
 	if override {
 		return c
@@ -58,7 +60,8 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 			err = violationError(v)
 		}
 		if err != nil {
-			c.Invalid, c.causes = append(c.Invalid, position), append(c.causes, err)
+			c.Invalid = append(c.Invalid, position)
+			c.causes = append(c.causes, err)
 		}
 		position++
 	})
@@ -138,7 +141,8 @@ func authorizePrefix(view machine.View, prefix string) error {
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
-	readsKey, readsMap := view.AuthorizeRange([]byte(name), nil) == nil, authorizePrefix(view, name+"/") == nil
+	readsKey := view.AuthorizeRange([]byte(name), nil) == nil
+	readsMap := authorizePrefix(view, name+"/") == nil
 	if isKey && !readsKey {
 		return false
 	}
@@ -151,7 +155,8 @@ func mayRead(view machine.View, keys []kv.Op, name string) bool {
 func (h *Host) compiles(s kv.Schema) error {
 	if s.Document == "" {
 		return nil
-	} else if h.Compile == nil {
+	}
+	if h.Compile == nil {
 		return errNoValidator
 	}
 	if _, err := h.Compile(s); err != nil {
@@ -199,7 +204,8 @@ func (h *Host) CheckWrites(ctx context.Context, ops []kv.Op) (all []kv.Violation
 	for i := range ops {
 		if ops[i].Kind != kv.OpPut && ops[i].Kind != kv.OpDelete {
 			return nil, kv.Errorf(kv.InvalidArgument, "only puts and deletions can be checked")
-		} else if len(ops[i].Key) == 0 {
+		}
+		if len(ops[i].Key) == 0 {
 			return nil, kv.ErrEmptyKey
 		}
 	}
@@ -209,14 +215,16 @@ func (h *Host) CheckWrites(ctx context.Context, ops []kv.Op) (all []kv.Violation
 	effect, whole, err := h.judge(ctx, &kv.Txn{Success: ops}, false)
 	if err != nil {
 		return nil, err
-	} else if whole != nil {
+	}
+	if whole != nil {
 		all = append(all, *whole)
 	}
 	for i := range ops {
 		v, err := h.validate(ctx, effect.Schemas.For(&ops[i]), &ops[i])
 		if err != nil {
 			return nil, err
-		} else if v != nil {
+		}
+		if v != nil {
 			all = append(all, *v)
 		}
 	}

@@ -150,7 +150,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 		}
 		return err
 	}
-	steps, old := []*kv.Schema{s}, h.Machine.Schemas().Get(s.Prefix)
+	steps := []*kv.Schema{s}
+	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
 		// A schema from before feature level 4 has no key. Write that key first, so that an undo can restore the old schema.
 		steps = []*kv.Schema{&old.Schema, s}

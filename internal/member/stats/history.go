@@ -51,12 +51,13 @@ func (h *History) Record(now time.Time, commit kv.Index, hasLeader bool, writes 
 	if h.started.IsZero() {
 		h.started = now
 	}
-	s := sample{commit, now}
+	s := sample{index: commit, at: now}
 	h.recent[h.recentCount%recentSamples] = s
 	h.recentCount++
 	if h.oldCount == 0 || now.Sub(h.old[(h.oldCount-1)%maxOldSamples].at) >= oldInterval {
 		i := h.oldCount % maxOldSamples
-		h.old[i], h.writes[i] = s, writes.Load()
+		h.old[i] = s
+		h.writes[i] = writes.Load()
 		h.oldCount++
 	}
 	switch {
@@ -98,12 +99,12 @@ func (h *History) Commits(now time.Time) []CommitSample {
 	}
 	for i := max(0, h.oldCount-maxOldSamples); i < h.oldCount; i++ {
 		if s := h.old[i%maxOldSamples]; s.at.Before(firstRecent) {
-			out = append(out, CommitSample{s.index, now.Sub(s.at)})
+			out = append(out, CommitSample{Index: s.index, Ago: now.Sub(s.at)})
 		}
 	}
 	for i := max(0, h.recentCount-recentSamples); i < h.recentCount; i++ {
 		s := h.recent[i%recentSamples]
-		out = append(out, CommitSample{s.index, now.Sub(s.at)})
+		out = append(out, CommitSample{Index: s.index, Ago: now.Sub(s.at)})
 	}
 	return out
 }

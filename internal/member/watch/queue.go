@@ -45,7 +45,8 @@ func (q *queue) push(w *Watch) {
 	if n := len(q.waiting); n == cap(q.waiting) && q.first > n/2 { // reuse the memory of watches that were taken
 		left := copy(q.waiting, q.waiting[q.first:])
 		clear(q.waiting[left:])
-		q.waiting, q.first = q.waiting[:left], 0
+		q.waiting = q.waiting[:left]
+		q.first = 0
 	}
 	q.waiting = append(q.waiting, w)
 	q.startWorker()
@@ -56,7 +57,7 @@ func (q *queue) addDeferred(call func()) bool {
 	defer q.mu.Unlock()
 	n := len(q.waiting) - q.first
 	if n > 0 { // therefore a free worker exists
-		q.deferred = append(q.deferred, deferredCall{q.taken + int64(min(n, maxDeferral)), call})
+		q.deferred = append(q.deferred, deferredCall{due: q.taken + int64(min(n, maxDeferral)), call: call})
 	}
 	return n > 0
 }
@@ -110,7 +111,8 @@ func (q *queue) take(starting bool) (w *Watch, call func()) {
 		q.first++
 		q.taken++
 	default:
-		q.waiting, q.first = q.waiting[:0], 0
+		q.waiting = q.waiting[:0]
+		q.first = 0
 		if cap(q.waiting) > maxIdleQueue {
 			q.waiting = nil
 		}

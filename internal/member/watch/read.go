@@ -159,7 +159,8 @@ type readLimit struct {
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
 	isFull := l.events >= maxReadEvents || l.size >= maxReadBytes
 	if isFull && rev != l.rev {
-		l.last, l.ended = rev-1, true
+		l.last = rev - 1
+		l.ended = true
 		return true, false
 	}
 	l.rev = rev

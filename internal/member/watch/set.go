@@ -93,7 +93,8 @@ func (s *Set) Wake() {
 // calls [Set.Wake] when it stops serving requests.
 func (s *Set) Run(ctx context.Context) error {
 	for {
-		rights, replaced := s.state.AuthChanged(), s.state.StateReplaced()
+		rights := s.state.AuthChanged()
+		replaced := s.state.StateReplaced()
 		s.Wake() // after the channels were read, so that no change is missed
 		select {
 		case <-ctx.Done():
@@ -173,7 +174,8 @@ type Lag struct {
 
 // Lags returns the slowest watch of each client, by its name.
 func (s *Set) Lags() map[string]Lag {
-	current, lags := s.state.NotifiedRevision(), map[string]Lag{}
+	current := s.state.NotifiedRevision()
+	lags := map[string]Lag{}
 	s.mu.Lock()
 	unread := slices.Clone(s.unread)
 	s.mu.Unlock()

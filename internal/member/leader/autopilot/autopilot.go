@@ -111,12 +111,14 @@ func (a *Autopilot) Run(ctx context.Context) error {
 func (a *Autopilot) step(ctx context.Context) time.Duration {
 	v, ok := a.cfg.Cluster.View(ctx)
 	if !ok {
-		a.failures, a.lastTerm = 0, 0
+		a.failures = 0
+		a.lastTerm = 0
 		a.report.Store(&Report{})
 		return a.cfg.Interval
 	}
 	if v.Term != a.lastTerm {
-		a.failures, a.lastTerm = 0, v.Term
+		a.failures = 0
+		a.lastTerm = v.Term
 	}
 	a.contacts.Update(&v, time.Since(a.started))
 	decision := Decide(v)

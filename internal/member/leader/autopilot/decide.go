@@ -264,7 +264,8 @@ func (c *cluster) reduceVoters(d *Decision) *Action {
 			return nil
 		}
 		c.takeVote(action, m)
-		demoted, remaining = append(demoted, m), without(remaining, m)
+		demoted = append(demoted, m)
+		remaining = without(remaining, m)
 	}
 	action.Reason = fmt.Sprintf("%s the vote, because the cluster has %d voters and needs %d",
 		labels(demoted, "loses", "lose"), n, c.TargetVoters)

@@ -105,7 +105,8 @@ func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string)
 	if from != nil {
 		return from, c.mostUseful(learners, without(c.voters, from)), "which should never vote"
 	}
-	from, to = c.leastUseful(c.voters, func(*Member) bool { return true }), c.mostUseful(learners, c.voters)
+	from = c.leastUseful(c.voters, func(*Member) bool { return true })
+	to = c.mostUseful(learners, c.voters)
 	switch {
 	case from == nil || to == nil:
 	case inZone(c.voters, from.Zone) > inZone(c.voters, to.Zone)+1:
@@ -221,7 +222,9 @@ func (c *Contacts) Update(v *View, now time.Duration) {
 		if !ok || c.term != v.Term {
 			start = now
 		}
-		since[m.ID], m.Steady = start, now-start >= v.steadyAfter()
+		since[m.ID] = start
+		m.Steady = now-start >= v.steadyAfter()
 	}
-	c.term, c.since = v.Term, since
+	c.term = v.Term
+	c.since = since
 }

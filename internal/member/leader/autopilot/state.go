@@ -119,10 +119,14 @@ func whyUnfit(learner *replica.Peer, all map[kv.MemberID]replica.Peer) string {
 // ReadSettings sets the fields of v that the replicated state determines, except the members.
 func (v *View) ReadSettings(m *machine.Machine) {
 	s := m.Settings()
-	v.Enabled, v.TargetVoters, v.DeadAfter, v.LeaderZone = s.Autopilot, m.VoterTarget(), s.DeadAfter, s.LeaderZone
+	v.Enabled = s.Autopilot
+	v.TargetVoters = m.VoterTarget()
+	v.DeadAfter = s.DeadAfter
+	v.LeaderZone = s.LeaderZone
 	v.CanDemote = s.Level >= machine.Level3
 	if v.CanDemote {
-		v.RemoveAfter, v.LastPromoted = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter), m.LastPromoted()
+		v.RemoveAfter = cmp.Or(s.RemoveAfter, machine.DefaultRemoveAfter)
+		v.LastPromoted = m.LastPromoted()
 	}
 }
 

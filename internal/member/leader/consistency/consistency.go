@@ -135,7 +135,9 @@ func (c *Checker) Run(ctx context.Context) error {
 // follow is a round of a member that does not lead. It retains disputedAt until an alarm records the difference. The member
 // could otherwise lead again before another leader has found the difference, and copy disputed data to another member.
 func (c *Checker) follow() {
-	c.indexes, c.noMajority, c.lastLogged = nil, 0, ""
+	c.indexes = nil
+	c.noMajority = 0
+	c.lastLogged = ""
 	clear(c.clearFrom)
 	recordsDifference := func(a kv.Alarm) bool { return a == NoMajorityAlarm() || a.Type == kv.AlarmDataMismatch }
 	if slices.ContainsFunc(c.cfg.Cluster.Alarms(), recordsDifference) {
@@ -162,7 +164,8 @@ func (c *Checker) check(ctx context.Context) {
 		c.trackDispute(index, &result)
 		isConclusive := result.NoMajority || len(result.Matching) > 0
 		if isConclusive { // the indexes ascend, so the newest result decides
-			noMajority, compared = result.NoMajority, true
+			noMajority = result.NoMajority
+			compared = true
 		}
 	}
 	if compared {
