@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +8,6 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/member/membership"
-	"github.com/concord-kv/concord/internal/member/peercall"
-	"github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/kv"
 )
@@ -98,69 +95,6 @@ func (n *Node) callAny(ctx context.Context, request, response any, addrs []strin
 	}
 }
 
-// admitMember adds a new member as a learner. If an existing member has the same address:
-//   - It is replaced if it was added but never started.
-//   - It is replaced if it is a learner with the same name, because it cannot be running any more.
-//   - It is removed if it is an absent learner or a dead voter, because it would block its replacement.
-//   - If it is a voter with the same name, it remains until the autopilot promotes the new member.
-func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
-	m := r.Member
-	n.endConflict(m)
-	// Record a voter that has lost its data before the barrier. The barrier fails without a majority, and the status must
-	// then explain why the majority is lost.
-	for _, other := range n.machine.Members() {
-		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
-		if takesItsPlace && !other.Learner {
-			n.RecordEmptyStart(other)
-		}
-	}
-	if err := cmp.Or(n.conflictError(), n.barrier(ctx, kv.Strong)); err != nil {
-		return membersResponse{}, err
-	}
-	if n.machine.Removed(m.ID) {
-		return membersResponse{}, kv.Errorf(kv.NotFound, "member ID %v was removed, and cannot be used again: %w", m.ID, kv.ErrMemberNotFound)
-	}
-	m, err := n.NewEntry(m)
-	if err != nil {
-		return membersResponse{}, err
-	}
-	if changes := n.admissionChanges(m); len(changes) > 0 {
-		if err := n.ChangeMembers(ctx, changes...); err != nil {
-			return membersResponse{}, err
-		}
-	}
-	if err := n.barrier(ctx, kv.Strong); err != nil {
-		return membersResponse{}, err
-	}
-	return membersResponse{Cluster: n.machine.Cluster(), Members: n.machine.Members()}, nil
-}
-
-// admissionChanges returns the changes of the member list that admit m, by the rules of admitMember.
-func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
-	changes := []machine.MemberChange{{Op: machine.AddMember, Member: m}}
-	settings := n.machine.Settings()
-	for _, other := range n.machine.Members() {
-		if other.ID == m.ID {
-			changes = nil // the response to an earlier request was lost
-			continue
-		}
-		if !membership.SharesAddr(other, m) {
-			continue
-		}
-		neverStarted := other.Name == ""
-		isFormerLearner := other.Name == m.Name && other.Learner
-		mayReplaceDead := other.Name != m.Name && !m.NeverVote && settings.Autopilot
-		switch {
-		case neverStarted, isFormerLearner:
-			changes = slices.Insert(changes, 0, machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: other.ID}})
-		case other.Learner && n.IsAbsent(other.ID, n.cfg.ElectionTimeout),
-			mayReplaceDead && n.IsAbsent(other.ID, settings.DeadAfter):
-			changes = slices.Insert(changes, 0, n.machine.AbsentRemoval(other.ID))
-		}
-	}
-	return changes
-}
-
 // claimMembership asks the cluster for the ID of the member that an operator has added with the
 // peer address of this process. It also returns all members.
 //
@@ -193,50 +127,6 @@ func (n *Node) claimMembership(ctx context.Context, id memberfile.File) (memberf
 	}
 }
 
-// confirmClaim answers a process that claims the ID of an added member. The first response contains this ID
-// and no cluster ID; the process saves the ID and sends a second request. Then the member gets the name of
-// the process, so that no other process can claim the ID.
-//
-// If a majority needs the new process, for example after a cluster of one member has added a second voter,
-// the name cannot change yet. The process then sets its name after its start.
-func (n *Node) confirmClaim(ctx context.Context, r claimRequest) (membersResponse, error) {
-	m := r.Member
-	hasID := func(other kv.Member) bool { return other.ID == m.ID }
-	majority := false
-	if slices.ContainsFunc(n.machine.Members(), hasID) {
-		short, cancel := context.WithTimeout(ctx, min(2*n.cfg.ElectionTimeout, peercall.Timeout(n.cfg.ElectionTimeout)/2))
-		majority = n.barrier(short, kv.Strong) == nil
-		cancel()
-	}
-	members := n.machine.Members()
-	if !slices.ContainsFunc(members, func(other kv.Member) bool { return membership.SharesAddr(other, m) }) {
-		// This member may have an outdated member list.
-		if err := n.barrier(ctx, kv.Strong); err != nil {
-			return membersResponse{}, err
-		}
-		members = n.machine.Members()
-	}
-	for _, other := range members {
-		switch {
-		case !membership.SharesAddr(other, m):
-			continue
-		case hasID(other) && other.Name == "" && majority:
-			if err := n.UpdateMember(ctx, kv.Member{ID: m.ID, Name: m.Name}); err != nil {
-				return membersResponse{}, err
-			}
-		case hasID(other): // the process owns the ID already, or sets its name after its start
-		case other.Name == "": // the first request: the process must save this ID
-			return membersResponse{Members: []kv.Member{other}}, nil
-		default:
-			return membersResponse{}, kv.Errorf(kv.FailedPrecondition, "member %v has already been bootstrapped with another data directory: "+
-				"if that directory is lost, remove the member and add it again", other.ID)
-		}
-		return membersResponse{Cluster: n.machine.Cluster(), Members: members}, nil
-	}
-	return membersResponse{}, kv.Errorf(kv.FailedPrecondition,
-		"no member was added for the peer address %q: add it first ('etcdctl member add')", m.PeerAddrs)
-}
-
 // findPeers returns a function that repeatedly requests the member list from other members. This is
 // necessary only if this member was stopped before it received its first snapshot, because it then
 // has no member list.
@@ -260,10 +150,4 @@ func (n *Node) findPeers(id memberfile.File) func(context.Context) error {
 		}
 		return nil
 	}
-}
-
-// serveJoin admits a member. The response also contains the recoveries that have led to this history.
-func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
-	members, err := n.admitMember(ctx, r)
-	return joinResponse{membersResponse: members, Recoveries: n.histories.Recoveries()}, err
 }

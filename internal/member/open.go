@@ -5,23 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
-	"path/filepath"
 	"slices"
-	"syscall"
-	"time"
 
 	"github.com/concord-kv/concord/internal/cluster/bootstrap"
-	"github.com/concord-kv/concord/internal/cluster/transport"
 	"github.com/concord-kv/concord/internal/member/contacts"
-	"github.com/concord-kv/concord/internal/member/peercall"
 	"github.com/concord-kv/concord/internal/member/testhooks"
 	"github.com/concord-kv/concord/internal/replica"
-	"github.com/concord-kv/concord/internal/storage/datadir"
 	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
-	"github.com/concord-kv/concord/observe"
 )
 
 // Open opens the member that cfg describes. The data directory is locked until the member is closed. If the
@@ -255,74 +247,9 @@ func (n *Node) logStart(id memberfile.File) {
 	n.log.Info(message, args...)
 }
 
-// lockDir creates and locks the data directory. It completes a restore, a recovery or a discard that a crash has interrupted,
-// so that the start never sees a mixture of old and new files.
-func (n *Node) lockDir() error {
-	if err := datadir.CheckInterrupted(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
-		return err
-	}
-	if err := n.cfg.Hooks.Files.MkdirAll(n.cfg.Dir); err != nil {
-		return dirError("create the data directory", err)
-	}
-	lock, err := n.cfg.Hooks.Files.Lock(filepath.Join(n.cfg.Dir, "LOCK"))
-	if errors.Is(err, vfs.ErrLocked) {
-		return kv.Errorf(kv.FailedPrecondition, "the data directory is in use: %w; stop that member, or use another directory", err)
-	}
-	if err != nil {
-		return dirError("lock the data directory", err)
-	}
-	n.onClose("lock", lock.Close)
-	if _, err := datadir.FinishReplace(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
-		return fmt.Errorf("finish an interrupted restore or recovery of the data directory: %w", err)
-	}
-	if err := datadir.FinishRecovery(n.cfg.Hooks.Files, n.cfg.Dir); err != nil {
-		return fmt.Errorf("finish an interrupted recovery of the member: %w", err)
-	}
-	return nil
-}
-
-// dirError adds the next step for an operator to an error of the file system.
-func dirError(action string, err error) error {
-	next := ""
-	switch {
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		next = "; give this process write permission, or use another directory"
-	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
-		next = "; a file has this name: use another directory"
-	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
-		next = "; no file descriptor is free: increase the limit of open files (ulimit -n)"
-	case vfs.IsNoSpace(err):
-		next = "; the disk is full: free disk space, or use a directory on another disk"
-	}
-	return fmt.Errorf("%s: %w%s", action, err, next)
-}
-
 func (n *Node) maxCommandBytes() int {
 	const overhead = 1 << 20
 	return int(n.cfg.Limits.RequestBytes) + overhead
-}
-
-// corruptionError is like dataLossError if err describes a damaged file. It returns other errors unchanged.
-func (n *Node) corruptionError(err error) error {
-	if !replica.IsDamage(err) {
-		return err
-	}
-	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))
-}
-
-// dataLossError gives err the code [kv.DataLoss], and adds the next step for an operator. For a member with peers, the result
-// wraps a *damageError, because the peers may be able to replace the data.
-func (n *Node) dataLossError(err error) error {
-	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
-		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",
-			&damageError{error: err})
-	}
-	if n.cfg.hasPeers() {
-		return kv.Errorf(kv.DataLoss, "%w; start this member with --rejoin (option Rejoin): "+
-			"it renames its data directory and copies the data from the other members", &damageError{error: err})
-	}
-	return withCause(ErrNoPeers, kv.Errorf(kv.DataLoss, "%w; restore a backup; "+
-		"if the cluster has other members, start this member with --peers and --rejoin, so that it copies the data from them", err))
 }
 
 // runReplica runs Raft. If Raft fails, runReplica reports the cause to another member.
@@ -343,47 +270,4 @@ func (n *Node) runReplica(ctx context.Context) error {
 		n.announceFailure(ctx, err)
 	}
 	return err
-}
-
-// newTransport returns a transport. It can make calls before its method Run is called.
-func (n *Node) newTransport(id memberfile.File, l net.Listener, h *peerHandler) *transport.Transport {
-	const overhead = 8 << 20
-	unit := peercall.Unit(n.cfg.ElectionTimeout)
-	return transport.New(transport.Config{
-		ID: id.ID, Cluster: id.ClusterID, Scope: string(n.cfg.release), Listener: l, Handler: h, Logger: n.log,
-		RoundTrip: func(peer uint64, took time.Duration) {
-			n.counters.RoundTrips.Add(peer, took)
-			n.events.Peer(observe.RoundTrip, peer, took)
-		},
-		PeerTimeout: 3 * unit, HandshakeTimeout: 5 * unit, CallTimeout: 5 * unit, StreamTimeout: 10 * unit,
-		Dial: n.dialPeer, MaxMessage: n.maxCommandBytes() + overhead,
-	})
-}
-
-func (n *Node) startTransport(id memberfile.File, h *peerHandler) error {
-	l, err := n.peerListener()
-	if err != nil {
-		return err
-	}
-	n.transport = n.newTransport(id, n.peerTLS.Listener(l), h)
-	ctx, cancel := context.WithCancel(context.Background())
-	n.stopTransport = cancel
-	ended := make(chan error, 1)
-	go func() { ended <- n.transport.Run(ctx) }()
-	n.onClose("transport", func() error {
-		cancel()
-		if err := <-ended; err != nil && !errors.Is(err, context.Canceled) {
-			return err
-		}
-		return nil
-	})
-	if n.cfg.Cluster.Name != "" {
-		if err := n.startDiscovery(id, l.Addr(), h); err != nil {
-			return err
-		}
-	}
-	if n.cfg.Cluster.SecretFile != "" {
-		n.background("secret file", n.watchSecretFile)
-	}
-	return nil
 }

@@ -1,0 +1,101 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	"github.com/concord-kv/concord/internal/sys/wakeup"
+	"github.com/concord-kv/concord/observe"
+)
+
+// diskPoll is the interval at which the member checks whether a full disk has space again.
+const diskPoll = time.Second / 4
+
+// watchDiskSpace logs when the disk becomes full and when it has space again.
+func (n *Node) watchDiskSpace(ctx context.Context) error {
+	full := false
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wakeup.After(diskPoll):
+		}
+		was := full
+		full = n.wal.DiskFull()
+		if !full {
+			if was {
+				n.events.Disk(observe.DiskRecovered)
+				n.log.Info("the disk has space again; writes are accepted")
+			}
+			continue
+		}
+		if !was {
+			n.events.Disk(observe.DiskFull)
+			n.log.Error("the disk of the data directory is full; writes that increase the data are rejected until it has space",
+				"dir", n.cfg.Dir, "error", n.wal.AllocationError())
+		}
+		n.wal.RetryAllocation()
+	}
+}
+
+// maxDiskUse returns the disk use in bytes above which the member removes old files. The result is
+// 3 times the size of the data in memory, plus 192 MiB. The documented limit is 64 MiB higher,
+// because writes continue during the removal.
+//
+// If the disk has only one snapshot, the factor is 2 instead of 3. The member must then write
+// another snapshot before it can remove files. That snapshot is at most as large as the data in
+// memory.
+func (n *Node) maxDiskUse() int64 {
+	data := n.machine.MemoryBytes()
+	times := int64(3)
+	if len(n.snapshots.List()) < 2 {
+		times--
+	}
+	return times*data + 192<<20
+}
+
+func (n *Node) diskUse() int64 {
+	used := n.wal.DiskSize()
+	for _, m := range n.snapshots.List() {
+		used += m.Size
+	}
+	return used
+}
+
+// limitDiskUse removes old files if the disk is nearly full, or if they use too much space: first the
+// heartbeats in the journal, then old snapshots and log entries, and then the rest of the journal.
+// A removal of snapshots is expensive, because it may have to write a new snapshot first. If it
+// frees no space, limitDiskUse therefore waits ten times as long as the removal took before
+// it tries again, unless half of the data has been deleted.
+func (n *Node) limitDiskUse(ctx context.Context) error {
+	var notBefore time.Time
+	var dataAtFailure int64
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wakeup.After(diskPoll):
+		}
+		used := n.diskUse()
+		data := n.machine.MemoryBytes()
+		mayTry := !time.Now().Before(notBefore) || data < dataAtFailure/2
+		_, journalTooLarge := n.journal.Limit()
+		needsSpace := journalTooLarge || n.wal.DiskFull() || used > n.maxDiskUse()
+		if needsSpace && mayTry {
+			began := time.Now()
+			err := n.replica.FreeDiskSpace(ctx)
+			if err != nil {
+				n.log.Debug("cannot remove old snapshots and log entries", "error", err)
+			}
+			if err != nil || n.diskUse() >= used {
+				notBefore = time.Now().Add(max(time.Second, 10*time.Since(began)))
+				dataAtFailure = data
+			} else if n.wal.DiskFull() {
+				continue // the log needs a moment to notice the free space
+			}
+		}
+		if journalTooLarge && ctx.Err() == nil {
+			n.journal.FreeDisk()
+		}
+	}
+}

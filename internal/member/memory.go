@@ -1,0 +1,121 @@
+package member
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/concord-kv/concord/internal/member/memlimit"
+	"github.com/concord-kv/concord/internal/sys/wakeup"
+	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/observe"
+)
+
+// watchMemory regularly measures the memory use. While the cluster needs a voter that is full, watchMemory
+// repeatedly tells the other members to reject puts.
+func (n *Node) watchMemory(ctx context.Context) error {
+	var last memoryReport
+	for {
+		full, changed := n.memory.Measure(time.Now())
+		n.replica.SetMemory(n.memory.ForReplica())
+		if changed {
+			n.memoryChanged(full)
+		}
+		if full {
+			n.journal.FreeMemory()
+		}
+		if history := n.machine.Status().HistoryBytes; n.memory.MaxHistory(history, history) < history {
+			select {
+			case n.memoryScarce <- struct{}{}:
+			default:
+			}
+		}
+		next := n.neededFullVoter(full)
+		if last.Full && next.Member != last.Member {
+			n.reportMemory(ctx, memoryReport{Member: last.Member})
+		}
+		// Repeat the report after each measurement. A receiver ignores it while it wrongly assumes that the others have room.
+		if next.Full {
+			n.reportMemory(ctx, next)
+		}
+		last = next
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-wakeup.After(n.memory.Interval()):
+		}
+	}
+}
+
+// neededFullVoter returns the report about a full voter without which no majority has free memory. It returns the zero value
+// if there is no such voter. The leader reports for a paused voter, because that voter's own list of voters may be outdated.
+func (n *Node) neededFullVoter(full bool) memoryReport {
+	s := n.replica.Status()
+	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
+	switch {
+	case isFullAndNeeded && n.Status().Role != kv.LearnerRole: // older programs would also reject puts for a full learner
+		return memoryReport{Member: n.id, Full: true, Limit: n.cfg.MemoryLimit, CanPause: true}
+	case s.NeededPaused != 0:
+		return memoryReport{Member: kv.MemberID(s.NeededPaused), Full: true}
+	}
+	return memoryReport{}
+}
+
+// memoryChanged logs, and reports to observers, that the memory limit is reached or no longer reached.
+func (n *Node) memoryChanged(full bool) {
+	limit, used, _ := n.memory.Usage()
+	ev := observe.Limit{Kind: observe.LimitCleared, Limit: "memory", Value: used, Max: n.memory.Usable()}
+	if full {
+		ev.Kind = observe.LimitHit
+	}
+	n.events.Limit(ev)
+	if full {
+		n.log.Error("memory limit reached; this member accepts no more data until memory is free", "limit", limit, "used", used)
+	} else {
+		n.log.Info("memory use is below the limit again; writes are accepted", "limit", limit, "used", used)
+	}
+}
+
+// reportMemory tells all members whether a voter that they need has reached its memory limit. It does
+// not retry a failed call, because the report is repeated while the limit is reached. A report
+// expires on the receiving member after a few seconds.
+func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
+	if n.transport == nil {
+		return
+	}
+	if r.Member != n.id {
+		_, _ = n.setPeerMemory(ctx, memoryRequest{Memory: r}) // fails only if the member was removed
+	}
+	ctx, cancel := context.WithTimeout(ctx, memlimit.CollectInterval)
+	defer cancel()
+	var group sync.WaitGroup
+	for _, m := range n.machine.Members() {
+		addr := n.peerAddr(m)
+		isReceiver := m.ID != n.id && m.ID != r.Member
+		if isReceiver && addr != "" {
+			group.Go(func() {
+				_ = n.callPeer(ctx, addr, memoryRequest{Memory: r}, new(emptyResponse))
+			})
+		}
+	}
+	group.Wait()
+}
+
+// setPeerMemory records whether the memory of another member is full, as it or the leader reports. A learner does not count,
+// because it must not stop the writes of the cluster. Nor does a voter that is about to pause: after its start, it does not
+// know yet that the others have room.
+func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
+	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
+	for _, m := range n.machine.Members() {
+		if m.ID != r.Memory.Member || m.ID == n.id {
+			continue
+		}
+		stopsWrites := r.Memory.Full && !m.Learner && !willPause
+		changed := n.memory.SetPeerFull(m.ID, stopsWrites, r.Memory.Limit, time.Now())
+		if changed {
+			n.log.Warn("the memory limit alarm of another member was raised or cleared", "member", m.ID, "name", m.Name, "full", r.Memory.Full)
+		}
+		return emptyResponse{}, nil
+	}
+	return emptyResponse{}, kv.ErrMemberNotFound
+}
