@@ -44,11 +44,7 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 	} else if lacksDescriptors(err) {
 		e.add("descriptors", h.Name, "raise its limit of open files (LimitNOFILE)", "%s has too many open files", h.Name)
 	}
-	if stats.LacksInodes(h.Dir) {
-		e.add("disk_low", h.Name, "delete files on this disk ('df -i')", "the disk of %s has no free inode", h.Name)
-	} else if size, free := stats.DiskSpace(h.Dir); size > 0 && free < min(size/10, 1<<30) {
-		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)
-	}
+	e.checkDisk()
 	for _, name := range h.Reports.EmptyStarts(wiring.Linger) {
 		e.add("empty_start", name, "if nobody has deleted or discarded its data, check that its volume is persistent",
 			"%s has started with an empty data directory, and asks to join as a new member", name)
@@ -67,6 +63,18 @@ func (e *ownExamination) run(ctx context.Context) []kv.Finding {
 		e.all = append(e.all, s.Own(h.Name)...)
 	}
 	return e.seen.confirmed(e.all)
+}
+
+func (e *ownExamination) checkDisk() {
+	h := &e.host
+	if stats.LacksInodes(h.Dir) {
+		e.add("disk_low", h.Name, "delete files on this disk ('df -i')", "the disk of %s has no free inode", h.Name)
+		return
+	}
+	size, free := stats.DiskSpace(h.Dir)
+	if size > 0 && free < min(size/10, 1<<30) {
+		e.add("disk_low", h.Name, "free disk space", "the disk of %s has only %d of %d MiB free", h.Name, free>>20, size>>20)
+	}
 }
 
 // checkLinks blames the network only if this process runs in time, because a round trip includes its own delays.

@@ -59,8 +59,13 @@ func (r *Record) lock() int64 {
 	t := time.Now()
 	if r.checked.IsZero() {
 		r.started = t.UnixMilli()
-	} else if step := t.Round(0).Sub(r.checked.Round(0)) - t.Sub(r.checked); step.Abs() > maxClockStep {
-		r.followClock(step.Milliseconds())
+	} else {
+		byWallClock := t.Round(0).Sub(r.checked.Round(0))
+		byMonotonicClock := t.Sub(r.checked)
+		step := byWallClock - byMonotonicClock
+		if step.Abs() > maxClockStep {
+			r.followClock(step.Milliseconds())
+		}
 	}
 	r.checked = t
 	return t.UnixMilli()
