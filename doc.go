@@ -13,9 +13,20 @@
 // several processes form one replicated store, and every member serves reads and
 // writes.
 //
+// A member of a cluster can need an option in these situations:
+//
+//	situation                                          option
+//	the network has no multicast                       Join, JoinDNS or JoinFile
+//	a new member must never form a second cluster      JoinOnly
+//	damaged data should be replaced automatically      Heal
+//	an operator replaces the damaged data of a member  Rejoin
+//	two clusters conflict (ErrClusterConflict)         KeepData on the valid one, Rejoin on the other
+//	an operator adds members, as in etcd               OperatorManaged, JoinExisting
+//
 // A [Node] implements [kv.Store]; package kv documents the guarantees of each
 // method. [Node.Admin] returns the methods that manage the cluster. A failed disk
 // ends the member, but not the program: see [Node.Done] and [Node.Err].
+// [Node.ChangeSettings] changes the settings of the cluster.
 //
 // The packages coord, config and service provide locks, configuration and service
 // discovery on a Node.

@@ -16,6 +16,14 @@
 // Start a cluster in a bubble of testing/synctest if possible. Elections and timeouts
 // then take no real time, and a busy machine causes no additional elections.
 //
+// A test observes these results of failures:
+//
+//   - After [Cluster.Kill] of the leader, the other members elect a new leader immediately. After a
+//     partition has isolated the leader, they start an election after 0.5 to 1 s.
+//   - A write to a leader without a majority waits until its context ends. The error wraps kv.ErrUnavailable.
+//   - After five election timeouts without a majority (2.5 s), writes fail with kv.ErrNoLeader and change no data.
+//   - Calls to a stopped member return kv.ErrClosed.
+//
 // Package concordtest is not a deterministic simulator: the Go scheduler determines the order
 // of events, messages are not reordered, duplicated or damaged, and clocks do not
 // drift. Do not use the package for benchmarks, because disk and network have no latency.

@@ -8,6 +8,22 @@
 //		return deploy(ctx)
 //	})
 //
+// The other functions, by task:
+//
+//   - [Acquire] acquires a lock that is exclusive, shared, or limited to a number of holders.
+//   - [Lead] runs a function in one process at a time, and in another process after a failure.
+//   - [NewElection] elects a leader that publishes a value, for example its address.
+//   - [Register] creates a key that exists as long as the process runs.
+//   - [NewQueue] distributes jobs to workers, with retries and dead letters.
+//   - [NewBarrier] makes processes wait until another process opens the barrier.
+//   - [NewDoubleBarrier] makes a fixed number of processes wait for each other, before and after their work.
+//   - [NewCounter] creates a counter that several processes can increase, for example for unique IDs.
+//
+// While the store is full, Lead and Register log the error and try again.
+//
+// The locks of one process can share a lease, so [Lease.Close] can end several locks. [WithLeaseOf]
+// selects a separate lease.
+//
 // # Guarantees
 //
 // The context of a lock ends before another process can acquire the lock, also if this

@@ -16,6 +16,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
+// The defaults of the limits for clients. The manual takes their values from here.
+const (
+	defaultConnections   = 20_000
+	defaultHandshake     = 5 * time.Second
+	defaultInFlightBytes = 512 << 20
+	defaultCallerStreams = 100_000
+	defaultCallerWatches = 1_000_000
+	defaultSlowReader    = time.Minute
+)
+
 // Config configures a Server. Addrs or Listeners are required; other zero
 // fields mean their defaults.
 type Config struct {
@@ -105,14 +115,14 @@ func (c Config) withDefaults() Config {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	if c.Connections == 0 {
-		c.Connections = 20_000
+		c.Connections = defaultConnections
 	}
 	c.Clients = c.Clients.withDefaults(c.Connections)
 	if c.Streams == 0 {
 		c.Streams = 1 << 14
 	}
 	if c.Handshake == 0 {
-		c.Handshake = 5 * time.Second
+		c.Handshake = defaultHandshake
 	}
 	if c.Drain == 0 {
 		c.Drain = 5 * time.Second
@@ -224,18 +234,18 @@ func (c ClientLimits) withDefaults(connections int) ClientLimits {
 			*n = 0
 		}
 	}
-	c.InFlightBytes = cmp.Or(c.InFlightBytes, 512<<20)
+	c.InFlightBytes = cmp.Or(c.InFlightBytes, defaultInFlightBytes)
 	if c.InFlightBytes < 0 {
 		c.InFlightBytes = math.MaxInt64
 	}
 	c.ArrivingBytes = cmp.Or(c.ArrivingBytes, c.InFlightBytes)
 	c.ArrivingBytes = max(c.ArrivingBytes, 0)
 	set(&c.Burst, max(1, int(c.Rate)))
-	set(&c.Streams, 100_000)
-	set(&c.Watches, 1_000_000)
+	set(&c.Streams, defaultCallerStreams)
+	set(&c.Watches, defaultCallerWatches)
 	set(&c.Connections, max(1, connections*3/4))
 	if c.SlowReader == 0 {
-		c.SlowReader = time.Minute
+		c.SlowReader = defaultSlowReader
 	}
 	return c
 }

@@ -66,13 +66,23 @@ type Server struct {
 // New returns a Server that listens on all addresses in cfg. To close a Server without serving,
 // call Run with a canceled context.
 //
-// Usually, the arguments store and cluster are the same [github.com/concord-kv/concord.Node]. You
-// can also pass a wrapper of a Node. The wrapper needs only the methods of [kv.Store] and
-// [kv.Cluster], see [kv.CapabilitiesOf]. Even with such a wrapper, the member rejects clients
-// without credentials if authentication is on.
+// Usually, the arguments store and cluster are the same [github.com/concord-kv/concord.Node]. Call New after
+// the method Ready of the Node has returned, and stop the Server before you close the Node.
 //
-// New reads one key through a wrapped store. If the wrapper changes the key or its value, the server refuses
-// history, undo, quotas and schemas, which would bypass the wrapper. New logs the functions that a wrapper costs.
+// You can also pass a wrapper of a Node, for example to count calls. The wrapper needs only the methods of
+// [kv.Store] and [kv.Cluster], see [kv.CapabilitiesOf]. Users, permissions and the limits of tokens always
+// apply. Some wrappers make functions unavailable. New logs these functions, and the server refuses them:
+//
+//   - A wrapper that embeds the Node, or that is passed only as store, keeps all functions.
+//   - If the wrapper changes keys or values, for example with a prefix, the server refuses history, audit,
+//     undo, quotas and schemas, because they would bypass the wrapper.
+//   - If cluster has only some methods of the Node, the server refuses the functions of the other methods.
+//
+// To detect changed keys and values, New reads one random key through a wrapped store, so the wrapper must pass
+// the context on. This read cannot detect a wrapper that changes or hides only certain keys. Pass such a wrapper
+// for both arguments, and give it a method Capabilities that sets Owner to the wrapper, and History, Quotas,
+// Schemas and CallbackWatcher to nil. Permissions, backups, DNS and health checks always use the keys as
+// they are stored, including a prefix that the wrapper has added.
 func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) {
 	cfg = cfg.withDefaults()
 	m := findMember(store, cluster, cfg.Logger)

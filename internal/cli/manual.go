@@ -49,7 +49,7 @@ func newManualCommand(std cmdutil.Streams) *cobra.Command {
 }
 
 // hiddenLines matches the comments in a page, which contain instructions for tests and generators.
-var hiddenLines = regexp.MustCompile(`(?ms)^<!--.*?-->\n`)
+var hiddenLines = regexp.MustCompile(`(?ms)^<!--.*?-->\n?`)
 
 // manualPage is a file of the manual.
 type manualPage struct {

@@ -26,7 +26,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/tls"
 )
 
-//go:generate go test -run TestCommandReference . -update
+//go:generate go test -run TestReference . -update
 
 const rootHelp = `Concord is a strongly consistent key-value store for coordination,
 configuration and service discovery. It supports the etcd v3 API.

@@ -30,13 +30,22 @@ const (
 	startPeriod, startInterval = time.Minute, time.Second
 )
 
+// A member runs one health check at once for each descriptorsPerProbe file descriptors that it may open.
+const (
+	descriptorsPerProbe = 64
+	fewestProbes        = 64
+	mostProbes          = 1024
+)
+
 // maxProbes returns how many health checks may run at once. The limit applies separately to failing
 // instances and to healthy instances, so that timeouts of failing instances do not delay the other
 // checks.
 //
-// Each check uses a file descriptor. The result is at least 64. That many descriptors are
+// Each check uses a file descriptor. The result is at least fewestProbes. That many descriptors are
 // available, because the server reserves descriptors that client connections cannot use.
-func maxProbes() int { return min(max(resources.DescriptorLimit()/64, 64), 1024) }
+func maxProbes() int {
+	return min(max(resources.DescriptorLimit()/descriptorsPerProbe, fewestProbes), mostProbes)
+}
 
 // checker runs the health checks that are assigned to this member. While the cluster has health
 // checks, it stores a [servicekey.Checker] key that announces this member. That key has the same lease

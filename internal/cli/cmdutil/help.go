@@ -37,6 +37,14 @@ func SetFlagGroup(group string, f *pflag.Flag) {
 	f.Annotations[groupKey] = []string{group}
 }
 
+// FlagGroup returns the title under which the help prints f.
+func FlagGroup(f *pflag.Flag) string {
+	if annotation := f.Annotations[groupKey]; annotation != nil {
+		return annotation[0]
+	}
+	return commandFlags
+}
+
 // UsageFunc returns a function that prints the help of a command, with the flags in groups and with
 // references to the topics. For a command with subcommands, it calls the function in the parameter standard
 // instead.
@@ -56,11 +64,7 @@ func UsageFunc(standard func(*cobra.Command) error) func(*cobra.Command) error {
 		for _, group := range flagGroups {
 			flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-				own := commandFlags
-				if annotation := f.Annotations[groupKey]; annotation != nil {
-					own = annotation[0]
-				}
-				if own == group {
+				if FlagGroup(f) == group {
 					flags.AddFlag(f)
 				}
 			})

@@ -27,6 +27,9 @@ import (
 // recommendedMembers is the smallest number of members that survives a failure.
 const recommendedMembers = 3
 
+// maxClusterName is the maximum length of the name of a new cluster, in bytes.
+const maxClusterName = 50
+
 // runInitStart implements 'concord init --start'. dir is empty for the service, and file is the value of --restore.
 func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string, source *backupsource.Options) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
@@ -88,8 +91,9 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 
 // firstKeys returns the keys that the operator has put back, or new keys.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
-	if err := profile.CheckName(cluster); err != nil || len(cluster) > 50 {
-		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most 50 letters, digits and dashes", cluster)
+	if err := profile.CheckName(cluster); err != nil || len(cluster) > maxClusterName {
+		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
+			cluster, maxClusterName)
 	}
 	if saved {
 		return m.ReadKeys()

@@ -48,11 +48,10 @@ func alertTable() ([]byte, error) {
 	if err == nil {
 		err = yaml.Unmarshal(data, &file)
 	}
-	table := []byte("\n| alert | severity | after | condition | next step |\n|---|---|---|---|---|\n")
+	table := []byte("\n| alert | severity | after | condition |\n|---|---|---|---|\n")
 	for _, g := range file.Groups {
 		for _, r := range g.Rules {
-			table = fmt.Appendf(table, "| `%s` | %s | %s | %s | %s |\n",
-				r.Alert, r.Labels["severity"], r.For, r.Annotations["summary"], r.Annotations["next"])
+			table = fmt.Appendf(table, "| `%s` | %s | %s | %s |\n", r.Alert, r.Labels["severity"], r.For, r.Annotations["summary"])
 		}
 	}
 	return append(placeholder.ReplaceAll(table, []byte("*$1*")), '\n'), err
@@ -66,23 +65,23 @@ func metricTables() []byte {
 		return slices.IndexFunc(all, func(g metrics.Family) bool { return g.Topic == f.Topic })
 	}
 	for _, f := range slices.SortedStableFunc(slices.Values(all), func(a, b metrics.Family) int { return first(a) - first(b) }) {
-		onlyName := strings.HasSuffix(f.Topic, "always 0")
+		onlyName := strings.HasPrefix(f.Topic, "Metrics of etcd") // etcd documents their meaning
 		if f.Topic != topic {
 			topic = f.Topic
 			fmt.Fprintf(&b, "\n### %s\n\n", topic)
 			if !onlyName {
-				b.WriteString("| metric | kind | labels | meaning |\n|---|---|---|---|\n")
+				b.WriteString("| metric | kind | meaning |\n|---|---|---|\n")
 			}
 		}
-		if onlyName {
-			fmt.Fprintf(&b, "`%s`\n", f.Name)
-			continue
-		}
-		labels := ""
+		name := f.Name
 		if len(f.Labels) > 0 {
-			labels = "`" + strings.Join(f.Labels, "`, `") + "`"
+			name += "{" + strings.Join(f.Labels, ",") + "}"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.Name, f.Kind, labels, f.Help)
+		if onlyName {
+			fmt.Fprintf(&b, "`%s`\n", name)
+		} else {
+			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", name, f.Kind, f.Help)
+		}
 	}
 	return append(b.Bytes(), '\n')
 }
