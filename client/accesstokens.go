@@ -56,7 +56,8 @@ func (c *Client) AccessTokens(ctx context.Context) ([]kv.AccessToken, kv.Header,
 	}
 	all := make([]kv.AccessToken, len(list.Tokens))
 	for i := range list.Tokens {
-		if all[i], err = wire.ToToken(&list.Tokens[i], list.Time); err != nil {
+		all[i], err = wire.ToToken(&list.Tokens[i], list.Time)
+		if err != nil {
 			return nil, kv.Header{}, err
 		}
 	}

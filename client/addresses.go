@@ -21,15 +21,19 @@ const (
 	lookupGrace = 250 * time.Millisecond
 )
 
-// hostName is the name in a configured endpoint. Client.listMu guards its last two fields.
+// hostName is the host name in a configured endpoint. The endpoints of all its IP addresses share it.
 type hostName struct {
+	// Set when the endpoint is configured, then read only.
 	client              *Client
 	address, host, port string
-	lookup              *lookup // the newest one, or nil
-	ended               time.Time
+
+	// Client.listMu guards the following fields.
+	lookup *lookup   // the newest lookup, or nil
+	ended  time.Time // when that lookup has ended; zero while it runs
 }
 
-// lookup outlives the attempt that has started it, because a dead name server delays each lookup by seconds.
+// lookup is one DNS lookup of a hostName. It outlives the attempt that has started it, because a dead name server delays
+// each lookup by seconds.
 type lookup struct {
 	done chan struct{}
 	err  error
@@ -39,7 +43,10 @@ type lookup struct {
 func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
 
 // add appends an endpoint. The caller holds listMu.
-func (c *Client) add(e *endpoint) { c.all.Store(new(append(slices.Clip(c.endpoints()), e))) }
+func (c *Client) add(e *endpoint) {
+	all := append(slices.Clip(c.endpoints()), e) // a copy, because other goroutines read the old list
+	c.all.Store(&all)
+}
 
 // configure adds the missing addresses, and makes the other configured endpoints obsolete. The caller holds listMu.
 func (c *Client) configure(addresses []string) error {
@@ -52,7 +59,7 @@ func (c *Client) configure(addresses []string) error {
 			return err
 		}
 		host, port, _ := net.SplitHostPort(e.target)
-		if _, notIP := netip.ParseAddr(host); notIP != nil && host != "" && host != "localhost" && !strings.HasPrefix(address, "unix:") {
+		if needsLookup(host) && !strings.HasPrefix(address, "unix:") {
 			e.name = &hostName{client: c, address: address, host: host, port: port}
 		}
 		c.add(e)
@@ -65,7 +72,16 @@ func (c *Client) configure(addresses []string) error {
 	return nil
 }
 
-// refresh looks for other addresses after a failure.
+// needsLookup reports whether host is a name that can have several or changing IP addresses.
+func needsLookup(host string) bool {
+	if host == "" || host == "localhost" {
+		return false
+	}
+	_, err := netip.ParseAddr(host)
+	return err != nil
+}
+
+// refresh looks for other addresses after a failure: it reads the profile again, and starts a lookup of each host name.
 func (c *Client) refresh() {
 	c.listMu.Lock()
 	defer c.listMu.Unlock()
@@ -75,7 +91,7 @@ func (c *Client) refresh() {
 	c.refreshed = time.Now()
 	if c.loadEndpoints != nil {
 		if addresses := c.loadEndpoints(); len(addresses) > 0 {
-			_ = c.configure(addresses) // the old endpoints remain
+			_ = c.configure(addresses) // after an error, the old endpoints remain
 		}
 	}
 	for _, e := range c.endpoints() {
@@ -90,7 +106,8 @@ func (c *Client) remove(selected func(*endpoint) bool) {
 	for _, e := range c.endpoints() {
 		if selected(e) {
 			c.listMu.Lock()
-			c.all.Store(new(slices.DeleteFunc(slices.Clone(c.endpoints()), func(other *endpoint) bool { return other == e })))
+			remaining := slices.DeleteFunc(slices.Clone(c.endpoints()), func(other *endpoint) bool { return other == e })
+			c.all.Store(&remaining)
 			c.listMu.Unlock()
 			c.current.CompareAndSwap(e, c.endpoints()[0])
 			_ = e.close() // the connection is not used any more
@@ -98,19 +115,26 @@ func (c *Client) remove(selected func(*endpoint) bool) {
 	}
 }
 
-// start returns a running or recent lookup. The caller holds listMu.
+// start starts a lookup and returns it. If a lookup is running or has ended recently, start returns that lookup instead.
+// The caller holds listMu.
 func (n *hostName) start() *lookup {
-	if n.lookup != nil && (n.ended.IsZero() || time.Since(n.ended) < refreshPause) {
-		return n.lookup
+	if n.lookup != nil {
+		running := n.ended.IsZero()
+		if running || time.Since(n.ended) < refreshPause {
+			return n.lookup
+		}
 	}
-	c, l := n.client, &lookup{done: make(chan struct{})}
-	n.lookup, n.ended = l, time.Time{}
+	c := n.client
+	l := &lookup{done: make(chan struct{})}
+	n.lookup = l
+	n.ended = time.Time{}
 	go func() {
 		defer close(l.done)
 		ips, err := net.DefaultResolver.LookupHost(c.ctx, n.host)
 		c.listMu.Lock()
 		defer c.listMu.Unlock()
-		n.ended, l.err = time.Now(), cmp.Or(err, c.ctx.Err())
+		n.ended = time.Now()
+		l.err = cmp.Or(err, c.ctx.Err())
 		if l.err == nil {
 			l.err = n.assign(ips)
 		}
@@ -118,14 +142,15 @@ func (n *hostName) start() *lookup {
 	return l
 }
 
-// assign gives each address an endpoint. The caller holds listMu.
+// assign creates an endpoint for each new IP address of the name, and makes the endpoints of other addresses obsolete.
+// The caller holds listMu.
 func (n *hostName) assign(ips []string) error {
 	c := n.client
 	own := slices.DeleteFunc(slices.Clone(c.endpoints()), func(e *endpoint) bool { return e.name != n || e.obsolete.Load() })
 	if len(own) == 0 { // the profile has dropped the name
 		return nil
 	}
-	own[0].ip.CompareAndSwap(nil, &ips[0])
+	own[0].ip.CompareAndSwap(nil, &ips[0]) // before the first lookup, the name has one endpoint without an IP address
 	for _, ip := range ips {
 		if slices.ContainsFunc(own, func(e *endpoint) bool { return *e.ip.Load() == ip }) {
 			continue
@@ -134,8 +159,9 @@ func (n *hostName) assign(ips []string) error {
 		if err != nil {
 			return err
 		}
-		e.name, own = n, append(own, e)
+		e.name = n
 		e.ip.Store(&ip)
+		own = append(own, e)
 		c.add(e)
 	}
 	for _, e := range own {
@@ -170,7 +196,8 @@ func (e *endpoint) dialTarget(ctx context.Context, timeout time.Duration) (net.C
 		return d.DialContext(ctx, "unix", path)
 	}
 	if e.name != nil {
-		if err := e.name.wait(ctx); e.unresolved() {
+		err := e.name.wait(ctx)
+		if e.unresolved() { // if an earlier lookup has found an address, the error does not matter
 			return nil, &net.OpError{Op: "dial", Err: cmp.Or[error](err, errOtherMember)}
 		}
 		target = net.JoinHostPort(*e.ip.Load(), e.name.port)

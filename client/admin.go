@@ -41,7 +41,8 @@ func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, e
 }
 
 // ClusterRemove removes the member with a name or hexadecimal ID, and returns it. A leader first transfers its
-// leadership. The request is rejected if the remaining members would have no majority.
+// leadership. The request is rejected if the remaining members would have no majority. Prefer this method to
+// [Client.RemoveMember], which uses etcd's API, unless the server can be etcd.
 func (c *Client) ClusterRemove(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.RemoveMember, wire.MemberRef{Member: member}))
 }
@@ -84,8 +85,11 @@ func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (k
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
 		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
-	ignored := a.RemoveAfterMillis == 0 && (change.RemoveAfter != nil || change.LeaderZone != nil && *change.LeaderZone != "")
-	if err == nil && ignored { // by a member with an older program
+	// A member with an older program ignores the fields of feature level 3. Its response has no time for removals.
+	setsLeaderZone := change.LeaderZone != nil && *change.LeaderZone != ""
+	needsLevel3 := change.RemoveAfter != nil || setsLeaderZone
+	ignored := needsLevel3 && a.RemoveAfterMillis == 0
+	if err == nil && ignored {
 		err = kv.Errorf(kv.FailedPrecondition, "the member has ignored the leader zone and the time for removals: %w", kv.ErrLevelTooLow)
 	}
 	return wire.ToAutopilot(&a), err

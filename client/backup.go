@@ -33,7 +33,11 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	var err error
 	for e := range c.round(ctx) {
 		var started bool
-		if started, err = copyBackup(ctx, e, w); err == nil || started || ctx.Err() != nil || !resumable(err) {
+		started, err = copyBackup(ctx, e, w)
+		if err == nil || started { // a second backup must not be appended to a part of the first one
+			break
+		}
+		if ctx.Err() != nil || !resumable(err) {
 			break
 		}
 	}
@@ -48,7 +52,7 @@ func copyBackup(ctx context.Context, e *endpoint, w io.Writer) (started bool, _ 
 	if err != nil {
 		return false, fromStatus(err)
 	}
-	for ; ; started = true {
+	for {
 		part, err := stream.Recv()
 		switch {
 		case started && errors.Is(err, io.EOF):
@@ -59,5 +63,6 @@ func copyBackup(ctx context.Context, e *endpoint, w io.Writer) (started bool, _ 
 		if _, err := w.Write(part.Blob); err != nil {
 			return true, fmt.Errorf("write backup: %w", err)
 		}
+		started = true
 	}
 }

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"github.com/concord-kv/concord/internal/api/extension"
 	"github.com/concord-kv/concord/internal/api/wire"
 	"github.com/concord-kv/concord/internal/keys/retry"
 	"github.com/concord-kv/concord/kv"
@@ -65,46 +63,76 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 	var none R
 	var unknown error  // the last error after which the outcome is unknown
 	var noLeader error // the response of a member without a leader, which explains more than the members that are down
-	pause, connected := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}, false
+	connected := false // an attempt has had a connection
+	pause := c.newBackoff()
 	for rounds := 0; ; rounds++ {
 		var last error
 		for e := range c.round(ctx) {
 			res, sent, err := attempt(ctx, c, e, again, f)
-			for err != nil && retry.WaitsForRate(ctx, err) && c.ctx.Err() == nil && pause.Wait(ctx) {
+			for err != nil && c.waitForRate(ctx, err, &pause) {
 				res, sent, err = attempt(ctx, c, e, again, f)
 			}
 			if err == nil {
 				return res, nil
 			}
-			connected = connected || sent
+			if sent {
+				connected = true
+			}
 			if errors.Is(err, kv.ErrNoLeader) {
 				noLeader = err
 			} else if noLeader != nil && errors.Is(err, errNotSent) {
 				err = noLeader
 			}
-			lost := sent && c.outcomeUnknown(err)
 			last = err
-			if lost {
+			mayBeExecuted := sent && c.outcomeUnknown(err)
+			if mayBeExecuted {
 				unknown = err
 			}
-			switch {
-			case retry.WaitsForRate(ctx, err):
+			if retry.WaitsForRate(ctx, err) { // the call has ended while it waited for the rate limit
 				return none, keepUnknownOutcome(err, unknown, again)
-			case c.ctx.Err() != nil || ctx.Err() != nil || lost && !c.mayRepeat(ctx, again):
+			}
+			if c.ctx.Err() != nil || ctx.Err() != nil {
 				return none, c.finalError(ctx, err, unknown)
-			case errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory) && rounds == 0:
-				// A full disk affects only one member, unlike the memory limit.
-			case !lost && !retriable(err):
+			}
+			if mayBeExecuted {
+				// Without this check, a retry at the next endpoint could execute a write twice.
+				if !c.mayRepeat(ctx, again) {
+					return none, c.finalError(ctx, err, unknown)
+				}
+				continue
+			}
+			// A full disk affects only one member, unlike the memory limit. Each other endpoint is therefore tried once.
+			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
+			if diskFull && rounds == 0 {
+				continue
+			}
+			if !retriable(err) {
 				return none, keepUnknownOutcome(err, unknown, again)
 			}
 		}
 		if errors.Is(last, kv.ErrNoSpace) {
 			return none, keepUnknownOutcome(last, unknown, again)
 		}
-		if limit := c.cfg.ConnectTimeout; !connected && limit > 0 && time.Since(started) >= limit || !pause.Wait(ctx) {
+		limit := c.cfg.ConnectTimeout
+		connectTimedOut := !connected && limit > 0 && time.Since(started) >= limit
+		if connectTimedOut || !pause.Wait(ctx) {
 			return none, c.finalError(ctx, last, unknown)
 		}
 	}
+}
+
+// newBackoff returns the pauses between the attempts of one call.
+func (c *Client) newBackoff() retry.Backoff {
+	return retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
+}
+
+// waitForRate pauses if a rate limit has rejected a call whose context is from [retry.Paced]. It reports whether the call
+// must then be repeated at the same endpoint.
+func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backoff) bool {
+	if !retry.WaitsForRate(ctx, err) || c.ctx.Err() != nil {
+		return false
+	}
+	return pause.Wait(ctx)
 }
 
 // paced waits for a rate limit as call does, for a function that selects its endpoint itself.
@@ -112,8 +140,10 @@ func (c *Client) paced(ctx context.Context, f func(context.Context) error) error
 	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
 		ctx, cancel := c.withTimeout(ctx)
 		defer cancel()
-		for pause := (retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}); ; {
-			if err = f(ctx); !retry.WaitsForRate(ctx, err) || !pause.Wait(ctx) {
+		pause := c.newBackoff()
+		for {
+			err = f(ctx)
+			if !retry.WaitsForRate(ctx, err) || !pause.Wait(ctx) {
 				return none, err
 			}
 		}
@@ -134,12 +164,13 @@ func withSession[R any](ctx context.Context, e *endpoint, do func() (R, bool, er
 		return res, false, err
 	}
 	for logins := 0; ; logins++ {
-		shown := e.session.current()
+		sentToken := e.session.current()
 		res, sent, err = do()
 		if err == nil || logins == maxLogins {
 			return res, sent, err
 		}
-		if again, failed := e.session.retryAfterLogin(ctx, e, shown, err); !again {
+		again, failed := e.session.retryAfterLogin(ctx, e, sentToken, err)
+		if !again {
 			return res, sent, failed
 		}
 	}
@@ -165,6 +196,7 @@ func callOnce[R any](ctx context.Context, e *endpoint, f request[R]) (res R, sen
 	return res, sent, err
 }
 
+// withTimeout limits ctx by [Config.Timeout], unless ctx already has a deadline.
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -214,11 +246,20 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	pause := retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}
-	for { // the outage that has interrupted the first call of a client also hides the kind of the server
+	// Only Concord recognizes the request ID of a retry. If an outage has interrupted the first call of a client, the kind
+	// of the server is still unknown, so the client waits until an endpoint responds.
+	pause := c.newBackoff()
+	for {
 		kind, err := c.findServerKind(ctx)
-		if kind != unknownServer || !errors.Is(err, kv.ErrUnavailable) && !retriable(err) || c.ctx.Err() != nil || !pause.Wait(ctx) {
+		if kind != unknownServer {
 			return kind == concordServer
+		}
+		isOutage := errors.Is(err, kv.ErrUnavailable) || retriable(err)
+		if !isOutage || c.ctx.Err() != nil {
+			return false
+		}
+		if !pause.Wait(ctx) {
+			return false
 		}
 	}
 }
@@ -254,57 +295,4 @@ func (c *Client) finalError(ctx context.Context, last, unknown error) error {
 		return &kv.Error{Code: kv.Unavailable, Message: kv.ErrTimeout.Message, Err: kv.ErrTimeout}
 	}
 	return last
-}
-
-// fetchServerKind sends a status request. The header of the response shows whether the server is
-// Concord or etcd.
-func (c *Client) fetchServerKind(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.StatusResponse, error) {
-	req := new(pb.StatusRequest)
-	extension.Set(req, &extension.Request{Wanted: true})
-	resp, err := pb.NewMaintenanceClient(conn).Status(ctx, req, opts...)
-	if err == nil {
-		c.header(resp.Header)
-	}
-	return resp, err
-}
-
-// isConcord reports whether the server is Concord. If this is not known yet, it sends a request.
-func (c *Client) isConcord(ctx context.Context) bool {
-	kind, _ := c.findServerKind(ctx)
-	return kind == concordServer
-}
-
-// findServerKind tries each endpoint once, until the kind is known. err is the error of the last request.
-func (c *Client) findServerKind(ctx context.Context) (_ serverKind, err error) {
-	for e := range c.round(ctx) {
-		if kind := serverKind(c.server.Load()); kind != unknownServer {
-			return kind, nil
-		}
-		if _, _, err = attempt(ctx, c, e, harmless, c.fetchServerKind); err == nil {
-			break
-		}
-	}
-	return serverKind(c.server.Load()), err
-}
-
-// requireConcord returns an error unless the server is Concord. Call it before requests with additional
-// fields, which etcd would silently ignore. The parameter what names the request in the error.
-func (c *Client) requireConcord(ctx context.Context, what string) error {
-	var err error
-	kind := serverKind(c.server.Load())
-	if kind == unknownServer {
-		err = c.paced(ctx, func(ctx context.Context) (err error) {
-			kind, err = c.findServerKind(ctx)
-			return err
-		})
-	}
-	switch {
-	case kind == concordServer:
-		return nil
-	case kind == etcdServer:
-		return kv.Errorf(kv.Unsupported, "%s requires a Concord server, but the server is etcd: %w", what, kv.ErrUnsupported)
-	case errors.Is(err, kv.ErrRateLimited), errors.Is(err, kv.ErrTokenSuspended):
-		return err
-	}
-	return kv.Errorf(kv.Unavailable, "%s requires a Concord server, but no endpoint responds; nothing was done", what)
 }

@@ -54,7 +54,8 @@ type LeaseDetails struct {
 // DescribeLeases is like [Client.Leases], but also returns the times and creators. It needs a Concord server. It reads
 // the leases in pages, so the result can lack leases that were granted during the call.
 func (c *Client) DescribeLeases(ctx context.Context) (all []LeaseDetails, _ error) {
-	for query := (url.Values{}); ; {
+	query := url.Values{}
+	for {
 		page, err := sendTo(ctx, c, &wire.ListLeases, "", query, wire.None{})
 		if err != nil {
 			return nil, err
@@ -64,8 +65,13 @@ func (c *Client) DescribeLeases(ctx context.Context) (all []LeaseDetails, _ erro
 			if err != nil {
 				return nil, kv.Errorf(kv.Internal, "the response contains the invalid lease ID %q", l.ID)
 			}
-			ttl, left := time.Duration(l.TTLMillis)*time.Millisecond, time.Duration(l.LeftMillis)*time.Millisecond
-			all = append(all, LeaseDetails{kv.LeaseID(id), ttl, left, l.KeyCount, l.Creator})
+			all = append(all, LeaseDetails{
+				ID:       kv.LeaseID(id),
+				TTL:      time.Duration(l.TTLMillis) * time.Millisecond,
+				Left:     time.Duration(l.LeftMillis) * time.Millisecond,
+				KeyCount: l.KeyCount,
+				Creator:  l.Creator,
+			})
 		}
 		if page.Next == "" {
 			return all, nil

@@ -33,7 +33,9 @@ func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.Childre
 	err := c.CallHTTP(ctx, http.MethodGet, "/v1/keys?"+query.Encode(), nil, &list)
 	if kv.CodeOf(err) == kv.Unavailable {
 		return kv.ChildrenResult{}, err
-	} else if err != nil { // etcd or a proxy rejects the request, or gRPC returns the error with more details
+	}
+	if err != nil {
+		// The server is etcd, or a proxy has rejected the request. For any other error, gRPC returns more details.
 		return kv.Children(ctx, c, r)
 	}
 	res := kv.ChildrenResult{Header: kv.Header{Revision: cmp.Or(r.Revision, list.Revision)}, More: list.More}

@@ -109,17 +109,55 @@ func (c *Config) tls() *tls.Config {
 	return c.TLS
 }
 
-// serverKind is the type of the server, which determines whether it supports Concord's extensions.
-type serverKind int32
-
-const (
-	unknownServer serverKind = iota
-	concordServer
-	etcdServer
-)
-
 // Client is a client of a cluster. Create it with [New] and end it with [Client.Close].
 // It is safe for concurrent use.
+//
+// # Methods by task
+//
+// A method without a comment implements an interface of package kv, which describes it.
+//
+// The client itself:
+//   - Wait and end: [Client.Ready], [Client.Close], [Client.Done], [Client.Err].
+//   - Describe the connection: [Client.Endpoints], [Client.LearnedEndpoints], [Client.RespondingCluster], [Client.CredentialID].
+//   - Call any route of the HTTP API: [Client.CallHTTP].
+//
+// Keys:
+//   - Read: [Client.Get], [Client.Range], [Client.Find], [Client.Children].
+//   - Write: [Client.Put], [Client.Delete], [Client.Txn], [Client.RequestLimits].
+//   - Watch: [Client.Watch], [Client.WatchFiltered].
+//   - Leases: [Client.Grant], [Client.KeepAlive], [Client.Revoke], [Client.TimeToLive], [Client.Leases], [Client.DescribeLeases].
+//   - Old revisions in memory: [Client.RevisionAgo], [Client.Compact], [Client.ReadRules], [Client.ChangeReadRules].
+//   - The history in the journal: [Client.Records], [Client.RangeAt], [Client.RevisionAtTime], [Client.EachJournal],
+//     [Client.HistoryStatus], [Client.ChangeHistory], [Client.Purge].
+//   - Schemas: [Client.Schemas], [Client.Schema], [Client.SetSchema], [Client.RemoveSchema], [Client.CheckWrites].
+//   - Quotas: [Client.Quotas], [Client.SetQuota], [Client.RemoveQuota].
+//   - Programs that read a configuration: [Client.Readers], [Client.ReportReader], [Client.RemoveReader].
+//
+// Access:
+//   - Authentication: [Client.AuthStatus], [Client.EnableAuth], [Client.DisableAuth], [Client.Login], [Client.BrowserLogin].
+//   - Users: [Client.Users], [Client.User], [Client.AddUser], [Client.DeleteUser], [Client.SetPassword], [Client.GrantRole],
+//     [Client.RevokeRole].
+//   - Roles: [Client.AuthRoles], [Client.AuthRole], [Client.AddRole], [Client.DeleteRole], [Client.GrantPermission],
+//     [Client.RevokePermission].
+//   - Access tokens: [Client.AccessTokens], [Client.ExpiredTokens], [Client.CreateToken], [Client.ChangeToken],
+//     [Client.ChangeTokenByName], [Client.RevokeAccessToken], [Client.RevokeTokenByName].
+//   - OpenID Connect: [Client.Issuers], [Client.SetIssuer], [Client.DeleteIssuer], [Client.SetIssuerRule],
+//     [Client.DeleteIssuerRule], [Client.IssuerLogins], [Client.EndIssuerLogin].
+//   - Check a permission: [Client.Can], [Client.CanByName], [Client.CanJWT].
+//   - Callers and their leases: [Client.Callers], [Client.LeaseRules], [Client.SetLeaseRules].
+//   - Hide secret values: [Client.SecretKeys], [Client.ChangeSecretKeys].
+//   - End or replace credentials: [Client.Offboard], [Client.RotateKeys].
+//
+// The cluster:
+//   - Health: [Client.ClusterStatus], [Client.Status], [Client.Diagnose], [Client.Alarms], [Client.ClearAlarm],
+//     [Client.LogLevel], [Client.SetLogLevel].
+//   - Members, through Concord's HTTP API: [Client.ClusterMembers], [Client.ClusterAdd], [Client.ClusterPromote],
+//     [Client.ClusterDemote], [Client.ClusterRemove], [Client.ClusterLeave], [Client.ClusterMoveLeader].
+//   - Members, through etcd's API, which also works with etcd: [Client.Members], [Client.AddMember], [Client.PromoteMember],
+//     [Client.UpdateMember], [Client.RemoveMember], [Client.MoveLeader].
+//   - Autopilot: [Client.Autopilot], [Client.ChangeAutopilot].
+//   - Feature level: [Client.Level], [Client.MemberLevel], [Client.RaiseLevel].
+//   - Backups: [Client.Backup], [Client.BackupSchedule], [Client.ChangeBackupSchedule], [Client.RemoveBackupSchedule].
 type Client struct {
 	// Set by New, then read only.
 	cfg     Config
@@ -162,7 +200,8 @@ func New(cfg Config) (_ *Client, err error) {
 		}
 	}()
 	c.followProfile()
-	if c.session, err = newSession(c.ctx, &c.cfg); err != nil {
+	c.session, err = newSession(c.ctx, &c.cfg)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.configure(cfg.Endpoints); err != nil {
@@ -182,7 +221,8 @@ func New(cfg Config) (_ *Client, err error) {
 
 // Close ends all calls and watches and closes the connections.
 func (c *Client) Close() error {
-	c.listMu.Lock() // no lookup adds an endpoint afterwards
+	// With the mutex, no lookup of a name can add an endpoint after the stop. Nothing would close that endpoint.
+	c.listMu.Lock()
 	c.stop()
 	c.listMu.Unlock()
 	c.running.Wait()

@@ -20,13 +20,16 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 	endpoint = cmp.Or(endpoint, c.current.Load().address)
 	var status kv.Status
 	var err error = kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
-	for tried, e := c.endpoints()[:0:0], c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
+	// tried starts empty. Its type cannot be written here, because the parameter endpoint hides the name.
+	tried := c.endpoints()[:0:0]
+	for e := c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
 		tried = append(tried, e)
 		if e.address != endpoint {
 			continue
 		}
 		c.awaitAddress(ctx, e)
-		if status, err = c.status(ctx, e); !errors.Is(err, errNotSent) {
+		status, err = c.status(ctx, e)
+		if !errors.Is(err, errNotSent) {
 			break
 		}
 	}
@@ -50,8 +53,11 @@ func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 	}
 	if serverKind(c.server.Load()) == concordServer {
 		x, _ := extension.Get[extension.StatusResponse](r)
-		st.Version, st.Role, st.CompactRevision = x.GetConcordVersion(), kv.Role(x.GetRole()), kv.Revision(x.GetCompactRevision())
-		st.Hash, st.Keys = x.GetHash(), int64(x.GetKeys())
+		st.Version = x.GetConcordVersion()
+		st.Role = kv.Role(x.GetRole())
+		st.CompactRevision = kv.Revision(x.GetCompactRevision())
+		st.Hash = x.GetHash()
+		st.Keys = int64(x.GetKeys())
 		return st, nil
 	}
 	switch {
@@ -63,7 +69,7 @@ func (c *Client) status(ctx context.Context, e *endpoint) (kv.Status, error) {
 	return st, nil
 }
 
-// Members returns the members, sorted by ID. It is a linearizable read.
+// Members returns the members, sorted by ID. It is a linearizable read through etcd's API; see also [Client.ClusterMembers].
 func (c *Client) Members(ctx context.Context) ([]kv.Member, error) {
 	req := &pb.MemberListRequest{Linearizable: true}
 	resp, err := call(ctx, c, readOnly, unary(pb.NewClusterClient, pb.ClusterClient.MemberList, req))
@@ -98,7 +104,9 @@ func (c *Client) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return err
 }
 
-// RemoveMember removes a member. Its ID cannot be used again.
+// RemoveMember removes a member through etcd's API. Its ID cannot be used again. By default, the server rejects the
+// request if the remaining voters would have no majority. With a Concord server, prefer [Client.ClusterRemove]: it also
+// accepts a name, and transfers the leadership before it removes a leader.
 func (c *Client) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberRemoveRequest{ID: uint64(id)}
 	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberRemove, req))
@@ -113,7 +121,8 @@ func (c *Client) UpdateMember(ctx context.Context, m kv.Member) error {
 }
 
 // MoveLeader transfers leadership to a member. If the argument to is 0, the leader chooses
-// the member with the most up-to-date log. [Config.Endpoints] must include the leader.
+// the member with the most up-to-date log. [Config.Endpoints] must include the leader, which
+// [Client.ClusterMoveLeader] does not require.
 func (c *Client) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if to == 0 {
 		if err := c.requireConcord(ctx, "a leadership transfer without a target"); err != nil {

@@ -56,10 +56,8 @@ type checkingKey struct{}
 func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	conn, ok := call.AuthInfo.(*checkedConn)
-	switch {
-	case ok && conn.verified.Load(), ctx.Value(checkingKey{}) != nil,
-		call.Method == pb.Auth_Authenticate_FullMethodName, // the check can need a login
-		call.Method == healthpb.Health_Check_FullMethodName:
+	verified := ok && conn.verified.Load()
+	if verified || needsNoClusterCheck(ctx, call.Method) {
 		return nil, nil
 	}
 	if err := c.verify(ctx); err != nil {
@@ -71,6 +69,15 @@ func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	return nil, nil
 }
 
+// needsNoClusterCheck reports whether a call may use a connection that is not verified yet. These are the calls of the
+// check itself, the login that the check can need, and the health check.
+func needsNoClusterCheck(ctx context.Context, method string) bool {
+	if ctx.Value(checkingKey{}) != nil {
+		return true
+	}
+	return method == pb.Auth_Authenticate_FullMethodName || method == healthpb.Health_Check_FullMethodName
+}
+
 // verify requests the cluster ID, and marks the connection that has responded. It returns a gRPC status.
 func (c clusterCheck) verify(ctx context.Context) error {
 	ctx = context.WithValue(ctx, checkingKey{}, true)
@@ -78,7 +85,7 @@ func (c clusterCheck) verify(ctx context.Context) error {
 	var response interface{ GetHeader() *pb.ResponseHeader }
 	conn := c.endpoint.conn.Load()
 	response, err := pb.NewMaintenanceClient(conn).Status(ctx, new(pb.StatusRequest), grpc.Peer(&from))
-	if err != nil && errors.Is(fromStatus(err), kv.ErrUserEmpty) { // this method needs no login, but a quorum
+	if err != nil && errors.Is(fromStatus(err), kv.ErrUserEmpty) { // AuthStatus needs no login, but it needs a quorum
 		response, err = pb.NewAuthClient(conn).AuthStatus(ctx, new(pb.AuthStatusRequest), grpc.Peer(&from))
 	}
 	if err != nil && errors.Is(fromStatus(err), kv.ErrInvalidAuthToken) { // another cluster does not know the token
@@ -102,7 +109,7 @@ func (c clusterCheck) verify(ctx context.Context) error {
 }
 
 func (c clusterCheck) otherCluster(got kv.ClusterID) error {
-	return statusError{fmt.Errorf("%w: its cluster ID is %v, not %v", ErrOtherCluster, got, c.want)}
+	return statusError{error: fmt.Errorf("%w: its cluster ID is %v, not %v", ErrOtherCluster, got, c.want)}
 }
 
 // statusError is an error with the gRPC code Unavailable. gRPC returns it unchanged to the caller.
@@ -143,7 +150,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 			return conn, nil
 		}
 	}
-	t.DialContext, t.DialTLSContext = checked(t.DialContext), checked(t.DialTLSContext)
+	t.DialContext = checked(t.DialContext)
+	t.DialTLSContext = checked(t.DialTLSContext)
 }
 
 // RespondingCluster returns the cluster at the current endpoint, or 0 if it does not respond. It needs no valid credentials.

@@ -39,7 +39,7 @@ type combinedStream struct {
 	close       context.CancelFunc
 	peer        *peer.Peer
 	credentials *map[string]string // the stream has sent this token
-	// wake tells sendAll that messages wait.
+	// wake signals to sendAll that the queue contains messages.
 	wake chan struct{}
 
 	// unused contains values of the type *combinedCall.
@@ -101,20 +101,27 @@ func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
 // openCombined opens a stream. It returns nil if the server does not accept it.
 func openCombined(c *connection) *combinedStream {
 	ctx, cancel := context.WithCancel(context.Background())
-	timeout, credentials := time.AfterFunc(streamPeriod, cancel), c.session.current()
+	timeout := time.AfterFunc(streamPeriod, cancel)
+	credentials := c.session.current()
 	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, extension.CombinedMethod,
-		grpc.ForceCodecV2(batchCodec{encoding.GetCodecV2("proto")}))
+		grpc.ForceCodecV2(batchCodec{CodecV2: encoding.GetCodecV2("proto")}))
 	var header metadata.MD // stays nil if the server rejects the stream
 	if err == nil {
 		header, _ = stream.Header()
 	}
-	if !timeout.Stop() || header == nil {
+	timedOut := !timeout.Stop()
+	if timedOut || header == nil {
 		cancel()
 		return nil
 	}
 	s := &combinedStream{
-		stream: stream, close: cancel, credentials: credentials, wake: make(chan struct{}, 1), calls: map[uint64]*combinedCall{},
-		room: math.MaxInt64, unused: sync.Pool{New: newCombinedCall},
+		stream:      stream,
+		close:       cancel,
+		credentials: credentials,
+		wake:        make(chan struct{}, 1),
+		unused:      sync.Pool{New: newCombinedCall},
+		calls:       map[uint64]*combinedCall{},
+		room:        math.MaxInt64,
 	}
 	if len(header.Get("date")) > 0 { // a proxy adds this header (RFC 9110, 6.6.1); a member does not send it
 		s.room = proxyStreamBytes
@@ -159,12 +166,15 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	if !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes {
+	// An expired timer sends a value to c.done. The next call that used c would take that value for its own timeout.
+	reusable := !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes
+	if reusable {
 		defer s.unused.Put(c)
 	}
 	return c.result(decode)
 }
 
+// result decodes the response of a finished call, or returns its error.
 func (c *combinedCall) result(decode func([]byte) bool) error {
 	if c.err != nil {
 		return c.err
@@ -172,8 +182,12 @@ func (c *combinedCall) result(decode func([]byte) bool) error {
 	if c.kind == extension.KindResponse && decode(c.data) {
 		return nil
 	}
-	if failure := new(spb.Status); c.kind == extension.KindStatus && proto.Unmarshal(c.data, failure) == nil && failure.Code != 0 {
-		return status.ErrorProto(failure)
+	if c.kind == extension.KindStatus {
+		failure := new(spb.Status)
+		err := proto.Unmarshal(c.data, failure)
+		if err == nil && failure.Code != 0 {
+			return status.ErrorProto(failure)
+		}
 	}
 	return status.Error(codes.Internal, "the server has sent a malformed result")
 }
@@ -191,7 +205,8 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 		return 0
 	}
 	s.lastCall++
-	item.Call, s.calls[s.lastCall] = s.lastCall, c
+	item.Call = s.lastCall
+	s.calls[item.Call] = c
 	s.enqueue(item)
 	if len(s.calls) == 1 && !s.sending {
 		// The server has answered all other calls, so flow control cannot block this message.
@@ -203,6 +218,7 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	return item.Call
 }
 
+// cancel requests the server to cancel a call, unless its result has already arrived.
 func (s *combinedStream) cancel(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +234,8 @@ func (s *combinedStream) enqueue(item extension.Item) {
 		s.queue = append(s.queue, queuedBatch{Batch: extension.NewBatch()})
 	}
 	last := &s.queue[len(s.queue)-1]
-	last.Batch, last.lastCall = last.Append(item), s.lastCall
+	last.Batch = last.Append(item)
+	last.lastCall = s.lastCall
 }
 
 // wakeSender makes sendAll responsible for the queue if no goroutine is. The caller holds s.mu.
@@ -232,13 +249,17 @@ func (s *combinedStream) wakeSender() {
 // sendFirst sends the first message of the queue. The caller holds s.mu, which is unlocked meanwhile.
 func (s *combinedStream) sendFirst() {
 	first := s.queue[0]
-	s.queue, s.lastSent = slices.Delete(s.queue, 0, 1), first.lastCall
+	s.queue = slices.Delete(s.queue, 0, 1)
+	// The calls count as sent before SendMsg starts. Otherwise end could report a call as not sent although the server has
+	// received it, and the caller would send it again.
+	s.lastSent = first.lastCall
 	s.mu.Unlock()
 	_ = s.stream.SendMsg(first.Message()) // receiveAll gets the status of a failed stream
 	first.Free()                          // gRPC has copied it
 	s.mu.Lock()
 }
 
+// sendAll sends the queued messages after each signal on s.wake, until ctx ends.
 func (s *combinedStream) sendAll(ctx context.Context) {
 	for {
 		select {
@@ -256,6 +277,7 @@ func (s *combinedStream) sendAll(ctx context.Context) {
 	}
 }
 
+// receiveAll delivers results until the stream fails or ends, and returns the cause.
 func (s *combinedStream) receiveAll() error {
 	var batch extension.Batch
 	for {
@@ -269,6 +291,7 @@ func (s *combinedStream) receiveAll() error {
 	}
 }
 
+// deliver passes the results in batch to their calls. A result can arrive in several parts.
 func (s *combinedStream) deliver(batch extension.Batch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -291,7 +314,7 @@ func (s *combinedStream) deliver(batch extension.Batch) error {
 	return nil
 }
 
-// retire closes the stream after its calls.
+// retire makes the stream reject new calls. The stream is closed after its last call has received its result.
 func (s *combinedStream) retire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -320,6 +343,8 @@ func (s *combinedStream) end(cause error) {
 		}
 		c.done <- true
 	}
-	s.calls, s.queue, s.retired = nil, nil, true
+	s.calls = nil
+	s.queue = nil
+	s.retired = true
 	s.spent.Store(true)
 }

@@ -127,6 +127,8 @@ func decodeKV(b []byte) (k kv.KeyValue, ok bool) {
 			k.Expires = kv.Time(f.Integer)
 		}
 	}
-	k.Key, k.Value = append([]byte(nil), k.Key...), append([]byte{}, k.Value...)
+	// The copies are necessary because the memory of b is reused. A nil value would mean that the request excluded values.
+	k.Key = append([]byte(nil), k.Key...)
+	k.Value = append([]byte{}, k.Value...)
 	return k, true
 }

@@ -50,14 +50,17 @@ type connection struct {
 // Invoke implements [grpc.ClientConnInterface]. It combines deletions and transactions. Puts and reads have their own
 // encoding, so their senders call combine.
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
-	kind, message := extension.CombinedKinds[method], request.(proto.Message)
-	if (kind == extension.KindDeleteRange || kind == extension.KindTxn) && proto.Size(message) <= extension.MaxItemBytes {
+	kind := extension.CombinedKinds[method]
+	message := request.(proto.Message)
+	combinable := kind == extension.KindDeleteRange || kind == extension.KindTxn
+	if combinable && proto.Size(message) <= extension.MaxItemBytes {
 		encode := func(b []byte) []byte {
 			b, _ = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, message) // only text fields can fail, and it has none
 			return b
 		}
 		decode := func(b []byte) bool { return proto.Unmarshal(b, response.(proto.Message)) == nil }
-		if err := c.combine(ctx, kind, encode, decode, opts); !errors.Is(err, errNotSent) {
+		err := c.combine(ctx, kind, encode, decode, opts)
+		if !errors.Is(err, errNotSent) {
 			return err
 		}
 	}
@@ -71,7 +74,10 @@ func (c *connection) combine(
 	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
 ) error {
 	caller := withoutTimeout(ctx)
-	if _, ownHeaders := metadata.FromOutgoingContext(caller); ownHeaders || wire.HasStatedFields(kv.AuthorOf(caller)) || caller.Err() != nil {
+	// All calls on a stream share its headers, so a call with its own metadata or author must be a unary call.
+	_, hasMetadata := metadata.FromOutgoingContext(caller)
+	needsOwnHeaders := hasMetadata || wire.HasStatedFields(kv.AuthorOf(caller))
+	if needsOwnHeaders || caller.Err() != nil {
 		return errNotSent
 	}
 	s := c.currentStream()
@@ -87,25 +93,36 @@ func (c *connection) combine(
 	return err
 }
 
+// expectsSmallResult reports whether the response to r is probably small enough for a combined call.
 func (c *connection) expectsSmallResult(r *kv.Range) bool {
-	return (len(r.End) == 0 || r.Limit > 0 && r.Limit <= maxCombinedKeys) && !c.largeRead.Load()
+	oneKey := len(r.End) == 0
+	fewKeys := r.Limit > 0 && r.Limit <= maxCombinedKeys
+	if !oneKey && !fewKeys {
+		return false
+	}
+	return !c.largeRead.Load()
 }
 
+// observeRead updates largeRead with the result of a read.
 func (c *connection) observeRead(result []kv.KeyValue) {
-	if len(result) > 0 {
-		if large := len(result[0].Value) > extension.MaxBatchBytes; large != c.largeRead.Load() {
-			c.largeRead.Store(large)
-		}
+	if len(result) == 0 {
+		return
+	}
+	large := len(result[0].Value) > extension.MaxBatchBytes
+	if large != c.largeRead.Load() {
+		c.largeRead.Store(large)
 	}
 }
 
 // currentStream counts a call, and returns the stream for it or nil. If calls are frequent, it opens a stream in the
 // background.
 func (c *connection) currentStream() *combinedStream {
-	calls, s := c.calls.Add(1), c.stream.Load()
+	calls := c.calls.Add(1)
+	s := c.stream.Load()
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
+	// Without a stream, only two calls of a period need the mutex: the first starts the period, and a later one opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}
@@ -113,7 +130,7 @@ func (c *connection) currentStream() *combinedStream {
 	defer c.mu.Unlock()
 	switch {
 	case c.closed:
-	case s != nil:
+	case s != nil: // the stream is spent, or has sent an old token
 		if c.stream.Load() == s {
 			c.replace(nil)
 			c.calls.Store(0)
@@ -153,7 +170,8 @@ func (c *connection) open() {
 
 // replace sets the stream for further calls; s can be nil. The caller holds c.mu.
 func (c *connection) replace(s *combinedStream) {
-	if old := c.stream.Swap(s); old != nil {
+	old := c.stream.Swap(s)
+	if old != nil {
 		old.retire()
 	}
 }

@@ -23,7 +23,8 @@ func fromRange(r *kv.Range) *pb.RangeRequest {
 
 // rangeRequest is like fromRange, and adds Concord's fields.
 func rangeRequest(r *kv.Range) *pb.RangeRequest {
-	req, ext := fromRange(r), &extension.ReadRequest{Wanted: true}
+	req := fromRange(r)
+	ext := &extension.ReadRequest{Wanted: true}
 	if r.Level == kv.Leader {
 		ext.Level = proto.Uint64(uint64(r.Level)) // etcd ignores the field and makes a strong read
 	}
@@ -50,11 +51,12 @@ func fromPut(op *kv.Op, ext *extension.WriteRequest) *pb.PutRequest {
 	return r
 }
 
+// milliseconds rounds a positive duration up to whole milliseconds.
 func milliseconds(d time.Duration) uint64 {
 	return uint64((d-1)/time.Millisecond) + 1
 }
 
-// seconds rounds a positive duration up, also the longest one.
+// seconds rounds a positive duration up to whole seconds. It does not overflow for the longest duration.
 func seconds(d time.Duration) int64 { return int64((d-1)/time.Second) + 1 }
 
 func fromDelete(op *kv.Op) *pb.DeleteRangeRequest {
@@ -112,14 +114,15 @@ func (c *Client) header(p *pb.ResponseHeader) kv.Header {
 	kind := etcdServer
 	if p != nil {
 		if x, _ := extension.Get[extension.ResponseHeader](p); x != nil && x.TimeMs != nil {
-			h.Time, kind = kv.Time(*x.TimeMs), concordServer
+			h.Time = kv.Time(*x.TimeMs)
+			kind = concordServer
 		}
 	}
 	c.observeServer(kind, p.GetClusterId())
 	return h
 }
 
-// observeServer records the sender of a response.
+// observeServer records the kind and the cluster ID of the server that has sent a response.
 func (c *Client) observeServer(kind serverKind, cluster uint64) {
 	if c.server.Load() != int32(kind) {
 		c.server.Store(int32(kind))

@@ -14,7 +14,7 @@ import (
 )
 
 // Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum. A member with a bad link
-// misses the others, so Diagnose prefers the endpoint that reaches the most members.
+// cannot collect the reports of the other members, so Diagnose prefers the endpoint that reaches the most members.
 func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagnosis, error) {
 	query := url.Values{"keys": {strconv.FormatBool(r.Keys)}, "files": {strconv.FormatBool(r.Files)}}
 	if r.Since > 0 {
@@ -39,9 +39,11 @@ func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
 	var group sync.WaitGroup
 	for i, e := range all {
 		group.Go(func() {
-			s, _ := send(context.WithValue(ctx, onlyEndpoint{c}, e), c, &wire.GetStatus, wire.None{}) // an error gives 0
+			atEndpoint := context.WithValue(ctx, onlyEndpoint{client: c}, e)
+			s, _ := send(atEndpoint, c, &wire.GetStatus, wire.None{}) // after an error, the score is 0
 			scores[i] = len(slices.DeleteFunc(s.Members, func(m wire.MemberStatus) bool { return !m.Answered }))
-			if s.Health.Serving && s.Asked == s.Leader {
+			isWorkingLeader := s.Health.Serving && s.Asked == s.Leader
+			if isWorkingLeader {
 				scores[i] = math.MaxInt
 				cancel()
 			}

@@ -21,7 +21,6 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/concord-kv/concord/kv"
@@ -50,7 +49,7 @@ type endpoint struct {
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
-	// Their state at the last check, owned by watchStalls.
+	// The state of these counters at the last check. Only watchStalls uses these fields.
 	wasWaiting  bool
 	seenAnswers uint64
 
@@ -83,10 +82,10 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 	e := &endpoint{address: address, target: target, session: session, author: authorHeaders(cfg.Author)}
 	_, secure := security.(tlsCredentials)
 	e.http = e.newHTTPEndpoint(cfg, secure)
-	security = recordingTransport{security, &e.handshakeError}
+	security = recordingTransport{TransportCredentials: security, result: &e.handshakeError}
 	check := clusterCheck{endpoint: e, want: cfg.ClusterID}
 	if check.want != 0 {
-		security = checkedTransport{security}
+		security = checkedTransport{TransportCredentials: security}
 		check.checkHTTP(e.http.client.Transport.(*http.Transport), cfg.Timeout)
 	}
 	e.dial = func() (*connection, error) {
@@ -136,7 +135,8 @@ func parseEndpoint(address string, config func() *tls.Config) (target string, _ 
 	}
 	scheme, rest, ok := strings.Cut(address, "://")
 	if !ok {
-		scheme, rest = "http", address
+		rest = address
+		scheme = "http"
 		if config() != nil {
 			scheme = "https"
 		}
@@ -152,18 +152,30 @@ func parseEndpoint(address string, config func() *tls.Config) (target string, _ 
 	default:
 		return "", nil, kv.Errorf(kv.InvalidArgument, "endpoint %q has an unknown scheme; use host:port, http, https or unix", address)
 	}
-	host, port, err := net.SplitHostPort(rest)
-	if number, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil || number == 0 || strings.ContainsAny(host, "/?#@\"\\ ") {
+	if !isHostPort(rest) {
 		return "", nil, kv.Errorf(kv.InvalidArgument, "endpoint %q does not have the form HOST:PORT, for example 127.0.0.1:2379", address)
 	}
 	if scheme == "http" {
 		return rest, insecure.NewCredentials(), nil
 	}
 	load := func() credentials.TransportCredentials { return credentials.NewTLS(tlsFor(rest, config())) }
-	return rest, tlsCredentials{load(), load}, nil
+	return rest, tlsCredentials{TransportCredentials: load(), load: load}, nil
 }
 
-// tlsFor returns a copy of cfg, which can be nil, that by default expects the host of an address.
+// isHostPort reports whether s has the form host:port, with a port from 1 to 65535 and without other parts of a URL.
+func isHostPort(s string) bool {
+	host, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return false
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil || number == 0 {
+		return false
+	}
+	return !strings.ContainsAny(host, "/?#@\"\\ ")
+}
+
+// tlsFor returns a copy of cfg for a connection to hostPort. If cfg has no server name, the copy uses the host. cfg can be nil.
 func tlsFor(hostPort string, cfg *tls.Config) *tls.Config {
 	host, _, _ := net.SplitHostPort(hostPort)
 	cfg = cmp.Or(cfg.Clone(), new(tls.Config))
@@ -183,29 +195,35 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
+// notSent returns and records the error of a call that has found no connection to e. It prefers the errors of the last
+// dial and handshake to err, the less specific error of gRPC.
 func (e *endpoint) notSent(err error) error {
-	why, reason := strings.TrimPrefix(err.Error(), connectionLost), classify(err)
+	why := strings.TrimPrefix(err.Error(), connectionLost)
+	reason := classify(err)
 	if handshake := e.handshakeError.Load(); handshake != nil {
 		reason = cmp.Or(classifyHandshake(*handshake), reason)
 	}
 	refused := e.dialError.Load()
 	switch {
 	case refused != nil:
-		why, reason = (*refused).Error(), classify(*refused)
-		if op := (*net.OpError)(nil); errors.As(*refused, &op) {
+		why = (*refused).Error()
+		reason = classify(*refused)
+		if op, ok := errors.AsType[*net.OpError](*refused); ok {
 			why = op.Err.Error() // without the address, which is added below
 		}
 	case errors.Is(err, kv.ErrTimeout):
 		if before := e.notSentReason.Load(); before != nil { // a more specific reason from an earlier try
 			return before
 		}
-		why, reason = "no connection before the timeout", ErrUnreachable
+		why = "no connection before the timeout"
+		reason = ErrUnreachable
 	}
 	failure := unavailable(nothingDone+e.label()+": "+why, errNotSent, reason)
 	e.notSentReason.Store(failure)
 	return failure
 }
 
+// connect opens a network connection to e, and records the result in dialError. A learned endpoint is verified first.
 func (e *endpoint) connect(ctx context.Context, timeout time.Duration) (conn net.Conn, err error) {
 	if e.verify != nil {
 		err = e.verify(ctx)
@@ -246,42 +264,4 @@ func (e *endpoint) reconnect(conn *connection) error {
 	}
 	e.conn.Store(fresh)
 	return conn.Close()
-}
-
-// watchStalls checks the health of each endpoint that has calls in progress but sends no responses.
-// A member that hangs or is unreachable can keep its connection open for a long time.
-func (c *Client) watchStalls(ctx context.Context) {
-	tick := time.NewTicker(c.cfg.Stall)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		for _, e := range c.endpoints() {
-			answers, calls := e.answeredCalls.Load(), e.callsInProgress.Load()
-			if e.wasWaiting && calls > 0 && answers == e.seenAnswers {
-				c.probe(ctx, e)
-				answers = e.answeredCalls.Load()
-			}
-			e.seenAnswers, e.wasWaiting = answers, calls > 0
-		}
-	}
-}
-
-// probe requests the health of e. If there is no response, it replaces the connection.
-func (c *Client) probe(ctx context.Context, e *endpoint) {
-	conn := e.conn.Load()
-	if !responds(ctx, conn, 2*c.cfg.Stall) && ctx.Err() == nil {
-		_ = e.reconnect(conn) // an error can only come from closing conn, and the calls end anyway
-	}
-}
-
-// responds reports whether a health check receives any response, even an error, within the limit.
-func responds(ctx context.Context, conn *connection, limit time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	_, err := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest))
-	return err == nil || ctx.Err() == nil
 }

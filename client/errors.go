@@ -24,6 +24,7 @@ const connectionLost = "connection lost: "
 
 var errConnectionLost = errors.New("connection lost")
 
+// tooLarge rewrites a message of gRPC that starts with grpcTooLarge.
 func tooLarge(message string) string {
 	var size, limit int64
 	if _, err := fmt.Sscanf(strings.TrimPrefix(message, grpcTooLarge), " (%d vs. %d)", &size, &limit); err != nil {
@@ -36,11 +37,10 @@ func tooLarge(message string) string {
 // and of gRPC itself wrap [kv.ErrUnavailable].
 func fromStatus(err error) error {
 	st, ok := status.FromError(err)
-	switch {
-	case ok:
-	case errors.Is(err, io.EOF): // gRPC can lose the status of a call that it has repeated after a GOAWAY
-		return unavailable(connectionLost+"the call ended without a response", kv.ErrUnavailable, errConnectionLost)
-	default:
+	if !ok {
+		if errors.Is(err, io.EOF) { // gRPC can lose the status of a call that it has repeated after a GOAWAY
+			return unavailable(connectionLost+"the call ended without a response", kv.ErrUnavailable, errConnectionLost)
+		}
 		return err // a context error
 	}
 	if wire.IsStarting(st) {

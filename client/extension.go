@@ -9,7 +9,8 @@ import (
 func writeFields(id kv.RequestID) *extension.WriteRequest {
 	x := &extension.WriteRequest{Wanted: true}
 	if !id.IsZero() {
-		x.Client, x.Sequence = id.Client[:], id.Seq
+		x.Client = id.Client[:]
+		x.Sequence = id.Seq
 	}
 	return x
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // round is the failover policy of all calls and streams. It yields each endpoint once, and prefers the current one.
-// A loop that continues reports a failure: the client then selects the next endpoint, and looks for new addresses.
+// If the caller continues its loop, the yielded endpoint counts as failed. The client then selects the next endpoint, and
+// looks for new addresses.
 func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		var tried []*endpoint
@@ -29,15 +30,17 @@ func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	}
 }
 
-// leave selects the endpoint after a failed one, unless another call has already selected another one.
+// leave makes the endpoint after failed the current endpoint, unless another call has already changed the current endpoint.
 func (c *Client) leave(failed *endpoint) {
 	c.refresh()
 	all := c.endpoints()
-	c.current.CompareAndSwap(failed, all[(slices.Index(all, failed)+1)%len(all)])
+	next := all[(slices.Index(all, failed)+1)%len(all)]
+	c.current.CompareAndSwap(failed, next)
 	c.remove(func(e *endpoint) bool { return e == failed && e.obsolete.Load() })
 }
 
-// untried returns the next endpoint of a round, or nil. The failures of other calls must not keep a call from an endpoint.
+// untried returns the first endpoint that is not in tried, starting at the current endpoint, or nil. Each call has its own
+// list, because other calls also change the current endpoint, and a call would otherwise skip endpoints.
 func (c *Client) untried(tried []*endpoint) *endpoint {
 	all := c.endpoints()
 	start := max(0, slices.Index(all, c.current.Load()))
@@ -74,7 +77,7 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt is like callEndpoint, but ends early if e does not work while another endpoint does. That one is then
+// attempt is like callEndpoint, but ends early if e does not work while another endpoint does. The other endpoint then becomes
 // the current endpoint. A member that hangs or is cut off would otherwise use up the time of the call.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
 	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // a timer is too expensive for each combined call
@@ -82,16 +85,25 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 	}
 	limited, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
-	defer time.AfterFunc(c.patience(ctx), func() {
-		if other := c.betterThan(limited, e); other != nil {
-			c.current.CompareAndSwap(e, other)
-			if e.isConnecting() || c.session.isLoggingIn() || c.mayRepeat(limited, again) {
-				abandon(errAbandoned)
-			}
+	timer := time.AfterFunc(c.patience(ctx), func() {
+		other := c.betterThan(limited, e)
+		if other == nil {
+			return
 		}
-	}).Stop()
+		c.current.CompareAndSwap(e, other)
+		// A request that may have been sent and cannot be repeated keeps waiting. Its outcome would otherwise be unknown.
+		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
+		if waitsToSend || c.mayRepeat(limited, again) {
+			abandon(errAbandoned)
+		}
+	})
+	defer timer.Stop()
 	res, sent, err = callEndpoint(limited, e, f)
-	if context.Cause(limited) == errAbandoned && (kv.CodeOf(err) == kv.Canceled || kv.CodeOf(err) == kv.Unavailable) {
+	if context.Cause(limited) != errAbandoned {
+		return res, sent, err
+	}
+	code := kv.CodeOf(err)
+	if code == kv.Canceled || code == kv.Unavailable { // a success or another error is a response of the server
 		err = kv.ErrTimeout
 		if !sent {
 			err = e.notSent(err)
@@ -140,22 +152,28 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 // hasQuorum sends a linearizable read that needs no login. A rejection of the credentials counts as a response.
 func hasQuorum(ctx context.Context, e *endpoint) bool {
 	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
-	return err == nil || ctx.Err() == nil && !resumable(fromStatus(err))
+	if err == nil {
+		return true
+	}
+	return ctx.Err() == nil && !resumable(fromStatus(err))
 }
 
 // responsiveFirst yields all endpoints, starting at the current endpoint. Endpoints
 // that fail a health check are last, because a request to them could block until its timeout.
 func (c *Client) responsiveFirst(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
-		if e, ok := ctx.Value(onlyEndpoint{c}).(*endpoint); ok {
+		if e, ok := ctx.Value(onlyEndpoint{client: c}).(*endpoint); ok {
 			yield(e)
 			return
 		}
 		var silent []*endpoint
 		for e := range c.round(ctx) {
-			if len(silent)+1 < len(c.endpoints()) && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
+			hasAlternative := len(silent)+1 < len(c.endpoints())
+			if hasAlternative && !responds(ctx, e.conn.Load(), c.patience(ctx)) {
 				silent = append(silent, e)
-			} else if !yield(e) {
+				continue
+			}
+			if !yield(e) {
 				return
 			}
 		}

@@ -75,7 +75,8 @@ func classify(err error) error {
 	if reason := classifyHandshake(err); reason != nil {
 		return reason
 	}
-	switch op, ok := errors.AsType[*net.OpError](err); {
+	op, ok := errors.AsType[*net.OpError](err)
+	switch {
 	case ok && op.Op == "dial":
 		return ErrUnreachable
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, errTimeout):
@@ -91,7 +92,8 @@ func classify(err error) error {
 
 // classifyHandshake is like classify for the reasons why this side ends a TLS handshake. err can be nil.
 func classifyHandshake(err error) error {
-	switch invalid, ok := errors.AsType[x509.CertificateInvalidError](err); {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, certs.ErrOtherAuthority):
 		return ErrServerCertUntrusted
 	case ok && invalid.Reason == x509.Expired:

@@ -107,7 +107,8 @@ func (c *Client) WatchFiltered(ctx context.Context, w FilteredWatch) iter.Seq2[k
 		f := &eventFilter{where: w.Where, prev: w.PrevKV, selection: filter.Selection{Changed: w.Changed}}
 		if w.Where != "" {
 			var err error
-			if f.selection.Where, err = filter.Compile(w.Where); err != nil {
+			f.selection.Where, err = filter.Compile(w.Where)
+			if err != nil {
 				yield(kv.WatchBatch{}, err)
 				return
 			}
@@ -138,7 +139,9 @@ func (f *eventFilter) setFields(r *pb.WatchCreateRequest) {
 	x := &extension.WatchCreateRequest{Wanted: true}
 	if f != nil {
 		r.PrevKv = true
-		x.Where, x.Changed, x.OmitPrev = f.where, f.selection.Changed, !f.prev
+		x.Where = f.where
+		x.Changed = f.selection.Changed
+		x.OmitPrev = !f.prev
 	}
 	extension.Set(r, x)
 }

@@ -58,7 +58,7 @@ func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
 	return func(yield func(context.Context) bool) {
 		c.LearnedEndpoints(ctx) // waits for the first search
 		for _, e := range c.endpoints() {
-			if !yield(context.WithValue(ctx, onlyEndpoint{c}, e)) {
+			if !yield(context.WithValue(ctx, onlyEndpoint{client: c}, e)) {
 				return
 			}
 		}

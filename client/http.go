@@ -44,13 +44,15 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	var body []byte
 	if method != http.MethodGet && request != nil {
 		var err error
-		if body, err = json.Marshal(request); err != nil {
+		body, err = json.Marshal(request)
+		if err != nil {
 			return kv.Errorf(kv.InvalidArgument, "cannot encode the request as JSON: %w", err)
 		}
 	}
 	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, method, path, body, answer) })
 }
 
+// sendHTTP is [Client.CallHTTP] for an encoded body, without the wait for a rate limit.
 func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte, answer any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -59,22 +61,16 @@ func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte,
 	var missed []error
 	for e := range c.responsiveFirst(ctx) {
 		text, sent, err := withSession(ctx, e, func() ([]byte, bool, error) { return e.callHTTP(ctx, method, path, body) })
-		switch {
-		case err == nil && answer == nil:
-			return nil
-		case err == nil && int64(len(text)) > maxHTTPResponse(path):
-			return responseTooLarge(e.address, method, path)
-		case err == nil:
-			if err := json.Unmarshal(text, answer); err != nil {
-				return notConcord(e.address, http.StatusOK)
-			}
-			return nil
-		case errors.Is(err, errNotSent), errors.Is(err, errNoAnswer): // try the next endpoint, unless the outcome is unknown
-		case !retriable(err):
+		if err == nil {
+			return decodeHTTPResponse(e.address, method, path, text, answer)
+		}
+		unanswered := errors.Is(err, errNoAnswer)
+		if !unanswered && !retriable(err) {
 			return err
 		}
-		switch lost := errors.Is(err, errNoAnswer); {
-		case lost && sent && method != http.MethodGet:
+		mayHaveChanged := unanswered && sent && method != http.MethodGet
+		switch {
+		case mayHaveChanged: // the request has no request ID, so a retry could execute it twice
 			c.leave(e)
 			return unavailable(err.Error()+"; "+kv.ErrUnavailable.Message, err)
 		case c.ctx.Err() != nil:
@@ -85,6 +81,20 @@ func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte,
 		missed = append(missed, err)
 	}
 	return noEndpointAnswered(missed)
+}
+
+// decodeHTTPResponse decodes text, the body of a successful response, into answer. answer can be nil.
+func decodeHTTPResponse(address, method, path string, text []byte, answer any) error {
+	if answer == nil {
+		return nil
+	}
+	if int64(len(text)) > maxHTTPResponse(path) {
+		return responseTooLarge(address, method, path)
+	}
+	if err := json.Unmarshal(text, answer); err != nil {
+		return notConcord(address, http.StatusOK)
+	}
+	return nil
 }
 
 // send calls an endpoint that has no wildcard and needs no parameters.
@@ -148,7 +158,7 @@ func (e *endpoint) newHTTPEndpoint(cfg *Config, secure bool) httpEndpoint {
 	} else if strings.HasPrefix(e.target, "unix://") {
 		base = "http://localhost"
 	}
-	return httpEndpoint{base, &http.Client{
+	return httpEndpoint{base: base, client: &http.Client{
 		Transport: transport,
 		// Do not follow redirects: they could send the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -164,8 +174,10 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 		return nil, false, kv.Errorf(kv.InvalidArgument, "invalid request %s %s", method, path)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	if shown := e.session.current(); shown != nil && (*shown)[rpctypes.TokenFieldNameGRPC] != "" {
-		req.Header.Set("Authorization", "Bearer "+(*shown)[rpctypes.TokenFieldNameGRPC])
+	if headers := e.session.current(); headers != nil {
+		if token := (*headers)[rpctypes.TokenFieldNameGRPC]; token != "" {
+			req.Header.Set("Authorization", "Bearer "+token)
+		}
 	}
 	for name, value := range e.author.of(ctx) { // the order does not matter
 		req.Header.Set(name, value)
@@ -190,10 +202,10 @@ func (e *endpoint) callHTTP(ctx context.Context, method, path string, body []byt
 
 // dialReason returns the reason of a failed request without the method and URL of the request.
 func dialReason(err error) error {
-	if u := (*url.Error)(nil); errors.As(err, &u) {
+	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
-	if op := (*net.OpError)(nil); errors.As(err, &op) && op.Op == "dial" {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = op.Err
 		if sys := errors.Unwrap(op.Err); sys != nil {
 			err = sys

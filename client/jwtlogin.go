@@ -35,7 +35,8 @@ type jwtLogin struct {
 func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	for failure := errors.New("it has not responded in time"); ; retry.Sleep(ctx, 250*time.Millisecond) {
+	failure := errors.New("it has not responded in time")
+	for {
 		select {
 		case result := <-j.reading.DoChan("", j.readOnce):
 			failure = result.Err
@@ -45,10 +46,11 @@ func (j *jwtLogin) read(ctx context.Context) (string, error) {
 		case <-ctx.Done():
 			return "", fmt.Errorf("%w: %v", ErrNoLogin, failure)
 		}
+		retry.Sleep(ctx, 250*time.Millisecond)
 	}
 }
 
-// readOnce reuses a response of GitHub for a second, so that retries do not flood it.
+// readOnce reads the JWT from its source. It reuses a response of GitHub for a second, so that retries do not flood GitHub.
 func (j *jwtLogin) readOnce() (any, error) {
 	if j.kind != "github" || time.Since(j.readAt) > time.Second {
 		j.jwt, j.err = j.source(j.ctx)
@@ -57,34 +59,35 @@ func (j *jwtLogin) readOnce() (any, error) {
 	return j.jwt, j.err
 }
 
-// exchange sends the current JWT to e, and extends or replaces the token in had. Only a refusal of the JWT and an old member are
-// permanent errors, so that no caller takes an outage for the loss of its access.
-func (s *session) exchange(ctx context.Context, e *endpoint, had *map[string]string, extend bool) error {
-	request := wire.JWTLogin{AwaitsJWT: had != nil && s.jwt.kind == "file"}
+// exchange sends the current JWT to e, and extends or replaces the token in the metadata old. An error is permanent only if the
+// cluster rejects the JWT, or if the first login finds a member that is too old. All other errors are temporary, so that no
+// caller takes an outage for the loss of its access.
+func (s *session) exchange(ctx context.Context, e *endpoint, old *map[string]string, extend bool) error {
+	request := wire.JWTLogin{AwaitsJWT: old != nil && s.jwt.kind == "file"}
 	var login wire.ExternalLogin
 	if extend {
-		request.Token = (*had)[rpctypes.TokenFieldNameGRPC]
+		request.Token = (*old)[rpctypes.TokenFieldNameGRPC]
 	}
 	var err error
-	if request.JWT, err = s.jwt.read(ctx); err == nil {
-		body, _ := json.Marshal(request) // the type is valid
-		if body, _, err = e.callHTTP(context.WithValue(ctx, anonymousKey{}, true), http.MethodPost, wire.ExchangeJWT.Path, body); err == nil {
-			err = json.Unmarshal(body, &login)
-		}
-		err = sinceVersion(err, "0.4.0")
+	request.JWT, err = s.jwt.read(ctx)
+	if err == nil {
+		login, err = e.postJWT(ctx, request)
 	}
+	jwtRejected := errors.Is(err, kv.ErrLoginRefused) || errors.Is(err, kv.ErrRequestTooLarge)
+	unsupportedAtFirstLogin := kv.CodeOf(err) == kv.Unsupported && old == nil
+	connectionFailed := errors.Is(err, errNotSent) || errors.Is(err, errNoAnswer)
 	switch {
 	case errors.Is(err, kv.ErrAuthNotEnabled):
 		s.setToken("")
 		return nil
-	case errors.Is(err, kv.ErrLoginRefused), errors.Is(err, kv.ErrRequestTooLarge), kv.CodeOf(err) == kv.Unsupported && had == nil:
+	case jwtRejected, unsupportedAtFirstLogin:
 		return err
-	case err != nil && !errors.Is(err, errNotSent) && !errors.Is(err, errNoAnswer):
-		return e.loginFailure(unavailable(wire.ForRead(err).Error(), ErrNoLogin))
-	case err != nil:
+	case connectionFailed:
 		return e.loginFailure(err)
+	case err != nil:
+		return e.loginFailure(unavailable(wire.ForRead(err).Error(), ErrNoLogin))
 	case login.Token != request.Token:
-		s.metadata.CompareAndSwap(had, &map[string]string{rpctypes.TokenFieldNameGRPC: login.Token})
+		s.metadata.CompareAndSwap(old, &map[string]string{rpctypes.TokenFieldNameGRPC: login.Token})
 	}
 	select {
 	case s.jwt.ttls <- time.Duration(login.TTLMillis) * time.Millisecond:
@@ -93,11 +96,22 @@ func (s *session) exchange(ctx context.Context, e *endpoint, had *map[string]str
 	return nil
 }
 
+// postJWT sends the request for a login to e.
+func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wire.ExternalLogin, _ error) {
+	body, _ := json.Marshal(request) // the type is valid
+	response, _, err := e.callHTTP(context.WithValue(ctx, anonymousKey{}, true), http.MethodPost, wire.ExchangeJWT.Path, body)
+	if err == nil {
+		err = json.Unmarshal(response, &login)
+	}
+	return login, sinceVersion(err, "0.4.0")
+}
+
 // renewLogin extends the token after each third of its TTL, until the client is closed. The token remains the same, so streams
 // and request IDs stay valid. If all renewals fail, the next call after the expiry logs in, and reports the cause.
 func (c *Client) renewLogin() {
 	var ttl time.Duration
-	for due := (<-chan time.Time)(nil); ; {
+	var due <-chan time.Time // nil until the first login
+	for {
 		select {
 		case <-c.ctx.Done():
 			return

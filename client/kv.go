@@ -35,6 +35,7 @@ func (c *Client) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) 
 	return resp.RangeResult, nil
 }
 
+// sendRange sends a read as a combined call if possible, and otherwise as a unary call.
 func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, opts []grpc.CallOption) (keysResponse, error) {
 	if conn.expectsSmallResult(r) && len(r.Key)+len(r.End) <= extension.MaxItemBytes {
 		resp, err := c.combineKeys(ctx, conn, extension.KindRange, func(b []byte) []byte { return appendRange(b, r) }, r.KeysOnly, opts)
@@ -46,7 +47,7 @@ func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, o
 	if err != nil {
 		return keysResponse{}, err
 	}
-	return keysResponse{toRange(r, resp, c.header(resp.Header)), resp.Header.GetClusterId()}, nil
+	return keysResponse{RangeResult: toRange(r, resp, c.header(resp.Header)), cluster: resp.Header.GetClusterId()}, nil
 }
 
 // combineKeys is [connection.combine] for a put or a read.
@@ -75,7 +76,7 @@ func (c *Client) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	switch {
 	case t.ReadOnly() && t.ID.IsZero():
 		again = readOnly
-	case !t.ID.IsZero():
+	case !t.ID.IsZero(): // the caller has chosen the request ID
 	case c.cfg.NoRequestIDs:
 		again = neverRetry
 	default:
@@ -135,10 +136,15 @@ func (c *Client) delete(ctx context.Context, op *kv.Op, id kv.RequestID, again r
 	}, nil
 }
 
+// hasTTL reports whether t or a nested transaction contains a put with a TTL.
 func hasTTL(t *kv.Txn) bool {
 	for _, ops := range [...][]kv.Op{t.Success, t.Failure} {
 		for i := range ops {
-			if op := &ops[i]; op.Kind == kv.OpPut && op.TTL > 0 || op.Kind == kv.OpTxn && hasTTL(op.Txn) {
+			op := &ops[i]
+			if op.Kind == kv.OpPut && op.TTL > 0 {
+				return true
+			}
+			if op.Kind == kv.OpTxn && hasTTL(op.Txn) {
 				return true
 			}
 		}

@@ -37,9 +37,11 @@ func (c *Client) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 		res, err := c.grant(ctx, g)
 		switch {
 		case errors.Is(err, kv.ErrLeaseExists):
+			continue // with another ID
 		case errors.Is(err, kv.ErrUnavailable) && ctx.Err() == nil:
 			// The ID is random, so a lease with this ID exists only if the failed request created it.
-			if found, ferr := c.TimeToLive(ctx, g.ID, false); ferr == nil {
+			found, findErr := c.TimeToLive(ctx, g.ID, false)
+			if findErr == nil {
 				return found, nil
 			}
 			return res, err
@@ -67,10 +69,12 @@ func (c *Client) grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) 
 func (c *Client) lease(h *pb.ResponseHeader, m protoreflect.ProtoMessage, ttl, left int64) kv.LeaseResult {
 	res := kv.LeaseResult{
 		Header: c.header(h),
-		TTL:    time.Duration(ttl) * time.Second, Left: time.Duration(left) * time.Second,
+		TTL:    time.Duration(ttl) * time.Second,
+		Left:   time.Duration(left) * time.Second,
 	}
 	if x, _ := extension.Get[extension.Lease](m); x != nil {
-		res.TTL, res.Left = time.Duration(x.GetTtlMs())*time.Millisecond, time.Duration(x.GetLeftMs())*time.Millisecond
+		res.TTL = time.Duration(x.GetTtlMs()) * time.Millisecond
+		res.Left = time.Duration(x.GetLeftMs()) * time.Millisecond
 	}
 	return res
 }
@@ -89,7 +93,7 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	renew := func(ctx context.Context, conn *connection, opts ...grpc.CallOption) (*pb.LeaseKeepAliveResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		limit = 2 * c.cfg.Stall
+		limit = 2 * c.cfg.Stall // only the first attempt has the shorter limit
 		// Call the streaming method KeepAlive as a unary method, which needs fewer packets.
 		resp := new(pb.LeaseKeepAliveResponse)
 		return resp, conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, req, resp, opts...)
@@ -100,7 +104,8 @@ func (c *Client) KeepAlive(ctx context.Context, id kv.LeaseID) (kv.LeaseResult, 
 	}
 	res := c.lease(resp.Header, resp, resp.TTL, resp.TTL)
 	res.ID = id
-	if x, _ := extension.Get[extension.Lease](resp); x == nil && resp.TTL <= 0 {
+	exact, _ := extension.Get[extension.Lease](resp)
+	if exact == nil && resp.TTL <= 0 { // etcd's API reports a missing lease with a TTL of 0
 		return kv.LeaseResult{}, kv.ErrLeaseNotFound
 	}
 	return res, nil
@@ -127,7 +132,8 @@ func (c *Client) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.L
 		return kv.LeaseResult{}, kv.ErrLeaseNotFound
 	}
 	res := c.lease(resp.Header, resp, resp.GrantedTTL, resp.TTL)
-	res.ID, res.Keys = id, resp.Keys
+	res.ID = id
+	res.Keys = resp.Keys
 	return res, nil
 }
 

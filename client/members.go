@@ -23,7 +23,10 @@ import (
 
 // membersInterval is the time between two reads of the member list. After a failure, the pause starts at
 // membersRetry, and doubles up to membersInterval.
-const membersInterval, membersRetry = 30 * time.Second, 500 * time.Millisecond
+const (
+	membersInterval = 30 * time.Second
+	membersRetry    = 500 * time.Millisecond
+)
 
 // LearnedEndpoints returns the addresses that the client has found with [Config.LearnMembers]. The first search starts after
 // the first response; LearnedEndpoints waits for the end of this search or of ctx.
@@ -83,31 +86,36 @@ func (f *memberFinder) wake() {
 // run starts after the first response, so that it neither connects nor logs in before the caller does.
 func (f *memberFinder) run(ctx context.Context) {
 	var next <-chan time.Time
-	for pause, verified := membersRetry, time.Now(); ; {
+	pause := membersRetry
+	authoritiesLearned := time.Now()
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-f.changed:
 		case <-next:
 		}
-		if time.Since(verified) > authoritiesInterval {
+		if time.Since(authoritiesLearned) > authoritiesInterval {
 			f.client.learnAuthorities(ctx)
-			verified = time.Now()
+			authoritiesLearned = time.Now()
 		}
 		complete := f.refresh(ctx)
 		f.started.Store(true)
 		if complete {
-			next, pause = time.After(membersInterval), membersRetry
+			next = time.After(membersInterval)
+			pause = membersRetry
 		} else {
-			next, pause = time.After(pause), backoff.Next(pause, 0, membersInterval)
+			next = time.After(pause)
+			pause = backoff.Next(pause, 0, membersInterval)
 		}
 	}
 }
 
 // refresh updates the learned endpoints. It returns false if an early repetition can find more of them.
 func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
-	c, cluster := f.client, f.cluster.Load()
-	if f.originIdentity.cluster != cluster {
+	c := f.client
+	cluster := f.cluster.Load()
+	if f.originIdentity.cluster != cluster { // the learned endpoints belong to an earlier cluster
 		f.origin = nil
 		c.remove((*endpoint).isLearned)
 	}
@@ -129,8 +137,11 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	if err != nil || list.Header.GetClusterId() != cluster {
 		return false
 	}
-	if f.origin == nil && !f.setOrigin(ctx, e, remote.Addr, list) {
-		return true
+	if f.origin == nil {
+		direct := f.setOrigin(ctx, e, remote.Addr, list)
+		if !direct {
+			return true
+		}
 	}
 	c.remove(func(e *endpoint) bool {
 		return e.isLearned() && !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return isEndpointOf(e, m) })
@@ -145,7 +156,7 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 			all[known].conn.Load().Connect() // so that a change of the endpoint needs no new connection
 		case m.ID != f.originIdentity.member:
 			searches.Go(func() {
-				if !f.learn(ctx, identity{cluster, m.ID}, toAddrs(m.ClientURLs)) {
+				if !f.learn(ctx, identity{cluster: cluster, member: m.ID}, toAddrs(m.ClientURLs)) {
 					missing.Store(true)
 				}
 			})
@@ -157,12 +168,16 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 
 func (e *endpoint) isLearned() bool { return e.learned != identity{} }
 
+// isEndpointOf reports whether e has a client address of m. A learned endpoint must also have been verified for m.
 func isEndpointOf(e *endpoint, m *pb.Member) bool {
-	return (!e.isLearned() || e.learned.member == m.ID) && slices.Contains(toAddrs(m.ClientURLs), e.target)
+	if e.isLearned() && e.learned.member != m.ID {
+		return false
+	}
+	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin reports whether the connection of e ends at an address of the member that has sent the list. Otherwise, it
-// passes a proxy or a NAT, which the client must not bypass.
+// setOrigin makes e the origin if its connection ends at an address of the member that has sent the list. Otherwise it returns
+// false: the connection then passes a proxy or a NAT, which the client must not bypass.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
@@ -171,7 +186,9 @@ func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Ad
 	}
 	for _, addr := range toAddrs(list.Members[self].ClientURLs) {
 		if isAddress(ctx, addr, tcp) {
-			f.origin, f.originIdentity, f.originIsLocal = e, identity{list.Header.ClusterId, list.Header.MemberId}, tcp.IP.IsLoopback()
+			f.origin = e
+			f.originIdentity = identity{cluster: list.Header.ClusterId, member: list.Header.MemberId}
+			f.originIsLocal = tcp.IP.IsLoopback()
 			return true
 		}
 	}
@@ -182,7 +199,8 @@ func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Ad
 // because a member that listens on all addresses does not advertise the loopback address.
 func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool {
 	host, port, err := net.SplitHostPort(advertised)
-	if _, remotePort, _ := net.SplitHostPort(remote.String()); err != nil || port != remotePort {
+	_, remotePort, _ := net.SplitHostPort(remote.String())
+	if err != nil || port != remotePort {
 		return false
 	}
 	if remote.IP.IsLoopback() {
@@ -198,8 +216,10 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {
 		host, _, _ := net.SplitHostPort(addr)
-		if ip, _ := netip.ParseAddr(host); !f.originIsLocal && (ip.IsLoopback() || host == "localhost") {
-			continue // an address on another machine
+		ip, _ := netip.ParseAddr(host)
+		isLoopback := ip.IsLoopback() || host == "localhost"
+		if isLoopback && !f.originIsLocal {
+			continue // this is the loopback address of another machine
 		}
 		for _, cfg := range f.configs(scheme) {
 			if e := f.connect(ctx, id, scheme+"://"+addr, cfg); e != nil {
@@ -220,7 +240,8 @@ func (f *memberFinder) configs(scheme string) []*Config {
 	if scheme != "https" {
 		return []*Config{own}
 	}
-	shared, origin := *own, f.origin.target
+	origin := f.origin.target
+	shared := *own
 	shared.LoadTLS = func() *tls.Config { return tlsFor(origin, own.tls()) }
 	return []*Config{own, &shared}
 }
@@ -241,7 +262,8 @@ func (f *memberFinder) connect(ctx context.Context, id identity, address string,
 	if err != nil {
 		return nil
 	}
-	e.learned, e.verify = id, verify
+	e.learned = id
+	e.verify = verify
 	e.conn.Load().Connect()
 	return e
 }
@@ -260,11 +282,15 @@ func checkIdentity(ctx context.Context, id identity, address string, cfg *Config
 	ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
 	defer cancel()
 	r, _, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.AuthStatus, new(pb.AuthStatusRequest)))
-	if refused := e.dialError.Load(); err != nil && refused != nil {
-		return *refused
+	if err != nil {
+		if refused := e.dialError.Load(); refused != nil {
+			return *refused
+		}
+		return err
 	}
-	if err == nil && (identity{r.Header.GetClusterId(), r.Header.GetMemberId()}) != id {
+	responder := identity{cluster: r.Header.GetClusterId(), member: r.Header.GetMemberId()}
+	if responder != id {
 		return errOtherMember
 	}
-	return err
+	return nil
 }

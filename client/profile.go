@@ -19,7 +19,8 @@ import (
 // the credentials of that command instead of those in the profile.
 func LoadProfile(name string) (cfg Config, err error) {
 	if name == "" {
-		if name, err = profile.Default(); err != nil {
+		name, err = profile.Default()
+		if err != nil {
 			return cfg, err
 		}
 	}

@@ -16,12 +16,14 @@ import (
 func (c *Client) Ready(ctx context.Context) error {
 	for {
 		_, err := c.Range(ctx, kv.Range{Key: []byte{0}, CountOnly: true})
-		switch {
-		case err == nil, errors.Is(err, kv.ErrPermissionDenied): // the caller may not read this key
+		if err == nil || errors.Is(err, kv.ErrPermissionDenied) { // the caller may lack the permission for this key
 			return nil
-		case c.ctx.Err() != nil, !retry.Temporary(err) && !errors.Is(err, kv.ErrClosed): // a member that has stopped can start again
+		}
+		temporary := retry.Temporary(err) || errors.Is(err, kv.ErrClosed) // a member that has stopped can start again
+		if c.ctx.Err() != nil || !temporary {
 			return err
-		case !retry.Sleep(ctx, c.cfg.MaxBackoff):
+		}
+		if !retry.Sleep(ctx, c.cfg.MaxBackoff) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}

@@ -20,7 +20,8 @@ var errNotText = kv.Errorf(kv.InvalidArgument, "quotas and schemas must consist 
 // sendRule calls an endpoint for quotas or schemas. prefix is a query parameter, and can be empty.
 func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], prefix string, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
-	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrQuotaNotFound) && !errors.Is(err, kv.ErrSchemaNotFound) {
+	ruleNotFound := errors.Is(err, kv.ErrQuotaNotFound) || errors.Is(err, kv.ErrSchemaNotFound)
+	if kv.CodeOf(err) == kv.NotFound && !ruleNotFound { // the route does not exist
 		err = kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord without quotas and schemas"),
 			"upgrade all members, and then raise the feature level")
 	}
@@ -65,7 +66,8 @@ func (c *Client) Schema(ctx context.Context, prefix string) (kv.Schema, error) {
 	res, err := sendRule(ctx, c, &wire.GetSchemas, prefix, wire.None{})
 	if err != nil {
 		return kv.Schema{}, err
-	} else if len(res.Schemas) != 1 || res.Schemas[0].Prefix != prefix {
+	}
+	if len(res.Schemas) != 1 || res.Schemas[0].Prefix != prefix {
 		return kv.Schema{}, kv.ErrSchemaNotFound
 	}
 	return kv.Schema(res.Schemas[0]), nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/pbkdf2"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"strings"
@@ -77,17 +78,20 @@ func checkToken(token string) error {
 	return nil
 }
 
+// setToken replaces the metadata. An empty token means that authentication is disabled.
 func (s *session) setToken(token string) {
-	shown := map[string]string{}
+	headers := map[string]string{}
 	if token != "" {
-		shown[rpctypes.TokenFieldNameGRPC] = token
+		headers[rpctypes.TokenFieldNameGRPC] = token
 	}
-	s.metadata.Store(&shown)
+	s.metadata.Store(&headers)
 }
 
+// GetRequestMetadata returns the token for a call, unless the call is anonymous.
 func (s *session) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	if shown := s.metadata.Load(); shown != nil && ctx.Value(anonymousKey{}) == nil {
-		return *shown, nil
+	headers := s.metadata.Load()
+	if headers != nil && ctx.Value(anonymousKey{}) == nil {
+		return *headers, nil
 	}
 	return nil, nil
 }
@@ -113,23 +117,24 @@ func (s *session) ensureLogin(ctx context.Context, e *endpoint) error {
 	return s.login(ctx, e, nil)
 }
 
-// login requests a new login token. The parameter had is the gRPC metadata with the old token. If
+// login requests a new login token. The parameter old is the gRPC metadata with the old token. If
 // another call has already replaced this metadata, login does nothing.
-func (s *session) login(ctx context.Context, e *endpoint, had *map[string]string) error {
+func (s *session) login(ctx context.Context, e *endpoint, old *map[string]string) error {
 	select {
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
 	case <-ctx.Done(): // the login of another call can take longer than the time limit of this one
 		return &kv.Error{
-			Code: kv.Unavailable, Err: context.Cause(ctx),
+			Code:    kv.Unavailable,
+			Err:     context.Cause(ctx),
 			Message: "nothing was done: timeout while this call waited for another call to log in",
 		}
 	}
-	if s.metadata.Load() != had {
+	if s.metadata.Load() != old {
 		return nil
 	}
 	if s.jwt != nil {
-		return s.exchange(ctx, e, had, false)
+		return s.exchange(ctx, e, old, false)
 	}
 	req := &pb.AuthenticateRequest{Name: s.user, Password: s.password}
 	resp, sent, err := callOnce(ctx, e, unary(pb.NewAuthClient, pb.AuthClient.Authenticate, req))
@@ -153,19 +158,19 @@ func (e *endpoint) loginFailure(err error) error {
 	return failure
 }
 
-// replaceToken calls [Config.LoadToken], and reports whether the session now has another token than the metadata had.
-func (s *session) replaceToken(ctx context.Context, had *map[string]string) bool {
+// replaceToken calls [Config.LoadToken]. It reports whether the token of the session now differs from the token in the metadata old.
+func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool {
 	select {
 	case s.loginLock <- struct{}{}:
 		defer func() { <-s.loginLock }()
 	case <-ctx.Done():
 		return false
 	}
-	if s.metadata.Load() != had {
+	if s.metadata.Load() != old {
 		return true
 	}
 	token := s.loadToken()
-	if token == "" || token == (*had)[rpctypes.TokenFieldNameGRPC] || checkToken(token) != nil {
+	if token == "" || token == (*old)[rpctypes.TokenFieldNameGRPC] || checkToken(token) != nil {
 		return false
 	}
 	s.setToken(token)
@@ -176,41 +181,66 @@ func (s *session) replaceToken(ctx context.Context, had *map[string]string) bool
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin logs in again if a new token can fix err. The parameter had is the gRPC metadata
+// retryAfterLogin logs in again if a new token can fix err. The parameter old is the gRPC metadata
 // that the failed call has sent. retryAfterLogin returns true if the call must be repeated.
 // Otherwise it returns the error for the caller.
-func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, had *map[string]string, err error) (again bool, failed error) {
-	rejected := errors.Is(err, kv.ErrInvalidAuthToken) || errors.Is(err, kv.ErrPermissionDenied)
-	switch {
-	case s == nil:
+func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[string]string, err error) (again bool, failed error) {
+	if s == nil {
 		return false, err
-	case errors.Is(err, kv.ErrAuthOldRevision) && s.user == "":
+	}
+	usersChanged := errors.Is(err, kv.ErrAuthOldRevision)
+	if usersChanged && s.user == "" {
 		return true, nil // the token is valid, but users changed during the check
-	case s.loadToken != nil && rejected && s.replaceToken(ctx, had):
-		return true, nil
-	case s.user == "" && s.jwt == nil:
+	}
+	invalidToken := errors.Is(err, kv.ErrInvalidAuthToken)
+	rejected := invalidToken || errors.Is(err, kv.ErrPermissionDenied)
+	if rejected && s.loadToken != nil {
+		replaced := s.replaceToken(ctx, old)
+		if replaced {
+			return true, nil
+		}
+	}
+	canLogIn := s.user != "" || s.jwt != nil
+	if !canLogIn {
 		return false, err
-	case errors.Is(err, kv.ErrAuthOldRevision), errors.Is(err, kv.ErrInvalidAuthToken),
-		errors.Is(err, kv.ErrUserEmpty) && len(*had) == 0: // authentication was enabled since the login
-		failed = s.login(ctx, e, had)
+	}
+	if usersChanged || invalidToken || authEnabledSinceLogin(err, old) {
+		failed = s.login(ctx, e, old)
 		return failed == nil, failed
 	}
 	return false, err
 }
 
+// authEnabledSinceLogin reports whether the server demands a user, although the last login has found authentication
+// disabled. The parameter old is the metadata from that login.
+func authEnabledSinceLogin(err error, old *map[string]string) bool {
+	return errors.Is(err, kv.ErrUserEmpty) && len(*old) == 0
+}
+
 // CredentialID returns a text that is equal for clients with the same credentials. It is a slow hash, because a password can be weak.
 func (c *Client) CredentialID() string {
-	secret, salt, rounds := c.cfg.Password, "concord "+c.cfg.User, 100_000
-	if c.cfg.User == "" {
-		rounds = 1
-		if c.cfg.JWTSource != "" {
-			secret = jwtsource.Absolute(c.cfg.JWTSource)
-		} else if shown := c.session.current(); shown != nil {
-			secret = (*shown)[rpctypes.TokenFieldNameGRPC]
-		} else if t := c.cfg.tls(); t != nil && len(t.Certificates) > 0 && t.Certificates[0].Leaf != nil {
-			salt += t.Certificates[0].Leaf.Subject.String()
-		}
+	secret := c.cfg.Password
+	salt := "concord " + c.cfg.User
+	rounds := 1
+	headers := c.session.current()
+	switch {
+	case c.cfg.User != "":
+		rounds = 100_000
+	case c.cfg.JWTSource != "":
+		secret = jwtsource.Absolute(c.cfg.JWTSource)
+	case headers != nil:
+		secret = (*headers)[rpctypes.TokenFieldNameGRPC]
+	default:
+		salt += certificateSubject(c.cfg.tls())
 	}
 	id, _ := pbkdf2.Key(sha256.New, secret, []byte(salt), rounds, 16) // fails only in the mode FIPS 140-only; all IDs are then equal
 	return hex.EncodeToString(id)
+}
+
+// certificateSubject returns the subject of the client certificate in cfg, or "". cfg can be nil.
+func certificateSubject(cfg *tls.Config) string {
+	if cfg == nil || len(cfg.Certificates) == 0 || cfg.Certificates[0].Leaf == nil {
+		return ""
+	}
+	return cfg.Certificates[0].Leaf.Subject.String()
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements [FilteredWatch.Initial]. It is both the source and the copy of a follower: it reads only the
-// matching keys, and stores their values only for [kv.WatchRequest.PrevKV].
+// stateWatch implements [FilteredWatch.Initial]. It has two roles for [keymirror.Run]. As the source, it reads and watches
+// only the matching keys. As the copy, it yields the changes, and stores values only for [kv.WatchRequest.PrevKV].
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -84,13 +84,25 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 	for i := range b.Events {
 		s.record(&b.Events[i])
 	}
-	b.Events = slices.DeleteFunc(b.Events, func(ev kv.Event) bool {
-		return ev.Type == kv.DeleteEvent && s.req.NoDelete || ev.Type == kv.PutEvent && s.req.NoPut && ev.Match != kv.MatchInitial
-	})
-	if b.More && len(b.Events) == 0 || s.yield(b, nil) {
-		return nil
+	b.Events = slices.DeleteFunc(b.Events, s.omits)
+	if b.More && len(b.Events) == 0 {
+		return nil // the caller would take an empty batch for the end of the listing
 	}
-	return keymirror.ErrStop
+	if !s.yield(b, nil) {
+		return keymirror.ErrStop
+	}
+	return nil
+}
+
+// omits reports whether NoPut or NoDelete excludes ev. NoPut does not exclude the initial state.
+func (s *stateWatch) omits(ev kv.Event) bool {
+	switch ev.Type {
+	case kv.DeleteEvent:
+		return s.req.NoDelete
+	case kv.PutEvent:
+		return s.req.NoPut && ev.Match != kv.MatchInitial
+	}
+	return false
 }
 
 // record applies ev to the known keys, and adds a missing previous value to ev.
@@ -105,7 +117,9 @@ func (s *stateWatch) record(ev *kv.Event) {
 	s.known[key] = s.versionOf(&ev.KV)
 	if s.previous != nil {
 		k := ev.KV
-		k.Key, k.Value = []byte(key), bytes.Clone(k.Value) // the caller owns the event
+		// The caller owns the event and can change its bytes, so the stored value is a copy.
+		k.Key = []byte(key)
+		k.Value = bytes.Clone(k.Value)
 		s.previous[key] = &k
 	}
 }
@@ -119,13 +133,15 @@ func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var deletes []*kv.Event
 	for i := range b.Events {
 		if ev := &b.Events[i]; ev.Type == kv.DeleteEvent {
-			keys, deletes = append(keys, ev.KV.Key), append(deletes, ev)
+			keys = append(keys, ev.KV.Key)
+			deletes = append(deletes, ev)
 		}
 	}
 	res, err := kv.GetKeys(ctx, s.client, b.Revision, keys...)
 	for i, k := range res.KVs {
 		if k != nil {
-			deletes[i].Type, deletes[i].KV = kv.PutEvent, *k
+			deletes[i].Type = kv.PutEvent
+			deletes[i].KV = *k
 		}
 	}
 	return err

@@ -47,7 +47,8 @@ type (
 )
 
 // ClusterStatus returns the health, the lag and the load of all members. The member that receives the request
-// waits at most one second for the others, and needs no majority. If it has none, an endpoint with a majority is preferred.
+// waits at most one second for the others, and needs no majority. If that member reports that the cluster does not
+// serve requests, the client prefers the report of an endpoint that has a majority.
 func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
 	status, err := send(ctx, c, &wire.GetStatus, wire.None{})
 	if err == nil && !status.Health.Serving && len(c.endpoints()) > 1 {
@@ -70,7 +71,11 @@ func (c *Client) MemberLevel(ctx context.Context) (uint32, error) {
 	status, err := c.ClusterStatus(ctx)
 	lowest := uint32(0)
 	for _, m := range status.Members {
-		if level := max(m.FeatureLevel, 1); m.Name != "" && (lowest == 0 || level < lowest) { // a member without a name has not started
+		if m.Name == "" { // the member has not started yet
+			continue
+		}
+		level := max(m.FeatureLevel, 1)
+		if lowest == 0 || level < lowest {
 			lowest = level
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -42,12 +41,16 @@ func (c *Client) watch(ctx context.Context, w kv.WatchRequest, filter *eventFilt
 		defer cancel()
 		defer context.AfterFunc(c.ctx, cancel)()
 		f := &watch{client: c, req: w, filter: filter, next: w.Start, yield: yield}
-		defer f.wait()
-		defer cancel()
+		defer f.running.Wait()
+		defer cancel() // runs before the wait, and ends the goroutine of startProgress
 		f.startProgress(ctx)
-		if err := f.run(ctx); err != nil && !f.stopped && ctx.Err() == nil {
+		err := f.run(ctx)
+		if f.stopped {
+			return
+		}
+		if err != nil && ctx.Err() == nil {
 			yield(kv.WatchBatch{}, err)
-		} else if c.ctx.Err() != nil && !f.stopped {
+		} else if c.ctx.Err() != nil {
 			yield(kv.WatchBatch{}, kv.ErrClosed)
 		}
 	}
@@ -68,7 +71,7 @@ type watch struct {
 	cluster      uint64      // ID of the cluster that has created the first stream
 	opened       bool        // the first batch was yielded
 	accepted     bool        // the server has created the current stream
-	stopped      bool        // the loop has ended
+	stopped      bool        // the caller has left its loop over the watch
 	parts        []kv.Event  // fragments of one response
 
 	// The channel yielded receives a signal after each batch. The signal restarts the timer for
@@ -85,44 +88,68 @@ type watch struct {
 // errStopped ends the stream of a watch after the caller has left the loop over the watch.
 var errStopped = errors.New("the watch cannot be used any more: the loop over its events has ended")
 
+// run watches at one endpoint after another, until the caller ends the watch or an error is final.
 func (f *watch) run(ctx context.Context) error {
-	c := f.client
-	for pause := (retry.Backoff{First: c.cfg.Backoff, Max: c.cfg.MaxBackoff}); ; pause.Wait(ctx) {
-		for e := range c.round(ctx) {
+	pause := f.client.newBackoff()
+	for {
+		for e := range f.client.round(ctx) {
 			before := f.next
-			if err := f.runAt(ctx, e); err != nil || f.stopped || ctx.Err() != nil {
+			if err := f.runAt(ctx, e); err != nil {
 				return err
+			}
+			if f.stopped || ctx.Err() != nil {
+				return nil
 			}
 			if f.next != before {
 				pause.Reset()
 			}
 		}
+		pause.Wait(ctx)
 	}
 }
 
 // runAt watches at one endpoint. It returns an error only if no other endpoint can help.
 func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 	for logins := 0; ; logins++ {
-		before, shown := f.next, e.session.current()
+		before := f.next
+		sentToken := e.session.current()
 		f.accepted = false
 		err := f.runStream(ctx, e)
-		// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate.
-		if f.stopped || ctx.Err() != nil || resumable(err) || retry.WaitsForRate(ctx, err) || f.opened && errors.Is(err, kv.ErrRateLimited) {
+		if f.stopped || ctx.Err() != nil {
 			return nil
 		}
-		if f.next != before || f.accepted && errors.Is(err, kv.ErrInvalidAuthToken) {
-			logins = 0 // a watch without events can outlive any number of tokens
+		if resumable(err) || f.waitsForRate(ctx, err) {
+			return nil
 		}
-		switch again, failed := e.session.retryAfterLogin(ctx, e, shown, err); {
+		// A watch can outlive any number of tokens, also without events. maxLogins therefore limits only the logins
+		// after which the watch did not work.
+		advanced := f.next != before
+		tokenExpiredLater := f.accepted && errors.Is(err, kv.ErrInvalidAuthToken)
+		if advanced || tokenExpiredLater {
+			logins = 0
+		}
+		again, loginErr := e.session.retryAfterLogin(ctx, e, sentToken, err)
+		switch {
 		case again && logins < maxLogins:
-		case failed != nil && resumable(failed):
+			continue
+		case loginErr != nil && resumable(loginErr):
 			return nil
-		case errors.Is(failed, kv.ErrLoginRefused):
-			return failed
+		case errors.Is(loginErr, kv.ErrLoginRefused):
+			return loginErr
 		default:
 			return err
 		}
 	}
+}
+
+// waitsForRate reports whether err is a rejection by a rate limit after which the watch tries again.
+func (f *watch) waitsForRate(ctx context.Context, err error) bool {
+	if retry.WaitsForRate(ctx, err) {
+		return true
+	}
+	// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate. This must not
+	// end a watch that was already running.
+	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 
 // resumable reports whether a failed watch can continue later or at another endpoint. Unlike
@@ -131,6 +158,7 @@ func resumable(err error) bool {
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
 
+// runStream opens one stream at e and yields its responses. It returns the error that has ended the stream.
 func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	// With this metadata, a member ends the stream when it has no leader.
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
@@ -180,14 +208,15 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 // checkCluster returns an error if a new stream does not continue the revisions of the earlier streams. The cluster ID
 // is not sufficient: a restore can retain it, and etcd derives it from the configuration.
 func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
-	switch id := h.GetClusterId(); {
+	id := h.GetClusterId()
+	switch {
 	case f.cluster == 0:
 		f.cluster = id
 	case id != 0 && id != f.cluster:
 		return kv.Errorf(kv.OutOfRange, "%w: its ID has changed from %v to %v", keymirror.ErrReplaced, kv.ClusterID(f.cluster), kv.ClusterID(id))
 	}
 	return retry.Do(ctx, retry.Backoff{}, func() (err error) {
-		if kv.Revision(h.GetRevision()) < f.seen {
+		if kv.Revision(h.GetRevision()) < f.seen { // the member lags behind, or the cluster was replaced
 			err = keymirror.CheckRevision(ctx, f.client, f.req.Key, f.seen)
 		}
 		if err == nil && f.opened {
@@ -197,6 +226,7 @@ func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	})
 }
 
+// start sends the request that creates the watch on a new stream, and repeats an unanswered progress request.
 func (f *watch) start(stream pb.Watch_WatchClient) error {
 	create := &pb.WatchCreateRequest{
 		Key: f.req.Key, RangeEnd: f.req.End, StartRevision: int64(f.next), PrevKv: f.req.PrevKV, Fragment: true,
@@ -211,7 +241,7 @@ func (f *watch) start(stream pb.Watch_WatchClient) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stream = stream
-	f.parts = nil
+	f.parts = nil // the new stream sends an incomplete revision again from its start
 	err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	if err == nil && f.progressPending {
 		err = stream.Send(progressRequest())
@@ -234,6 +264,7 @@ func progressRequest() *pb.WatchRequest {
 // Concord or etcd.
 const wholeStream = -1
 
+// receive handles one response of the stream. It yields one batch for each revision with events.
 func (f *watch) receive(r *pb.WatchResponse) error {
 	h := kv.Header{Revision: kv.Revision(r.Header.GetRevision())}
 	if r.WatchId != wholeStream {
@@ -258,17 +289,20 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	f.parts = nil
 	for len(events) > 0 {
 		// etcd can send several revisions in one response.
-		rev, n := events[0].KV.ModRevision, 1
+		rev := events[0].KV.ModRevision
+		n := 1
 		for n < len(events) && events[n].KV.ModRevision == rev {
 			n++
 		}
-		if rev >= f.next {
-			if selected := f.filter.apply(events[:n:n]); len(selected) > 0 {
+		if rev >= f.next { // each revision is yielded only once
+			selected := f.filter.apply(events[:n:n])
+			if len(selected) > 0 {
 				if err := f.yieldBatch(kv.WatchBatch{Revision: rev, Events: selected}); err != nil {
 					return err
 				}
 			}
-			f.next, f.seen = rev+1, rev
+			f.next = rev + 1
+			f.seen = rev
 		}
 		events = events[n:]
 	}
@@ -306,12 +340,14 @@ func (f *watch) progress(r *pb.WatchResponse, rev kv.Revision) error {
 	return f.yieldBatch(kv.WatchBatch{Revision: max(rev, f.lastRevision)})
 }
 
+// yieldBatch passes b to the caller. It returns errStopped if the caller leaves its loop.
 func (f *watch) yieldBatch(b kv.WatchBatch) error {
 	select {
 	case f.yielded <- struct{}{}:
 	default:
 	}
-	f.lastRevision, f.seen = b.Revision, max(f.seen, b.Revision)
+	f.lastRevision = b.Revision
+	f.seen = max(f.seen, b.Revision)
 	if !f.yield(b, nil) {
 		f.stopped = true
 		return errStopped
@@ -332,7 +368,8 @@ func canceled(r *pb.WatchResponse) error {
 	if _, text, ok := strings.Cut(reason, " desc = "); ok {
 		reason = text
 	}
-	switch known := wire.EtcdError(reason); {
+	known := wire.EtcdError(reason)
+	switch {
 	case known == kv.ErrCompacted:
 		return &kv.CompactedError{}
 	case known != nil:
@@ -344,7 +381,8 @@ func canceled(r *pb.WatchResponse) error {
 func toEvent(p *mvccpb.Event) kv.Event {
 	e := kv.Event{KV: toKV(p.Kv)}
 	if p.Type == mvccpb.Event_DELETE {
-		e.Type, e.KV.Value = kv.DeleteEvent, nil
+		e.Type = kv.DeleteEvent
+		e.KV.Value = nil
 	}
 	if x, _ := extension.Get[extension.Event](p); x != nil {
 		e.Match = kv.Match(min(x.Match, uint64(kv.MatchLeave)))
@@ -355,71 +393,3 @@ func toEvent(p *mvccpb.Event) kv.Event {
 	}
 	return e
 }
-
-// startProgress requests progress notifications in the background; see [kv.WatchRequest.Progress].
-func (f *watch) startProgress(ctx context.Context) {
-	f.yielded = make(chan struct{}, 1)
-	if f.req.Progress <= 0 && f.req.ProgressRequests == nil {
-		return
-	}
-	f.running.Go(func() {
-		var silence <-chan time.Time
-		var timer *time.Timer
-		if f.req.Progress > 0 {
-			timer = time.NewTimer(f.req.Progress)
-			defer timer.Stop()
-			silence = timer.C
-		}
-		requests := f.req.ProgressRequests
-		// Repeat the progress request: etcd ignores it while the watch has unsent events.
-		again := time.NewTicker(progressRetryInterval)
-		defer again.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-again.C:
-				f.repeatProgressRequest()
-				continue
-			case <-f.yielded:
-			case <-silence:
-				f.requestProgress()
-			case _, ok := <-requests:
-				if !ok {
-					requests = nil // the channel is closed
-					continue
-				}
-				f.requestProgress()
-				continue
-			}
-			if timer != nil {
-				timer.Reset(f.req.Progress)
-			}
-		}
-	})
-}
-
-const progressRetryInterval = 250 * time.Millisecond
-
-// repeatProgressRequest repeats an unanswered progress request. Only etcd needs this.
-func (f *watch) repeatProgressRequest() {
-	f.mu.Lock()
-	asked := f.progressPending
-	f.mu.Unlock()
-	if asked && serverKind(f.client.server.Load()) != concordServer {
-		f.requestProgress()
-	}
-}
-
-// requestProgress sends a progress request. If no gRPC stream is open, the request is sent later on
-// the next stream.
-func (f *watch) requestProgress() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.progressPending = true
-	if f.stream != nil {
-		_ = f.stream.Send(progressRequest()) // after an error, Recv returns the reason
-	}
-}
-
-func (f *watch) wait() { f.running.Wait() }
