@@ -147,8 +147,9 @@ type AuthConfig struct {
 	// Required makes the server reject all calls except health and version until authentication is
 	// on. It also rejects calls that disable authentication. The member must support users.
 	Required bool
-	// IssuerSecretsDir can contain a file for the name of each OpenID Connect issuer: the client secret of an issuer for browsers, or
-	// else a bearer token for the request of its keys. The server reads a file at each use.
+	// IssuerSecretsDir is a directory that can contain one file per OpenID Connect issuer, with the name of the issuer. For
+	// an issuer for browsers, the file contains the client secret. For other issuers, it contains a bearer token with which
+	// the server requests the issuer's keys. The server reads the file at each use.
 	IssuerSecretsDir string
 }
 

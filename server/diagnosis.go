@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// attach lets the member report what the server measures.
+// attach gives the member the functions that return the server's statistics, callers and findings, so that the member can
+// report them.
 func (s *Server) attach() {
 	m := &s.member
 	if m.Caps.ServerStats != nil {

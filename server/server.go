@@ -128,7 +128,7 @@ func New(store kv.Store, cluster kv.Cluster, cfg Config) (_ *Server, err error) 
 	s.metrics = s.newMetrics()
 	s.limits.User, s.limits.LimitQueues, s.limits.Report = s.gate.User, s.limitQueues, s.metrics.Events().Observer().Limit
 	if m.Caps.ReportLimit != nil {
-		s.limits.Report = m.Caps.ReportLimit // the member passes it on to the metrics; see Run
+		s.limits.Report = m.Caps.ReportLimit // the member forwards each event to the metrics; see Run
 	}
 	s.grpc = s.newGRPC()
 	defer func() {
@@ -158,7 +158,7 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Wiring: found}
 }
 
-// newOIDC returns nil if a wrapper has taken the management of tokens away.
+// newOIDC returns the service for external identities, or nil if a wrapper around the member hides the management of tokens.
 func newOIDC(m pages.Member, cfg Config) *oidc.Service {
 	if m.Wiring.Access == nil || m.Caps.Auth == nil || m.Caps.AccessTokens == nil {
 		return nil
@@ -293,7 +293,7 @@ func (s *Server) authEnabled() bool {
 	return auth != nil && (s.cfg.Auth.Required || auth.Auth().Enabled)
 }
 
-// checkCaller returns a gRPC status unless the caller of a gRPC call is authenticated.
+// checkCaller returns nil if the caller of a gRPC call is authenticated, and otherwise an error with a gRPC status.
 func (s *Server) checkCaller(ctx context.Context) error {
 	if _, err := s.gate.Authorize(ctx, etcdapi.CredentialsOf(ctx), kv.AnyUser); err != nil {
 		return etcdapi.StatusOf(err)

@@ -47,8 +47,8 @@ type Member struct {
 // Source provides the data for responses. Its methods must be safe for concurrent use, and must
 // not wait for the network or the disk. The server does not modify the results.
 type Source interface {
-	// Initialized reports whether the member has received the data of its cluster. Until then, the
-	// server responds with SERVFAIL. After the first result true, the server does not ask again.
+	// Initialized reports whether the member has received the data of its cluster. Until then, the server responds with
+	// SERVFAIL. After Initialized has returned true once, the server does not call it again.
 	Initialized() bool
 	// Loaded reports whether the data is available now. If not, the server responds with SERVFAIL.
 	Loaded() bool

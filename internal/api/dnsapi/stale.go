@@ -11,11 +11,12 @@ import (
 	"github.com/concord-kv/concord/internal/keys/retry"
 )
 
-// A member without a leader cannot tell whether it is cut off from a healthy cluster, or whether all members are in its
-// state. It therefore responds in a way that makes resolvers use its records only if no other member has better ones.
+// A member without a leader cannot know whether it is cut off from a healthy cluster, or whether no member has a leader.
+// Such a member therefore delays its responses, so that resolvers use its records only if no other member has newer records.
 const (
-	// staleDelay lets the response of another member arrive first, which suffices for dnsmasq and HAProxy. Unbound avoids a
-	// server that is 400 ms slower than the fastest one. Many clients wait for only one second.
+	// staleDelay is the delay of a response from a member without a leader. dnsmasq and HAProxy only need the response of
+	// another member to arrive first. Unbound avoids a server that is 400 ms slower than the fastest server. The delay is
+	// below one second, because many clients wait only that long.
 	staleDelay = 700 * time.Millisecond
 	// maxDelayed limits the memory for delayed queries. Further queries are dropped.
 	maxDelayed = 8192
@@ -23,7 +24,8 @@ const (
 )
 
 // CurrentOnlyOption is the code of an EDNS0 option from the range for local use (RFC 6891, 9). A member without a leader
-// rejects a UDP query with this option at once. CoreDNS needs it, because it waits for a slow server.
+// rejects a UDP query with this option at once, instead of delaying the response. CoreDNS needs this option, because CoreDNS
+// would wait for the delayed response.
 const CurrentOnlyOption = 65100
 
 func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {
@@ -62,8 +64,8 @@ func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, r
 	})
 }
 
-// markStale completes the response of a member without a leader. Such a member denies no service and no instance, because
-// they may have been registered without its knowledge.
+// markStale completes the response of a member without a leader. If the name does not exist or has no instances, the
+// response becomes an error, because other members may know a newer registration.
 func (r *response) markStale() {
 	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
 		r.failStale()

@@ -49,7 +49,7 @@ func (c *connections) close(conn net.Conn) {
 	c.mu.Lock()
 	c.open = slices.DeleteFunc(c.open, func(other net.Conn) bool { return other == conn })
 	c.mu.Unlock()
-	_ = conn.Close() // add can have closed the connection
+	_ = conn.Close() // the method add may already have closed the connection
 }
 
 func (c *connections) closeAll() {
@@ -79,9 +79,9 @@ func (s *Server) serveTCP(ctx context.Context) {
 	}
 }
 
-// serveConnection responds to the queries of one connection, and closes the connection. A delayed response does not hold up
-// the next query, because HAProxy sends the queries for all its services over one connection.
-// Each message follows its length in two bytes.
+// serveConnection responds to the queries of one connection, and closes the connection. A delayed response does not block
+// the next query, because HAProxy sends the queries for all its services over one connection. Each message starts with its
+// length, in two bytes.
 func (s *Server) serveConnection(ctx context.Context, conn net.Conn) {
 	defer s.conns.close(conn)
 	var delayed sync.WaitGroup

@@ -35,7 +35,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 		raised := r.Action == pb.AlarmRequest_ACTIVATE
 		changed, err := s.caps.Alarms.SetAlarm(ctx, asked, raised)
 		if asked.Type == kv.AlarmCorrupt && !raised && err == nil {
-			var too bool // clients see both types as CORRUPT
+			var too bool // clients see AlarmDataMismatch as CORRUPT too, so clear both alarms
 			too, err = s.caps.Alarms.SetAlarm(ctx, kv.Alarm{Member: asked.Member, Type: kv.AlarmDataMismatch}, false)
 			changed = changed || too
 		}

@@ -168,13 +168,14 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// whileUseful returns the context of a call that can wait for a long time. Its cause is a gRPC status when the API is
-// closed, when the member cannot follow the leader, and when the leader is missing that the client requires. The caller
-// must call done at the end of the call.
+// whileUseful returns the context for a call that can wait for a long time. The context ends, with a gRPC status as its
+// cause, if the API is closed or the member cannot follow the leader. It also ends if the client requires a leader and the
+// cluster has none. The caller must call done at the end of the call.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
-	if a.cluster.Status().Blocked { // a client that uses its endpoints in turn must not wait here each time
+	// Fail at once, so that a client that tries its endpoints in turn does not wait at this member each time.
+	if a.cluster.Status().Blocked {
 		end(blockedStatus())
 	}
 	endStop := context.AfterFunc(a.stopped, func() { end(rpctypes.ErrGRPCStopped) })
@@ -191,8 +192,8 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption returns the error that ends a stream instead of err. A blocked member does not claim that the cluster has
-// no leader.
+// interruption returns the error with which a stream ends after err. If the member is [kv.Status.Blocked], interruption
+// replaces the error "no leader" with blockedStatus, because the cluster may have a leader.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
 		return blockedStatus()

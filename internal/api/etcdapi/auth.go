@@ -77,7 +77,7 @@ var errAuthCannotBeDisabled = kv.Errorf(kv.FailedPrecondition,
 	"authentication is required and stays on; to disable it, restart the members with --env dev")
 
 func (s *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
-	if s.caps.Auth == nil { // as if it were already off
+	if s.caps.Auth == nil { // the member does not support users, so authentication is already off
 		x, err := fieldsOf[extension.Request](r)
 		return &pb.AuthDisableResponse{Header: s.header(s.currentHeader(), x.GetWanted())}, err
 	}

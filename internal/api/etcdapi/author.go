@@ -19,8 +19,8 @@ func withAuthor(ctx context.Context) context.Context {
 	return kv.WithAuthor(ctx, OriginOf(ctx).Author(stated))
 }
 
-// authorStore adds the author to the calls that can change keys. The other methods of the API receive it from
-// [API.authorize] or [authServer.change]. Watches and lease renewals need none.
+// authorStore adds the author (see [kv.Author]) to the context of the calls that can change keys. For the other methods of
+// the API, [API.authorize] or [authServer.change] adds the author. Watches and lease renewals need no author.
 type authorStore struct {
 	kv.Store
 	auth kv.AuthStore // can be nil
@@ -30,7 +30,8 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range needs the author only for the address in the event of a denied read.
+// Range adds the author only while authentication is on. A read needs the author only for the event that reports a denied
+// read, which contains the client's address.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
 		ctx = withAuthor(ctx)

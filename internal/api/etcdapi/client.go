@@ -34,7 +34,8 @@ type headers struct {
 
 type headersKey struct{}
 
-// WithParsedHeaders returns the context for the many calls of one stream, which then do not parse its headers again.
+// WithParsedHeaders returns a context that contains the parsed headers of a stream. Calls that use this context do not parse
+// the headers again.
 func WithParsedHeaders(stream context.Context) context.Context {
 	return context.WithValue(withAuthor(stream), headersKey{}, &headers{ClientOf(stream), requiresLeader(stream)})
 }
@@ -84,8 +85,8 @@ func OriginOf(ctx context.Context) gate.Origin {
 	if !ok || p.Addr == nil {
 		return gate.Origin{}
 	}
-	// A program can pass a bufconn listener to the server. Unlike the gateway's connection, its
-	// connections have an ID.
+	// The network name alone does not identify the gateway, because a program can pass its own bufconn listener to the
+	// server. The connections of such a listener have an ID, and the gateway's connection has none.
 	if id := gate.ConnOf(p.LocalAddr); id != 0 || p.Addr.Network() != GatewayNetwork {
 		return gate.Origin{Addr: p.Addr, Conn: id, Interface: gate.GRPC}
 	}

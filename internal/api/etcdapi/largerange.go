@@ -12,12 +12,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A result of largeResult bytes waits for its turn. With manyKeys, it is also encoded during that turn.
+// A range result of at least largeResult bytes needs a turn, which is a slot of the semaphore API.largeReads. If the result
+// has at least manyKeys keys, it is also encoded while it holds the slot.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
 
-// read returns a gRPC status. The caller must call endTurn.
+// read reads a range, and waits for a turn if the result is large. Its error is a gRPC status. The caller must call endTurn.
 func (r *rangeReply) read(ctx context.Context, store kv.KV, q kv.Range) (kv.RangeResult, error) {
 	for q.Reserve = r.reserve; ; r.hasTurn = true {
 		res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })
@@ -50,7 +51,8 @@ func (r *rangeReply) endTurn() {
 	}
 }
 
-// encodeKVs returns the field kvs of a RangeResponse, without a message in memory for each key. It clears kvs.
+// encodeKVs returns the encoded field kvs of a RangeResponse. It reuses one protobuf message for all keys, to save memory.
+// It clears the elements of kvs.
 func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	const field, usualOverhead = 2, 32
 	size := 0
@@ -61,7 +63,8 @@ func encodeKVs(kvs []kv.KeyValue, wanted bool) []byte {
 	var one []byte
 	for i := range kvs {
 		pair.Reset()
-		one, _ = proto.MarshalOptions{}.MarshalAppend(one[:0], fromKV(pair, &kvs[i], wanted)) // bytes and numbers have an encoding
+		// Encoding cannot fail, because the fields are bytes and numbers.
+		one, _ = proto.MarshalOptions{}.MarshalAppend(one[:0], fromKV(pair, &kvs[i], wanted))
 		all, kvs[i] = protowire.AppendBytes(protowire.AppendTag(all, field, protowire.BytesType), one), kv.KeyValue{}
 	}
 	return all

@@ -59,8 +59,9 @@ func (s lockServer) lock(ctx context.Context, r, resp lockpb.Message) error {
 	return nil
 }
 
-// unlock deletes a key. The request names no acquisition, so unlock reads the current revision first: a transaction that is
-// delayed in this member must not end a later acquisition with the same lease.
+// unlock deletes the key of a lock. Each acquisition with the same lease uses the same key, and a delayed transaction must
+// not end a later acquisition. Therefore unlock reads the current revision first, and deletes the key only if the key was
+// created at or before this revision.
 func (s lockServer) unlock(ctx context.Context, r, resp lockpb.Message) error {
 	key := r.Bytes("key")
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpDelete, Key: key}}}
@@ -193,8 +194,9 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release deletes c's key while it waits behind an older one, also if ctx has ended. The deletion can be late, and the
-// client may by then hold the lock with the same key, after it has repeated the call at another member.
+// release deletes the key of c, even if ctx has ended. Unless c.isPrivate is set, release deletes the key only while an
+// older key exists. The reason is that the deletion can be delayed: by then, the client may have repeated its call at
+// another member, and may hold the lock with the same key.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

@@ -57,8 +57,8 @@ type watchStream struct {
 type watch struct {
 	// Set when the watch is created, then read only.
 	stream   *watchStream
-	release  func()           // ends the count of AddWatch; called once
-	feed     kv.CallbackWatch // nil if the store was not called
+	release  func()           // undoes gate.CallerLimits.AddWatch; called once
+	feed     kv.CallbackWatch // nil until the watch is started in the store
 	start    kv.Revision      // 0 means the current revision
 	empty    bool             // the range contains no keys
 	fragment bool
@@ -414,7 +414,8 @@ func (ws *watchStream) remove(id int64) {
 // ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
 // ends, but they do not retry a canceled watch.
 func (ws *watchStream) fail(w *watch, err error) {
-	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted { // the limits have counted their own errors
+	// The limits have already counted the errors with the code ResourceExhausted.
+	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}
 	if kv.CodeOf(err) == kv.Unavailable {

@@ -26,7 +26,8 @@ func (a *API) withFilter(w *watch, r *kv.WatchRequest, x *extension.WatchCreateR
 	}
 	f := &filteredWatch{to: w, selection: filter.Selection{Changed: x.Changed}, omitPrev: x.OmitPrev || !r.PrevKV, notified: time.Now()}
 	if x.Where != "" {
-		if _, err = a.gate.Authorize(w.stream.ctx, CredentialsOf(w.stream.ctx), kv.AnyUser); err != nil { // before the expensive compilation
+		// Authenticate the caller first, because compiling a filter is expensive.
+		if _, err = a.gate.Authorize(w.stream.ctx, CredentialsOf(w.stream.ctx), kv.AnyUser); err != nil {
 			return nil, err
 		}
 		if f.selection.Where, err = a.filters.Compile(x.Where); err != nil {

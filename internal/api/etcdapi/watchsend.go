@@ -28,7 +28,8 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	// admitted is the highest result of [watch.Admit]. No later request has a lower minRevision.
+	// admitted is the highest revision that [watch.Admit] has returned. Later progress requests have at least this
+	// minRevision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -115,8 +116,9 @@ func (ws *watchStream) waitForProgress(w *watch, rev kv.Revision) bool {
 	return true
 }
 
-// Admit is called by the store before it reserves memory for large events. It waits for a pending progress response, so
-// that w never waits for it with a reservation: the response needs the events of other watches, which can need the same memory.
+// Admit is called by the store before it reserves memory for large events. If these events must wait for a pending progress
+// response, Admit waits now, while w holds no memory. Waiting later could cause a deadlock: the progress response needs the
+// events of other watches, and those watches can need the memory that w holds.
 func (w *watch) Admit(from, to kv.Revision) kv.Revision {
 	ws, p := w.stream, &w.stream.progress
 	ws.lockForWatch()

@@ -44,8 +44,8 @@ var CombinedKinds = map[string]ItemKind{
 	"/etcdserverpb.KV/DeleteRange": KindDeleteRange, "/etcdserverpb.KV/Txn": KindTxn,
 }
 
-// Item is the message Item of api/kvstream.proto. Generated code would decode all items of a message at
-// once, into memory that no limit counts.
+// Item is the message Item of api/kvstream.proto. This type is written by hand, because generated code would decode all
+// items of a message at once, and no limit would count their memory.
 type Item struct {
 	Call      uint64
 	Kind      ItemKind

@@ -9,7 +9,7 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// Author returns the author that a client has stated, with the interface and the address of its request.
+// Author returns stated, the author that a client has sent, with the interface and the IP address of the request added.
 func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
 	return stated

@@ -52,8 +52,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// identified is the store for contexts that already contain the caller, and renewing is the same
-	// for long requests.
+	// identified is the store for contexts that already contain the caller. renewing is the same store for long requests;
+	// see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

@@ -20,8 +20,9 @@ var ErrBlocked = &kv.Error{
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress calls cancel with [ErrBlocked] if the member is [kv.Status.Blocked] for the time [Config.NoLeader]. Its
-// clients would otherwise wait for changes that the other members have long applied. See also RequireLeader.
+// RequireProgress calls cancel with [ErrBlocked] if the member is [kv.Status.Blocked] for the time [Config.NoLeader].
+// Otherwise the clients of this member would keep waiting for changes that the other members applied long ago. See also
+// RequireLeader.
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }

@@ -17,7 +17,7 @@ type CallerLimits interface {
 	// ReserveResult reserves memory for the result of a read. It returns [kv.ErrOverloaded] if there is
 	// too little memory now and wait is false. The API calls release after the response was sent.
 	ReserveResult(ctx context.Context, from Origin, bytes int64, wait bool) (release func(), err error)
-	// Failed records an error that is not that of the whole request.
+	// Failed records an error that affects only a part of a request, such as one watch of a stream.
 	Failed(Client, error)
 	// StreamMemory returns the memory limiter for the watches of one stream.
 	StreamMemory(from Origin) StreamMemory

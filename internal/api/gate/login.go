@@ -44,7 +44,8 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 			return "", h, err
 		}
 		token, h, err = g.issueToken(ctx, kv.Caller{User: user, AuthRevision: rev})
-		if !errors.Is(err, kv.ErrAuthOldRevision) { // otherwise users have changed in the meantime
+		// After ErrAuthOldRevision, the loop checks the password again, because users have changed in the meantime.
+		if !errors.Is(err, kv.ErrAuthOldRevision) {
 			return token, h, err
 		}
 	}
@@ -58,8 +59,9 @@ func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	return len(password) > kv.MaxPassword || g.cfg.OIDC.NamesIssuer(ctx, strings.TrimSpace(password))
 }
 
-// Exchange returns a login for the JWT of a workload, or extends token. Unlike wrong passwords, refused JWTs do not
-// block their address: nobody can guess a signature, and one broken pod would lock out all others on its node.
+// Exchange returns a login for the JWT of a workload, or extends the existing login token. Unlike wrong passwords, rejected
+// JWTs do not block further logins from the client's address. Nobody can guess a signature, and one broken pod would lock
+// out all other pods on its node.
 func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
 	if !g.auth.Auth().Enabled {
 		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {

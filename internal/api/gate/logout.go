@@ -15,7 +15,8 @@ func (g *Gate) Logout(ctx context.Context, token string) error {
 		return nil
 	}
 	id := kv.TokenID(sha256.Sum256([]byte(token)))
-	if _, err := g.auth.TokenCaller(ctx, id); err != nil { // otherwise anonymous clients could fill the log
+	// Check the token first. Otherwise anonymous clients could fill the Raft log with revocations of invalid tokens.
+	if _, err := g.auth.TokenCaller(ctx, id); err != nil {
 		return err
 	}
 	_, err := g.auth.RevokeToken(kv.WithoutCaller(ctx), id)

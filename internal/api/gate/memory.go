@@ -21,8 +21,9 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
-	// holdsOther is true if the request has a reservation that Release does not end. The request must then not wait for
-	// memory: it could wait for itself, or for a request that waits for it.
+	// holdsOther is true if the request holds another reservation, which Release does not end. The request must then not
+	// wait for memory, because that could cause a deadlock: the missing memory may be held by this request, or by another
+	// request that is waiting too.
 	holdsOther bool
 }
 
@@ -72,7 +73,7 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if !errors.Is(err, errReserve) {
 			return res, err
 		}
-		// The next read can return more.
+		// Reserve a little more than needed, because the result can grow before the next read.
 		size := m.needed + m.needed/64
 		if m.release, err = m.limits.ReserveResult(m.ctx, m.from, size, !m.holdsOther); err != nil {
 			return res, err

@@ -61,7 +61,8 @@ func (s *RequestStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) 
 	return Read(&s.memory, func() (kv.TxnResult, error) { return s.Store.Txn(ctx, t) })
 }
 
-// Watch releases the memory for the result of the last call. A request can wait for minutes, and others would wait with it.
+// Watch starts a watch. It first releases the memory for the result of the last call, because a watch can wait for minutes,
+// and other requests may need this memory.
 func (s *RequestStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	s.releaseLastResult()
 	return s.Store.Watch(ctx, w)
@@ -88,7 +89,8 @@ func (s *RequestStore) Reserve(bytes int64) error {
 	}
 	step := max(bytes-s.collected, s.collected/4) // few reservations for a growing result
 	release, err := s.memory.limits.ReserveResult(s.memory.ctx, s.memory.from, step, false)
-	if errors.Is(err, kv.ErrOverloaded) { // the request itself can hold all the memory
+	// A retry may not help, because this request itself may hold all the memory.
+	if errors.Is(err, kv.ErrOverloaded) {
 		return kv.WithNextStep(err, fmt.Sprintf("the request needs at least %d KiB for keys and values, and this memory is not free; "+
 			"if it fails again, select fewer keys or raise --memory-limit", bytes>>10))
 	}

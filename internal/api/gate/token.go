@@ -69,14 +69,14 @@ func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, 
 	if ttl == 0 {
 		ttl = SimpleTokenTTL
 	}
-	// The token contains the applied index, as in etcd, for mayBeNewer.
+	// As in etcd, the token contains the applied index. mayBeNewer reads this index.
 	token := fmt.Sprintf("%s.%d", randomLetters(simpleLetters), status.Applied)
 	h, err := g.auth.AddToken(ctx, kv.LoginToken{ID: sha256.Sum256([]byte(token)), Caller: c, TTL: ttl})
 	return token, h, err
 }
 
-// KeepLogin uses a login token regularly until ctx ends, so that the token does not expire while its request waits. Other
-// credentials cannot be extended.
+// KeepLogin authenticates with a login token regularly until ctx ends. Each use extends the token, so that the token does
+// not expire while its request waits. Other credentials cannot be extended.
 func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 	if g.auth == nil || !c.HasToken || strings.HasPrefix(c.Token, kv.TokenPrefix) {
 		return

@@ -18,7 +18,7 @@ func WriteError(w http.ResponseWriter, err error) {
 	WriteJSON(w, status, e)
 }
 
-// Invalid returns the error for an invalid request, with the next step.
+// Invalid returns the error for an invalid request. next is advice on how to correct the request; see [kv.NextStep].
 func Invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }

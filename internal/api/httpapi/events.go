@@ -250,10 +250,11 @@ const retryMillis = 1000
 // 200. In this case, WriteStreamError therefore sends the status 200 and a stream that contains
 // only the error.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
-	// A limit often counts the old connection of a stream that reconnects.
+	// A limit is temporary for a stream that reconnects, because the limit often still counts the stream's old connection.
 	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
 	temporary := kv.CodeOf(err) == kv.Unavailable || limited
-	isStream := r.Method == http.MethodGet && AcceptsEvents(r) // the status 200 would tell a writer that it has succeeded
+	// Only for GET: a client that writes would take the status 200 as success.
+	isStream := r.Method == http.MethodGet && AcceptsEvents(r)
 	if !temporary || !isStream {
 		WriteError(w, err)
 		return
@@ -314,8 +315,8 @@ func (s *Stream) SendParts(id string, encode func(send Parts) (rest []byte)) (er
 	return s.writeLocked(appendLastData(slices.Grow(out, len(rest)+32), rest))
 }
 
-// SendData sends an event without an ID in parts. Otherwise, the server would hold a second copy of the data for as long as a
-// slow client reads it.
+// SendData sends an event that has no ID. It sends the data in parts, because otherwise the server would hold a second copy
+// of the data for as long as a slow client reads the event.
 func (s *Stream) SendData(data []byte) error {
 	return s.SendParts("", func(send Parts) []byte {
 		for ; len(data) > 2*PartBytes; data = data[PartBytes:] {

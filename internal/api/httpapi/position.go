@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Position is the ID of an event: REVISION@CLUSTER. A cluster that is created again repeats revisions, but has another ID.
+// Position is the ID of an event: REVISION@CLUSTER. It contains the cluster ID because a recreated cluster uses the same
+// revision numbers again, but has another ID.
 type Position struct {
 	Revision kv.Revision
 	// Cluster is 0 if the client has sent only a revision, which is the ID of events in version 0.2.0.

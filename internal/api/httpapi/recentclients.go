@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The cluster remembers 100,000 clients with request IDs, and cannot replace one that was active within clientLifetime. A member
-// admits twice the limits of one user, so nine members together leave room for the clients of the gRPC API.
+// These constants limit the clients with request IDs that a member admits. The cluster stores at most 100,000 such clients,
+// and cannot evict a client that was active within clientLifetime. For all users together, a member admits twice the limits
+// per user. Even nine members thus leave room for the clients of the gRPC API.
 const (
 	clientsPerUser = 4000
 	keysPerUser    = 1000
@@ -30,8 +31,9 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records a request. The member has 2*userLimit slots, and gives one to a new client only if its user holds fewer
-// slots than remain free. One user can therefore reach userLimit, and several busy users leave slots for the others.
+// admit records a request of the client id. The member has 2*userLimit slots for clients. A new client gets a slot only if
+// its user holds fewer slots than are free. One user can therefore reach userLimit, and several busy users still leave slots
+// for other users.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

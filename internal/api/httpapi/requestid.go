@@ -21,7 +21,8 @@ var requestIDPattern = regexp.MustCompile(`^([A-Za-z0-9_-]{16,64}):([1-9][0-9]{0
 // maxIdempotencyKey is the maximum length of the header Idempotency-Key in bytes.
 const maxIdempotencyKey = 255
 
-// admitRequestID converts the request ID of the client to that of the store. An idempotency key is a client with one request.
+// admitRequestID converts the request ID in an HTTP request to a [kv.RequestID], and applies the limit on the number of
+// clients. Each idempotency key counts as a separate client that sends one request.
 func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
@@ -60,7 +61,8 @@ func (r *Request) Seed() []byte {
 	return sum[:]
 }
 
-// Repeatable returns the store for a write that needs no request ID, and must not use up the ID.
+// Repeatable returns a store that does not add the request ID to writes. Use it for a write that is safe to repeat, so that
+// the ID remains available for a later write of the handler.
 func (r *Request) Repeatable() Store {
 	if r.once == nil {
 		return r.Store
@@ -68,9 +70,9 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone is for a handler that has not written because of the state that it has read. An earlier copy of the request can
-// have caused this state. UnlessDone returns nil in that case, and otherwise refusal. key is any key that the caller may read
-// and write.
+// UnlessDone is for a handler that refuses to write because of the state that it has read. An earlier request with the same
+// request ID may have caused this state. In that case, UnlessDone returns nil. Otherwise it returns the error refusal. key
+// is any key that the caller may read and write.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal
@@ -84,12 +86,14 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never returns a transaction for op whose condition is false. It succeeds only by returning the stored result of a request ID.
+// Never returns a transaction that never executes op, because its condition is always false. Its result reports success only
+// if the store returns the saved result of an earlier request with the same request ID.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }
 
-// onceStore adds a request ID to writing transactions until one has a result. The store does not retain errors.
+// onceStore adds a request ID to each writing transaction until one of them returns no error. The ID can be used again after
+// an error, because the store saves only results under a request ID, not errors.
 type onceStore struct {
 	Store
 	id   kv.RequestID
@@ -112,7 +116,8 @@ func (s *onceStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return res, nil
 }
 
-// checkResult returns an error if res is the stored result of other operations than those of t.
+// checkResult returns an error if res does not match the operations of t. In that case, res is the saved result of an
+// earlier request with the same request ID.
 func checkResult(t *kv.Txn, res *kv.TxnResult) error {
 	ops := t.Success
 	if !res.Succeeded {

@@ -100,7 +100,7 @@ type Member struct {
 	Stopping context.Context
 	// RequireLeader calls cancel if the cluster has no leader for some seconds, until done is called.
 	RequireLeader func(cancel context.CancelCauseFunc) (done func())
-	// RequireProgress is the same if this member cannot follow the leader.
+	// RequireProgress is like RequireLeader, but calls cancel if this member cannot follow the leader.
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)

@@ -66,7 +66,8 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	return nil
 }
 
-// restFactor is the ratio of a stream's pause to the time of its last read. It limits the CPU time of a large, busy view.
+// After each read, a stream pauses for restFactor times the duration of the read, but at most one second. The pause limits
+// the CPU time for a large view that changes often.
 const restFactor = 4
 
 // follow calls send at the start and after changes, until an error occurs.
@@ -91,7 +92,7 @@ func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) err
 	}
 }
 
-// read returns the view, and a revision that is not newer than it.
+// read returns the data of the view, and a revision. The data includes at least all changes up to this revision.
 func (v *View) read(ctx context.Context, s kv.KV) ([]byte, kv.Revision, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()

@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A member sends an issuer at most this many codes per second, and at once.
+// A member sends at most redemptionRate authorization codes per second to an issuer, with bursts of up to redemptionBurst
+// codes.
 const redemptionRate, redemptionBurst = 10, 50
 
 // Attempt is one login with the authorization code flow. Only the client stores it, so any member can finish the login.
@@ -30,14 +31,15 @@ type Attempt struct {
 	Verifier string
 }
 
-// derive returns the state or the nonce. Both depend on the secret, so the response to another attempt does not fit.
+// derive returns the value of the OAuth parameter "state" or "nonce", as selected by purpose. Both values depend on the
+// secret a.Verifier, so the issuer's response to another attempt does not match.
 func (a *Attempt) derive(purpose string) string {
 	mac := hmac.New(sha256.New, []byte(a.Verifier))
 	fmt.Fprintf(mac, "%q %q %q", purpose, a.Issuer, a.RedirectURI)
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// BrowserIssuers returns the names of the issuers for people.
+// BrowserIssuers returns the names of the issuers with which people log in through a browser.
 func (s *Service) BrowserIssuers() (names []string) {
 	for _, i := range s.store.Issuers() {
 		if i.Browser {
@@ -47,7 +49,8 @@ func (s *Service) BrowserIssuers() (names []string) {
 	return names
 }
 
-// configure finds the issuer of an attempt. Without a name, it selects the only one.
+// configure returns the issuer of an attempt and its OAuth configuration. If a.Issuer is empty, exactly one issuer for
+// browsers must exist, and configure sets a.Issuer to its name.
 func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *oauth2.Config, error) {
 	issuers = slices.DeleteFunc(issuers, func(i trust.Issuer) bool { return !i.Browser || a.Issuer != "" && a.Issuer != i.Name })
 	if len(issuers) != 1 {
@@ -64,7 +67,8 @@ func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *
 	}, nil
 }
 
-// Start completes a new attempt. It returns the address for the browser, and the state with which the browser returns.
+// Start begins a login, and fills in the remaining fields of a. It returns the issuer's URL that the browser must open, and
+// the OAuth parameter "state" that the issuer sends back through the browser.
 func (s *Service) Start(ctx context.Context, a *Attempt) (address, state string, err error) {
 	issuers, _, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -139,11 +143,11 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 			}
 			return "", err
 		}
-		err = fmt.Errorf("status %d", e.Response.StatusCode) // the body can repeat the secret
+		err = fmt.Errorf("status %d", e.Response.StatusCode) // omit the response body, which can contain the client secret
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		s.nextFetch(i) // its failure becomes a finding
+		s.nextFetch(i) // if this request fails too, Findings reports the issuer
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
 	}
@@ -163,7 +167,8 @@ func (s *Service) setRejectedSecret(i trust.Issuer, secret *string) {
 	s.contactOf(i).rejectedSecret = secret
 }
 
-// hasRejectedSecret reports whether the issuer has rejected the client secret that this member has now, or its lack.
+// hasRejectedSecret reports whether the issuer has rejected the client secret that this member has now. A missing secret
+// counts as the empty secret.
 func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	s.mu.Lock()
 	rejected := s.contactOf(i).rejectedSecret
@@ -171,7 +176,7 @@ func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	if rejected == nil {
 		return false
 	}
-	_, current, _ := s.clientFor(&i) // an unreadable file is a problem of the keys
+	_, current, _ := s.clientFor(&i) // the request for the keys reports an unreadable secret file
 	return current == *rejected
 }
 

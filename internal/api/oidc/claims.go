@@ -23,7 +23,8 @@ func parseClaims(payload []byte) (c claims, err error) {
 	return c, err
 }
 
-// removeUnverifiedEmail removes and returns an address that anybody could have entered. Entra ID has its own claim for this.
+// removeUnverifiedEmail removes and returns the claim email if the issuer marks the address as unverified, because anybody
+// could have entered such an address. Entra ID uses the claim xms_edov instead of email_verified.
 func (c claims) removeUnverifiedEmail() (email string) {
 	for _, name := range [...]string{"email_verified", "xms_edov"} {
 		_, stated := c[name]
@@ -37,7 +38,8 @@ func (c claims) removeUnverifiedEmail() (email string) {
 	return email
 }
 
-// values returns the text of a claim, or the texts in a list. A dot also separates the name of an object from that of its field.
+// values returns the text of a claim, or all texts if the claim is a list. A name of the form OBJECT.FIELD selects a field
+// of a nested object.
 func (c claims) values(name string) (texts []string) {
 	list, isList := c[name].([]any)
 	if !isList {
@@ -55,7 +57,8 @@ func (c claims) values(name string) (texts []string) {
 		if name[at] != '.' {
 			continue
 		}
-		if inner, ok := c[name[:at]].(map[string]any); ok { // it takes precedence over a claim that only imitates its path
+		// A nested object takes precedence over a claim whose own name contains the dot.
+		if inner, ok := c[name[:at]].(map[string]any); ok {
 			return claims(inner).values(name[at+1:])
 		}
 	}
@@ -64,8 +67,9 @@ func (c claims) values(name string) (texts []string) {
 
 func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
 
-// name returns the name of the caller, with the pod of Kubernetes, the run of GitHub Actions or the job of GitLab CI.
-// A person without a verified address has a name that the person may have chosen, so nothing selects a caller by it.
+// name returns the name of the caller. The name includes the Kubernetes pod, the GitHub Actions run or the GitLab CI job.
+// For a person without a verified email address, it includes the stated name, marked as unverified. The person may have
+// chosen that name, so it is never used to select a caller.
 func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
@@ -100,7 +104,7 @@ func matches(pattern, value string) bool {
 	return ok && value == ""
 }
 
-// describe says what the JWT contains for the claim in a condition.
+// describe returns a text for messages that shows the JWT's value of the claim that condition examines.
 func (c claims) describe(condition string) string {
 	name, _, _ := strings.Cut(condition, "=")
 	switch values := c.values(name); {
@@ -125,7 +129,8 @@ func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Durat
 	return serials, ttl
 }
 
-// noRule tells a caller those of its own claims that the rules examine. An administrator never sees the JWT of a browser.
+// noRule returns the error for a JWT that matches no rule. The error shows the caller's values of the claims that the rules
+// examine, because an administrator never sees the JWT of a browser login.
 func (id *identity) noRule(rules []*trust.Rule) error {
 	const maxParts = 8
 	parts := []string{"no rule matches " + id.name}
@@ -161,18 +166,21 @@ func (id *identity) explain(rules []*trust.Rule) (lines []string) {
 	return lines
 }
 
-// ownerClaims lists issuers that sign for everybody, with the claims that only one customer can have. Names are not among them,
-// because others can register a name that has become free.
+// ownerClaims lists public issuers, from which anybody can get a JWT. For each issuer, it lists the claims that identify one
+// customer. Names of repositories or organizations are not listed, because another customer can register a name that has
+// become free.
 var ownerClaims = map[string][]string{
 	"https://token.actions.githubusercontent.com": {"repository_id", "repository_owner_id", "enterprise_id"},
 	"https://gitlab.com":                          {"project_id", "namespace_id"},
 	"https://accounts.google.com":                 {"hd", "sub", "email"},
 }
 
-// checkConditions returns an error unless the conditions exclude somebody.
+// checkConditions returns an error if a condition is malformed, or if the conditions could match every JWT of the issuer.
+// For an issuer in ownerClaims, a condition must require an exact value for one of the listed claims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") { // the JWT of a person has no project
+	// A JWT from a browser login identifies a person, and has no claims about a project.
+	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}
 	for _, condition := range conditions {

@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// A member requests the keys of an issuer after refreshInterval, after a failure every retryInterval, and for JWTs with an
-	// unknown key at most once per minInterval.
+	// A member requests the keys of an issuer once per refreshInterval, and after a failure once per retryInterval. JWTs
+	// with an unknown key cause at most one request per minInterval.
 	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
-	// recoveryTime is the time that workloads get for a new JWT after an outage of the issuer.
+	// recoveryTime is the time that workloads have to obtain a new JWT after an outage of the issuer. During this time, an
+	// expired JWT causes a temporary error.
 	recoveryTime = 2 * time.Minute
 
 	maxKeys, minRSABits = 100, 2048
@@ -33,7 +34,7 @@ const (
 type contact struct {
 	issuer trust.Issuer
 	keys   []jose.JSONWebKey // issuer.Keys, decoded
-	// next has not sent its request yet, or is nil. last is the newest fetch.
+	// next is the fetch that has not sent its request yet, or nil. last is the newest fetch.
 	next, last          *fetch
 	fetchedAt, failedAt time.Time
 	problem             error // of the last finished fetch
@@ -58,7 +59,7 @@ func (f *fetch) wait(ctx context.Context) bool {
 	}
 }
 
-// contactOf needs s.mu.
+// contactOf returns this member's state for an issuer, and creates the state if necessary. The caller holds s.mu.
 func (s *Service) contactOf(i trust.Issuer) *contact {
 	c := s.contacts[i.Name]
 	if c == nil || !c.issuer.SameAs(i) {
@@ -78,7 +79,8 @@ func (s *Service) storedKeys(i trust.Issuer) []jose.JSONWebKey {
 	return s.contactOf(i).keys
 }
 
-// nextFetch returns a fetch whose request starts after this call. It therefore finds each key that has signed a JWT by now.
+// nextFetch returns a fetch whose request starts after this call. The result of the fetch therefore includes the signing key
+// of each JWT that was issued before the call.
 func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +143,8 @@ func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
 	return time.Since(failedAt) < recoveryTime || !s.nextFetch(i).wait(ctx)
 }
 
-// Run keeps the stored keys current until ctx ends. The cluster thus has a new key before its use, and drops a withdrawn one.
+// Run keeps the stored keys of the issuers current until ctx ends. The cluster thus knows a new key before the issuer signs
+// with it, and removes a key that the issuer has withdrawn.
 func (s *Service) Run(ctx context.Context) {
 	for pause := minInterval; retry.Sleep(ctx, pause); pause = retryInterval {
 		issuers := s.store.Issuers()

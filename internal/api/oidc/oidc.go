@@ -33,7 +33,8 @@ type Service struct {
 	contacts map[string]*contact // by the name of the issuer
 }
 
-// New returns a service. secretsDir can contain a file for the name of each issuer.
+// New returns a service. secretsDir can contain one file per issuer, which has the name of the issuer and contains the
+// secret for it.
 func New(store wiring.Trust, secretsDir string, log *slog.Logger) *Service {
 	s := &Service{store: store, secretsDir: secretsDir, log: log, contacts: map[string]*contact{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -54,7 +55,8 @@ func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", kv.ErrLoginRefused, fmt.Sprintf(format, args...))
 }
 
-// Exchange returns a login for the JWT of a workload. If token is a valid login of the same identity, Exchange extends that.
+// Exchange returns a login for the JWT of a workload. If token is a valid login of the same identity, Exchange extends this
+// login instead of creating a new one.
 func (s *Service) Exchange(ctx context.Context, jwt, token string) (Login, error) {
 	issuers, rules, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -85,7 +87,7 @@ func (s *Service) logIn(ctx context.Context, id *identity, rules []*trust.Rule, 
 	return add(trust.TokenPrefix+rand.Text(), false)
 }
 
-// Explanation says what a JWT would get.
+// Explanation describes the name and the access that a login with a JWT would have.
 type Explanation struct {
 	// Name is empty if the JWT is not valid, and Refused is empty if a rule matches.
 	Name, Refused string
@@ -94,7 +96,8 @@ type Explanation struct {
 	Decision kv.AccessDecision
 }
 
-// Explain decides a query for a JWT, without a login. It needs the right [kv.ManageAuth].
+// Explain reports whether a login with the JWT would have the access in q. It creates no login. The caller needs the right
+// [kv.ManageAuth].
 func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e Explanation, err error) {
 	issuers, rules, err := s.store.ReadTrust(ctx)
 	if err != nil {

@@ -27,7 +27,8 @@ import (
 )
 
 const (
-	// requestTimeout is below the default timeout of a command, so that the caller learns the cause.
+	// requestTimeout limits a request to an issuer. It is shorter than the default timeout of a command, so that the command
+	// reports the cause of a failure instead of its own timeout.
 	requestTimeout   = 4 * time.Second
 	maxResponseBytes = 256 << 10
 
@@ -95,7 +96,7 @@ func kubernetesAPI() string {
 	return "https://" + net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
 }
 
-// checkURL accepts https, and with local also http to this machine.
+// checkURL accepts https URLs. If local is true, it also accepts http URLs of localhost and of loopback addresses.
 func checkURL(text string, local bool) error {
 	u, err := url.Parse(text)
 	switch {

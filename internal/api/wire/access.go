@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints for access that ends, and for secret keys.
+// The endpoints for offboarding, for expired tokens, and for keys with secret values.
 var (
 	Offboard = Endpoint[OffboardRequest, Offboarding]{
 		Method: http.MethodPost, Path: "/v1/auth/offboard", Right: kv.ManageAuth,

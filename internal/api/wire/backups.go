@@ -20,12 +20,13 @@ type Backups struct {
 	Problem           string   `json:"problem" doc:"The reason why backups fail or are too old; empty if there is no problem."`
 }
 
-// An idle cluster uploads every five minutes. A full backup is late after twice the interval plus
-// maxUploadAge. The alerts have the same limits.
+// maxUploadAge is the age above which the last upload of a backup is too old. Even an idle cluster uploads every five
+// minutes. A full backup is too old after twice the backup interval plus maxUploadAge. The alerts use the same limits.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups uses the report of the leader, which is the only member that checks the destination. Without it,
-// the times are those of earlier leaders. The result is nil if no member has scheduled backups.
+// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It uses the report of
+// the leader, because only the leader checks the destination. Without this report, it uses the times that earlier leaders
+// report.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview

@@ -78,7 +78,8 @@ func FromBackupChange(c *kv.BackupScheduleChange) BackupScheduleChange {
 		KeepForever: c.KeepForever, Confirm: c.Confirm,
 	}
 	if c.Recipients != nil {
-		out.Recipients = new(append([]string{}, *c.Recipients...)) // null would keep the recipients
+		// Never send JSON null for an empty list, because null would leave the recipients unchanged.
+		out.Recipients = new(append([]string{}, *c.Recipients...))
 	}
 	if c.Interval != nil {
 		out.IntervalMillis = new(c.Interval.Milliseconds())
@@ -140,7 +141,8 @@ func backupMembers(s *kv.StoredBackupSchedule, o *kv.Overview) []BackupMember {
 	return all
 }
 
-// testOf returns the test of a version of the schedule by a member, or nil.
+// testOf returns the result of the member's test of the backup destination, or nil if m has not tested this version of the
+// schedule.
 func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	if m.Report == nil || m.Report.Backups.Test == nil || m.Report.Backups.Test.Version != version {
 		return nil
@@ -148,7 +150,8 @@ func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	return m.Report.Backups.Test
 }
 
-// otherStorage returns a message if m and the leader have different storage under one name. m must have a test.
+// otherStorage returns a message if m and the leader have the same backup destination, but reach different storage through
+// it. m must have a test result; see testOf.
 func otherStorage(m *kv.MemberOverview, version uint64, o *kv.Overview) string {
 	i := slices.IndexFunc(o.Members, func(l kv.MemberOverview) bool { return l.ID == o.Leader })
 	if i < 0 {

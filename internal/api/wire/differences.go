@@ -41,7 +41,8 @@ func differences(o *kv.Overview) (all []kv.Finding) {
 	return all
 }
 
-// equalSettings returns the settings in r, which can be nil. Those of backups have no effect if a schedule is stored.
+// equalSettings returns the settings in r that must be equal on all members. r can be nil. If the cluster stores a backup
+// schedule (stored is true), the result omits the member's own backup settings, which then have no effect.
 func equalSettings(r *kv.MemberReport, stored bool) map[string]string {
 	all := map[string]string{}
 	if r == nil {

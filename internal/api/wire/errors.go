@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// reasonOther is the reason of errors without a row.
+// reasonOther is the reason of errors that have no row in errorTable.
 const reasonOther = "OTHER"
 
 // errorRow describes how one error is sent, and what a user can do about it.

@@ -30,8 +30,8 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd returns a status that identifies an error without a reason. etcd also reports the error with the
-// statuses in alternatives.
+// etcd returns the status for an error that etcd also has. The message of sent identifies the error, so the status needs no
+// reason in its details. alternatives are further statuses with which etcd reports the same error.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -40,7 +40,8 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like returns a status that needs a reason, because it also stands for another error or etcd does not have it.
+// like returns the status for an error that its message does not identify, because sent also stands for another error, or
+// because etcd does not have the error. Such a status needs a reason in its details.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a fixed status in the style of etcd.
@@ -88,8 +89,9 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
-// BlockedStatus returns the gRPC status of a member that cannot follow the leader. Concord's client takes it for
-// [kv.ErrNoLeader]. etcd's client does not, because it compares the message: it would give up its watches and leases.
+// BlockedStatus returns the gRPC status of a member that cannot follow the leader. Concord's client converts the status to
+// [kv.ErrNoLeader]. The message differs from etcd's "no leader" on purpose: after that message, etcd's client would give up
+// its watches and leases.
 func BlockedStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
 }

@@ -23,8 +23,8 @@ const (
 	OutcomeUnknown = "unknown"
 )
 
-// WithOutcome sets the outcome of an error, for a request that only reads or that has failed after a first change. It returns
-// nil for nil.
+// WithOutcome sets the value of [Error.Outcome] for err. Use it if a request only reads, or if a request has failed after it
+// has made a change. WithOutcome returns nil if err is nil.
 func WithOutcome(err error, outcome string) error {
 	if err == nil {
 		return nil
@@ -43,7 +43,7 @@ func outcomeOf(err error) string {
 	if set, ok := errors.AsType[*outcomeError](err); ok {
 		return set.outcome
 	}
-	_, classified := errors.AsType[*kv.Error](err) // the error of a context is not
+	_, classified := errors.AsType[*kv.Error](err) // false for the error of a context
 	switch code := knownCode(err); {
 	case errors.Is(err, kv.ErrUnavailable), code == kv.Internal, code == kv.Canceled, code == kv.Unavailable && !classified:
 		return OutcomeUnknown

@@ -21,7 +21,7 @@ var ErrUnsupportedMedia = &kv.Error{Code: kv.InvalidArgument, Message: "the form
 // ErrOtherCluster is the error of an HTTP request that names another cluster, in a header or in the position of a stream.
 var ErrOtherCluster = &kv.Error{Code: kv.FailedPrecondition, Message: "the request is for another cluster"}
 
-// ErrRequestIDReused is the error of an HTTP request whose ID has the result of other operations.
+// ErrRequestIDReused is the error of an HTTP request whose request ID was already used for different operations.
 var ErrRequestIDReused = requestid.ErrReused
 
 // errorTable has one row for each error variable of package kv. It is searched from the top with

@@ -11,12 +11,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// RepeatStatus returns the status after which etcd's Go client repeats a write, with its next endpoint. The client compares
-// the message, which it takes as proof that the write was not executed.
+// RepeatStatus returns the status after which etcd's Go client repeats a write at its next endpoint. The client treats
+// exactly this message as proof that the write was not executed.
 func RepeatStatus() error { return status.Error(codes.Unavailable, "there is no connection available") }
 
-// NeedsRepeatStatus reports whether the call is from etcd's Go client, and would not be repeated after another status. The
-// client repeats reads and requests for the status anyway, so they keep the message that names the cause.
+// NeedsRepeatStatus reports whether the call is from etcd's Go client, and the client would repeat it only after
+// [RepeatStatus]. The client repeats reads and Status calls anyway, so these calls keep the error message that names the
+// cause.
 func NeedsRepeatStatus(ctx context.Context, method string) bool {
 	reads := method == pb.KV_Range_FullMethodName || strings.HasSuffix(method, "/Status") || strings.HasSuffix(method, "List")
 	return !reads && len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0

@@ -152,7 +152,8 @@ func (c *KeyChange) toKeyChange() kv.KeyChange {
 	return out
 }
 
-// toOmission treats a reason of a later version as a gap, so that a missing value never counts as empty.
+// toOmission parses the reason why a value is omitted. It treats an unknown reason, from a later version of Concord, as a
+// gap in the history, so that a missing value never counts as an empty value.
 func toOmission(name string) kv.Omission {
 	if name == "" {
 		return 0

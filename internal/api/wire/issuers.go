@@ -20,7 +20,8 @@ var (
 		Summary: "Start a login with the authorization code flow. The member stores nothing.",
 	}
 	FinishBrowserLogin = Endpoint[BrowserLoginEnd, ExternalLogin]{
-		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true, // a browser sends the cookie only below the parent path
+		// The path is directly below /v1, so that a browser sends the cookie to the whole API; see loginPath.
+		Method: http.MethodPost, Path: "/v1/sso-finish", Public: true,
 		Summary:     "Exchange the response of the issuer for a token.",
 		Description: `With the header "` + CookieHeader + `: true", the token is only stored in the login cookie.`,
 	}
@@ -151,7 +152,7 @@ type IssuerLogins struct {
 	More   bool          `json:"more,omitempty" doc:"The list is incomplete."`
 }
 
-// JWTQuestion asks for a permission of a JWT.
+// JWTQuestion asks whether a login with a JWT would have a permission.
 type JWTQuestion struct {
 	JWT        string     `json:"jwt"`
 	Permission Permission `json:"permission"`

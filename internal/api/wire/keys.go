@@ -35,7 +35,8 @@ type Revision struct {
 	Revision kv.Revision `json:"revision"`
 }
 
-// Key is a key with its value. The server writes it without this type, so that it can send large values in parts.
+// Key is a key with its value. The server encodes this JSON by hand instead of using the type, so that it can send large
+// values in parts.
 type Key struct {
 	_              struct{}    `doc:"A key. Keys and values that are not valid UTF-8 use the fields with _base64."`
 	Key            *string     `json:"key,omitempty"`

@@ -10,8 +10,8 @@ import (
 // cannot send it, because no member permits it in the response to a CORS preflight request.
 const CookieHeader = "Concord-Cookie"
 
-// loginPath is directly below /v1. The cookie has no attribute Path, so a browser sends it to the
-// parent of this path (RFC 6265, section 5.1.4), which includes the path of a reverse proxy.
+// loginPath must be directly below /v1. The login cookie has no attribute Path, so a browser sends the cookie to all paths
+// below the parent of loginPath (RFC 6265, section 5.1.4). This also works if a reverse proxy adds a path prefix.
 const loginPath = "/v1/login"
 
 // The endpoints for the login of a browser.

@@ -17,7 +17,8 @@ const (
 	FenceHeader       = "Concord-Fence"
 )
 
-// RequestIDParam can replace [RequestIDHeader]. A member of version 0.2.0 ignores the header, but rejects the parameter.
+// RequestIDParam is a query parameter that can replace [RequestIDHeader]. A member of version 0.2.0 supports no request IDs:
+// it silently ignores the header, but rejects a request with the parameter.
 const RequestIDParam = "request-id"
 
 // httpClientMark starts the client IDs of HTTP requests. The gRPC API rejects these IDs, because its callers choose all

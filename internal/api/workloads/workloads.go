@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// Examine reads all services, and the names of all keys.
+// Examine returns findings for services with failed instances, and for queues with dead letters. It reads all services, and
+// the names of all keys.
 func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	add := func(kind, name, key, next, format string, args ...any) {
 		f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)

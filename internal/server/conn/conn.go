@@ -54,7 +54,8 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	return c.account.Write(c.Conn, p)
 }
 
-// send writes the frames that the parser has passed.
+// send writes p to the client and counts the bytes. The parser of HTTP/2 frames calls it for the frames that it does not
+// delay.
 func (c *conn) send(p []byte) (int, error) {
 	n, err := c.account.Write(c.Conn, p)
 	c.traffic.sent.Add(uint64(n))

@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// retryTime is how long after an aborted handshake a successful one from the same address counts as its retry.
+// After an aborted TLS handshake, a successful handshake from the same address within retryTime counts as a retry.
 const retryTime = time.Second
 
-// distrust contains the addresses whose client has just aborted a TLS handshake. A browser whose user has accepted an unknown
-// certificate aborts each handshake, and repeats it at once. The findings must not report this working browser as refused.
+// distrust contains the addresses whose client has just aborted a TLS handshake. If the user of a browser has accepted an
+// unknown certificate, the browser aborts each handshake and repeats it at once. Such a browser works, so the diagnosis must
+// not report its connections as refused.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded since

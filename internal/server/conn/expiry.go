@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
-// Certificates returns the default chains of cfg and of the listeners, and the first expiry of their leaves.
+// Certificates returns the default certificate chains of cfg and of the listeners, and the earliest expiry of their leaf
+// certificates.
 func Certificates(cfg *tls.Config, listeners []net.Listener) (all []*x509.Certificate, expiry time.Time) {
 	add := func(cfg *tls.Config) {
 		chain := certs.ChainOf(defaultCertificate(cfg))

@@ -12,17 +12,19 @@ import (
 type Callers struct {
 	// AuthEnabled reports whether calls need credentials.
 	AuthEnabled func() bool
-	// Check returns a gRPC status unless the caller is authenticated.
+	// Check returns nil if the caller is authenticated, and otherwise an error with a gRPC status.
 	Check func(context.Context) error
 }
 
 // Registrar returns a registrar whose methods check the caller before they receive a message that is larger than
-// [StreamWindow]. Smaller messages reach their method, so that a login works, and errors have etcd's order.
+// [StreamWindow]. Smaller messages reach their method, so that a login works, and an invalid request gets the same error as
+// in etcd.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }
 
-// parser returns the parser for the connection of a call, or nil if the call needs no check or permits none.
+// parser returns the parser for the connection of a call. It returns nil if authentication is off, or if the size of the
+// call's messages cannot be checked in advance.
 func (c Callers) parser(ctx context.Context) *Parser {
 	if !c.AuthEnabled() {
 		return nil
@@ -86,15 +88,15 @@ func (a *announcements) wake() {
 	}
 }
 
-// onlySmallRequests reports whether all calls have announced their first message, and none is large.
+// onlySmallRequests reports whether all calls have sent the length of their first message, and no call has a large message.
 func (i *Parser) onlySmallRequests() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.unannounced == 0 && i.large.Load() == 0
 }
 
-// awaitMessage waits for the length of the nth message of a call, and reports whether this message is large. Flow control
-// ensures that no message follows a large one that the handler has not received.
+// awaitMessage waits until the client has sent the length of the nth message of a call, and reports whether this message is
+// large. Because of flow control, no further message can arrive until the handler has received a large message.
 func (i *Parser) awaitMessage(ctx context.Context, n int64) (large bool) {
 	stream := i.internals.streamID(ctx)
 	for {

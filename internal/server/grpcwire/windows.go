@@ -124,7 +124,7 @@ func (i *Parser) waitForMemory(ctx context.Context, c *pendingCall, m *largeMess
 		return // the call has ended
 	}
 	i.mu.Lock()
-	waits := c.large == m // otherwise, the call has ended, and c can be another call
+	waits := c.large == m // false if the call has ended; c may then have been reused for another call
 	if waits {
 		i.setReservation(c, r)
 	}

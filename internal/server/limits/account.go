@@ -74,7 +74,8 @@ const (
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
-		// The closed connections count until their goroutines have ended.
+		// Allow one extra connection for each closed one, because closed connections count until their goroutines have
+		// ended.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
@@ -102,7 +103,7 @@ func (c *Account) Release() {
 	l := c.limits
 	c.forget()
 	l.open.remove(c)
-	l.Results.releaseConn(c) // after remove, see ReserveResult
+	l.Results.releaseConn(c) // must follow l.open.remove; see ReserveResult
 	c.afterResponse.run(true)
 	l.addresses.release(c.address)
 	l.connections.Add(-1)

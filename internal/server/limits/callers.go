@@ -99,8 +99,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve returns the time until the turn of a request, behind all earlier ones. If this exceeds longest, ok is false,
-// and the request has no turn.
+// reserve schedules a request after all earlier requests with this key, and returns how long the request must wait. If the
+// wait exceeds longest, reserve schedules nothing and ok is false.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)

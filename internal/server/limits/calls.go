@@ -51,7 +51,8 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// A write waits before it is received, because a large one would hold memory that all callers share.
+		// Only a range request is decoded before the rate limit applies. Other requests wait first, because a large write
+		// that waits after it is received would hold memory that all callers share.
 		if isRange && l.hasOwnRate(s) {
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
@@ -77,7 +78,8 @@ func (l *Limits) hasOwnRate(s sender) bool {
 	return own.Rate > 0
 }
 
-// admitDecoded adds the admission to decode, for a request whose class depends on its content.
+// admitDecoded returns a function that decodes a request and then applies the rate limit. It is for requests whose rate
+// class depends on their content.
 func (l *Limits) admitDecoded(ctx context.Context, s sender, decode func(any) error) func(any) error {
 	return func(request any) error {
 		invalid := decode(request)
@@ -116,9 +118,9 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	return err
 }
 
-// ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count
-// towards Config.Streams. The arguments of serve wrap the same stream. Only responses detects a slow
-// reader, and requests has no rate limit, because the handler of each call applies it.
+// ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count towards Config.Streams. Both
+// arguments of serve wrap the same stream. Only the argument responses detects a slow reader. The argument requests has no
+// rate limit, because the handler of each call applies this limit.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)

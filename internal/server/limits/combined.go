@@ -22,7 +22,8 @@ func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// Other clients need the rest of the budget, and the server would close connections to make room.
+	// Refuse the call as soon as memory is scarce. Other clients need the rest of the budget, and the server would otherwise
+	// close connections to make room for them.
 	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
 	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
 		return 0

@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	// largeResponse is above the pages of Concord's clients. Several of them, or one of largeTotal, are a finding.
+	// A response of at least largeResponse bytes is large; the pages that Concord's clients read are smaller. The diagnosis
+	// reports a caller whose recent large responses add up to largeTotal bytes.
 	largeResponse, largeTotal = 6 << 20, 20 << 20
 	maxAddresses              = 4
 )
 
-// cost contains the details of a caller.
+// cost contains the time, the bytes, the recent addresses and the refused requests of one caller.
 type cost struct {
 	nanos, bytes atomic.Int64
-	// origins contains recent connections, at the position of their ID.
+	// origins contains recent connections of the caller. The index is the connection ID modulo maxAddresses.
 	origins  [maxAddresses]atomic.Pointer[gate.Origin]
 	lastSlow logTime
 
@@ -35,7 +36,8 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin replaces a known connection only rarely, because a write in each request would be slow.
+// noteOrigin records the connection of a request in s.origins. It overwrites an entry only for a newer connection, or once
+// in 1021 requests, because an atomic write in each request would be slow.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
@@ -53,7 +55,7 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report adds the current totals to the last measurement, which can be nil.
+// report returns a copy of measured, which can be nil, with the current totals, addresses and refusals of the caller.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
@@ -76,10 +78,11 @@ func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCo
 	return r
 }
 
-// clock is faster than [time.Now].
+// clock returns a monotonic time for measuring durations. It is faster than [time.Now].
 func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
 
-// charge records a request that does not wait for another client.
+// charge adds the duration and the bytes of a request to the cost of its caller, and reports large and slow responses. Do
+// not call it for requests that wait for another client.
 func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
 	s.nanos.Add(int64(took))
 	if bytes > 0 {
@@ -100,7 +103,8 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter) // their callers can be the victims
+		// The text names no caller, because another caller may have caused the load.
+		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
 	})
@@ -113,7 +117,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 func dataBytes(message any) (bytes int64) {
 	switch r := message.(type) {
 	case *pb.RangeResponse:
-		if r != nil && r.Kvs == nil { // a large one is already encoded
+		if r != nil && r.Kvs == nil { // the keys of a large response are already encoded
 			return int64(len(r.ProtoReflect().GetUnknown()))
 		}
 		for _, pair := range r.GetKvs() {
@@ -148,7 +152,8 @@ func (c *cost) countDecoded(decode func(any) error) func(any) error {
 	}
 }
 
-// meteredPaths lists the HTTP requests for keys. Others can wait for a long time on purpose.
+// meteredPaths lists the paths of the HTTP requests whose cost is measured: the requests for keys. Other requests can wait
+// for a long time on purpose.
 var meteredPaths = []string{"/v1/keys", "/v1/txn", "/v1/history", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/kv/deleterange"}
 
 // MeterHTTP serves a request, and charges its caller the size of the response and the time until its first byte.

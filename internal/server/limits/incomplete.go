@@ -62,7 +62,7 @@ func (a *Source) Count(n int64) (full bool) {
 	return a.setLocked(n)
 }
 
-// Register allows the limit to close a. Call it once, when a first has buffered bytes.
+// Register allows the limit to close this source. Call it once, when the source has buffered bytes for the first time.
 func (a *Source) Register() { a.limit.add(a) }
 
 // Enforce closes sources, possibly also a, until the incomplete messages are within the limit.

@@ -53,7 +53,7 @@ type turn struct {
 type Reservation struct {
 	conn  *Account // nil if it is unknown
 	size  int64
-	share int64 // of Pool.free
+	share int64 // the amount acquired from Pool.free; see Pool.shareOf
 	since time.Time
 	// transferred is true after the whole request has arrived.
 	transferred atomic.Bool
@@ -82,7 +82,8 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // Transferred records that the whole request has arrived, so that its client is not slow.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
-// shareOf makes the pool smaller while the stored data leaves less than its size.
+// shareOf returns the amount that a reservation of size bytes acquires from p.free. If the stored data leaves less memory
+// than the size of the pool, shareOf scales the amount up, which in effect makes the pool smaller.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
 		size = int64(float64(size) * float64(p.max) / float64(left))

@@ -20,10 +20,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxEpisodes limits the memory for a flood from many addresses.
+// maxEpisodes limits the number of separate episodes, so that failing requests from many addresses cannot use much memory.
 const maxEpisodes = 256
 
-// episode is a series of similar occurrences without a pause of [wiring.Linger].
+// episode is a series of similar problems, such as the refused requests of one caller. It ends after a pause of
+// [wiring.Linger].
 type episode struct {
 	kv.Finding
 	first, last time.Time
@@ -31,7 +32,8 @@ type episode struct {
 	matters     bool
 }
 
-// lasts tells a program that keeps failing from a person who has mistyped a command.
+// lasts reports whether the problem has occurred so often that its cause is probably a program that keeps failing, not a
+// person who has mistyped a command.
 func (e *episode) lasts() bool {
 	return e.count >= 50 || e.count >= 5 && e.last.Sub(e.first) >= 2*time.Second
 }
@@ -41,12 +43,13 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts an occurrence. describe sets the texts, and reports whether the episode is a finding.
+// add counts one occurrence of a problem in its episode. The callback describe sets the texts of the episode, and reports
+// whether [Limits.Findings] should report the episode.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id, now := [3]string{kind, subject, reason}, time.Now()
-	if s.all[id] == nil && len(s.all) >= maxEpisodes { // the rest shares one episode
+	if s.all[id] == nil && len(s.all) >= maxEpisodes { // all further subjects share one episode per kind
 		id = [3]string{kind}
 	}
 	e := s.all[id]
@@ -75,7 +78,8 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	return found
 }
 
-// refusalTexts contains the cause and the next step. The last match counts. The errors themselves can contain keys.
+// refusalTexts contains the texts of the finding for each error: the cause and the next step. If several errors match, the
+// last one applies. Findings do not use the message of the error itself, because it can contain keys.
 var refusalTexts = []struct {
 	err         error
 	cause, next string
@@ -92,7 +96,8 @@ var refusalTexts = []struct {
 	{kv.ErrRequestTooLarge, "they are too large", "split the values, or raise max-request-bytes"},
 }
 
-// Failed records the error of a request that was admitted. It ignores errors that are no refusals.
+// Failed records the error of a request that the limits had admitted. It ignores the error unless the member has refused the
+// request, for example because of a quota or a missing permission.
 func (l *Limits) Failed(c gate.Client, err error) {
 	if kv.CodeOf(err) == kv.ResourceExhausted {
 		_ = l.reject(l.recognize(c), err)
@@ -107,7 +112,8 @@ func (l *Limits) failedCall(c gate.Client, err error) {
 		return
 	}
 	cause := cmp.Or(wire.FromStatus(status.Convert(err)), err)
-	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) { // the admission has counted these
+	// These two errors were already counted when the limits rejected the request.
+	if !errors.Is(cause, kv.ErrRateLimited) && !errors.Is(cause, kv.ErrTokenSuspended) {
 		l.Failed(c, cause)
 	}
 }

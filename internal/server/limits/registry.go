@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxCallers and maxTokens limit a callerRegistry to about 16 MiB. Callers with streams can exceed maxCallers; the
-	// memory limit bounds them by their connections.
+	// maxCallers and maxTokens limit a callerRegistry to about 16 MiB. Callers with open streams are not evicted, so their
+	// number can exceed maxCallers. Each of them needs a connection, and the memory limit restricts the connections.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
 	// evictionSample is the number of callers that a full registry examines to make room.
 	evictionSample = 16
@@ -23,7 +23,8 @@ const (
 	rateInterval = 2 * time.Second
 	// forgetAfter is the time after which an inactive caller is removed.
 	forgetAfter = time.Hour
-	// lookupTimeout limits the search for an unknown token, which needs a quorum. Some requests need none.
+	// lookupTimeout limits the lookup of an unknown token. The lookup needs a quorum, and must not block for long a request
+	// that itself needs no quorum.
 	lookupTimeout = time.Second
 	addressPrefix = "address:"
 )
@@ -186,7 +187,8 @@ func (l *Limits) recognize(c gate.Client) sender {
 	return s
 }
 
-// known returns a sender without a caller for a token that was not verified yet.
+// known returns the sender of a request without verifying a token. If the token was not verified earlier, the field caller
+// of the result is nil.
 func (l *Limits) known(c gate.Client) sender {
 	if c.Token == "" && c.Certificate != "" {
 		return l.named(auth.CallerName(c.Certificate, true))

@@ -68,7 +68,7 @@ func (t *connTable) sum() (shares callerShares, total, idle int64) {
 	return shares, total, idle
 }
 
-// total is the second result of sum. It allocates no memory.
+// total returns the memory use of all connections, like the second result of sum, but allocates no memory.
 func (t *connTable) total() (bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -91,7 +91,8 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest returns the share with the most connections. It is empty unless a caller has more than closeBatch.
+// busiest returns the share of the caller with the most connections that have calls. The share is empty unless this caller
+// has more than closeBatch such connections.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -103,7 +104,7 @@ func (t *connTable) busiest() *callerShare {
 	return most
 }
 
-// shedBusiest closes some connections of the caller that has the most, if it has more than tolerated.
+// shedBusiest finds the caller with the most connections. If their number exceeds tolerated, it closes some of them.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	s := t.busiest()
 	if len(s.conns) <= tolerated {
@@ -112,10 +113,11 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	return t.reportShed(s, cause, t.closeBusy(s.conns, closeBatch*connMemory))
 }
 
-// shedAtAddress scans all connections. If it closes none, it skips the scan for searchPause, so that rejections stay cheap.
+// searchPause is the time for which shedAtAddress does nothing after a scan that has closed no connection. The scan examines
+// all connections, and the pause keeps the rejection of a connection cheap.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress closes some connections of a user or token that has more than tolerated from one address.
+// shedAtAddress closes some connections of each user or token whose number of connections from address exceeds tolerated.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -134,7 +136,8 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	return closed
 }
 
-// shed closes connections of a caller to free size bytes: the newest of many small ones, or else the largest.
+// shed closes connections of one caller to free size bytes. If the caller has many small connections, shed closes the newest
+// ones. Otherwise it closes the largest one.
 func (t *connTable) shed(s *callerShare, size int64) (closed int) {
 	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
 		closed = t.closeBusy(s.conns, size)
@@ -173,8 +176,9 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the client may open another stream or watch on c. While memory is scarce, it returns false for
-// the callers that use the most. Their small connections are exempt, because many programs can share a caller.
+// admit reports whether the client may open another stream or watch on c. While memory is scarce, admit returns false for
+// the callers that use the most memory. Their small connections are exempt, because many programs can use the same
+// credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
@@ -185,7 +189,7 @@ func (t *connTable) admit(c *Account) bool {
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// A fast client can fill the budget before limitMemory has compared the callers.
+	// Also check the current use, because a fast client can fill the budget before limitMemory has set t.scarce.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

@@ -23,7 +23,7 @@ const (
 // connTable contains the open client connections. While memory or file descriptors are scarce, it
 // closes connections without calls, or connections of the caller that uses the most.
 type connTable struct {
-	clock atomic.Uint64 // number of connections so far, which orders the calls of idle connections
+	clock atomic.Uint64 // number of connections so far; serves as a coarse clock for connUsage.lastCall
 	// changed is true if the memory use of a connection may have changed since the last call of
 	// limitMemory. Otherwise limitMemory skips the connections, which keeps an idle member idle.
 	changed atomic.Bool
@@ -41,7 +41,7 @@ type connTable struct {
 
 	// budget is the number of bytes that all clients together may use, or 0 for no limit.
 	budget atomic.Int64
-	// used is the number of bytes that they use. limitMemory recomputes it.
+	// used is the number of bytes that all clients together use. limitMemory recomputes it.
 	used atomic.Int64
 	// scarce is nil unless memory was scarce at the last call of limitMemory.
 	scarce atomic.Pointer[scarcity]
@@ -285,7 +285,9 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	}
 	budget := t.budget.Load()
 	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
-		budget += budget / 16 // limitMemory takes it back from the caller that uses the most
+		// A caller that uses little memory may exceed the budget slightly. limitMemory then frees memory of the caller that
+		// uses the most.
+		budget += budget / 16
 	}
 	if t.used.Add(bytes) > budget && budget > 0 {
 		t.used.Add(-bytes)

@@ -13,14 +13,16 @@ const (
 	// maxRateDelay is the longest time for which a token's rate limit delays a request. At the lowest rate, a request
 	// must be able to wait 1 s. After 2 s, the Python and TypeScript clients would give up and try another member.
 	maxRateDelay = 1500 * time.Millisecond
-	// minTokenBurst lets one command, which can need several requests, run without a delay at the lowest rate.
+	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
+	// and should run without a delay even at the lowest rate.
 	minTokenBurst = 10
 	// minUpkeepRate is the lowest rate of all classes except workClass.
 	minUpkeepRate = 100
 )
 
-// class is a group of requests that have their own count towards the rate of a token. Idle clients therefore leave the
-// rate to busy ones, and busy clients cannot end a lock or keep a watch from starting.
+// class is a group of requests. The rate limit of a token applies to each class separately. The background requests of idle
+// clients thus do not use up the rate for real work. Busy clients cannot delay the renewal of a lock until it expires, or
+// the start of a watch.
 type class uint8
 
 const (
@@ -43,7 +45,8 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns s with the class of a gRPC message, if that differs from the class of its method.
+// of returns s with the class that the content of a gRPC request selects. For most requests, s keeps the class of the
+// method.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -65,7 +68,8 @@ func classOfHTTP(r *http.Request) class {
 			return leaseClass
 		}
 	case "watch":
-		if q := r.URL.Query(); !q.Has("initial") || q.Get("initial") == "false" { // initial reads keys
+		// A watch with the parameter initial also reads keys, and therefore belongs to workClass.
+		if q := r.URL.Query(); !q.Has("initial") || q.Get("initial") == "false" {
 			return watchClass
 		}
 	case "cluster":
@@ -84,8 +88,9 @@ func (c class) rate(token int64) int64 {
 	return max(token, minUpkeepRate)
 }
 
-// reserveRate is [rateLimiter.reserve] for the limit of s. rate is that of its token, or 0 for the limit of the member,
-// which delays no request. A request keeps half of its time for its execution, so that a rate causes no unknown outcome.
+// reserveRate calls [rateLimiter.reserve] for the rate limit of s. rate is the limit of the sender's token. If rate is 0,
+// the member's own limit applies, which never delays a request. A request waits for at most half of the time until its
+// deadline. Otherwise it could time out during its execution, with an unknown outcome.
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
 	if rate == 0 {
 		wait = l.requestRate.take(s.key)

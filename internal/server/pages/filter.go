@@ -40,7 +40,7 @@ type requestFilter struct {
 // health and metrics, the handler returns the status 404 for all other pages.
 func NewFilter(cfg FilterConfig, next http.Handler) http.Handler {
 	a := &requestFilter{cfg: cfg, next: next}
-	if host, err := os.Hostname(); err == nil { // without a hostname, the list is shorter
+	if host, err := os.Hostname(); err == nil { // after an error, a.hostnames stays empty
 		short, _, _ := strings.Cut(host, ".")
 		a.hostnames = []string{host, short}
 	}

@@ -81,8 +81,9 @@ func NewReadiness(m Member) *Readiness {
 	r.live = []check{{local.name, func(ctx context.Context) checkResult {
 		err := tryRead(ctx, m.Store, kv.Eventual, checkTimeout)
 		result := resultOf(err)
-		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m) // a restart would start the copy again
-		// These states outlast a restart, and the other members may need the vote of this one.
+		// A restart would start the copy of the data again.
+		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m)
+		// These errors must not fail /livez: a restart does not end them, and the other members may need this member's vote.
 		mayBeWrong := errors.Is(err, kv.ErrCorrupt) || errors.Is(err, kv.ErrQuarantined)
 		waitsForOthers := errors.Is(err, kv.ErrNoLeader)
 		result.warning = isCopying || mayBeWrong || waitsForOthers
@@ -117,8 +118,8 @@ func NewReadiness(m Member) *Readiness {
 	return r
 }
 
-// learnerCheck returns the check that detects a learner. It fails on a learner unless warning is true. A learner serves
-// all requests, so only a member with etcd's rules for members is not ready as a learner.
+// learnerCheck returns the check that detects a learner. On a learner, the check fails, or only warns if warning is true. A
+// learner serves all requests, so the page /readyz fails on a learner only if the member uses etcd's membership rules.
 func learnerCheck(m Member, warning bool) check {
 	return check{LearnerCheck, func(context.Context) checkResult {
 		switch {
@@ -212,9 +213,9 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks adds pages for health checks: the page PATH shows the results of all checks, and
-// the page PATH/NAME shows the result of one check. The URL parameter "exclude" lists the checks to
-// skip. A check in alone replaces the check with the same name on its own page.
+// installChecks adds pages for health checks: the page PATH shows the results of all checks, and the page PATH/NAME shows
+// the result of one check. The URL parameter "exclude" lists the checks to skip. On the page PATH/NAME, a check in the
+// argument alone replaces the check with the same name.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

@@ -83,8 +83,8 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg is the last function before gRPC that examines a response, so it also sends the batches
-// that gRPC's SendMsg does not accept.
+// SendMsg sends and counts responses. This wrapper is the last one before gRPC that examines responses, so it also sends
+// batches of responses, which gRPC's own SendMsg does not accept.
 func (s countedStream) SendMsg(m any) error {
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {

@@ -28,7 +28,8 @@ type Member struct {
 	Wiring  wiring.Member
 }
 
-// AddIndex adds the page /. With the console, it also adds its files, and sends browsers from / to them.
+// AddIndex adds the page /. If withConsole is true, it also adds the files of the web console, and redirects browsers from /
+// to the console.
 func AddIndex(routes *router.Router, withConsole bool) {
 	if !withConsole {
 		routes.Public("/{$}", getOrHead(serveIndex))
@@ -40,7 +41,8 @@ func AddIndex(routes *router.Router, withConsole bool) {
 	}))
 }
 
-// addConsole adds the files of the console and the page /. There, index serves all clients but browsers.
+// addConsole adds the files of the console and the page /. This page redirects browsers to the console, and calls index for
+// other clients.
 func addConsole(add func(pattern string, h http.HandlerFunc), index http.HandlerFunc) {
 	add(console.Path, console.Handler())
 	add(strings.TrimSuffix(console.Path, "/"), console.Redirect)
@@ -73,7 +75,8 @@ func getOrHead(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// getOnly is for the pages that etcd has too. As in etcd, it also rejects HEAD.
+// getOnly rejects all methods except GET. It is for the pages that etcd also has, and therefore rejects HEAD too, as etcd
+// does.
 func getOnly(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {

@@ -32,8 +32,8 @@ const startingConns = 256
 // startingDrain limits each of the two waits of [Starting.Stop] for clients.
 const startingDrain = time.Second
 
-// startingDelay makes the 100 attempts of etcd's Go client last longer than the 5 s for which etcdctl waits. It is short,
-// because it also delays the clients that have other endpoints.
+// startingDelay delays the rejection of a write from etcd's Go client. The client makes 100 attempts, which then last longer
+// than the 5 s for which etcdctl waits. The delay is short, because it also affects clients that could use another endpoint.
 const startingDelay = 50 * time.Millisecond
 
 // StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
@@ -90,8 +90,9 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// refuseCall handles all gRPC calls except health checks. A starting etcd accepts no connections, so its clients use other
-// members or wait. This server accepts them for the health checks, and must therefore make these clients repeat their writes.
+// refuseCall rejects all gRPC calls except health checks. A starting etcd accepts no connections, so etcd's clients use
+// other members or wait. This server accepts connections because of the health checks. It must therefore return a status
+// that makes etcd's clients repeat their writes.
 func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	if !wire.NeedsRepeatStatus(stream.Context(), method) {
@@ -150,8 +151,8 @@ func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 	s.running.Go(func() { _ = s.http.Serve(l) }) // the final server reports the error of a failed listener
 }
 
-// oneRequest ends each HTTP/1 connection with its first response. Closing an idle connection later could lose a request,
-// because HTTP/1 cannot announce the end.
+// oneRequest closes each HTTP/1 connection after its first response. Closing an idle connection later could lose a request
+// that the client is just sending, because HTTP/1 cannot warn the client first.
 func oneRequest(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 1 {
@@ -184,7 +185,8 @@ func (s *Starting) Stop() {
 		_ = l.Close() // the final server reports the error of a failed listener
 	}
 	s.running.Wait()
-	// Shutdown would drop the request of a new HTTP/1 connection, and send no GOAWAY on a new HTTP/2 connection.
+	// Wait for new connections first. Shutdown would drop the request of a new HTTP/1 connection, and would send no GOAWAY
+	// on a new HTTP/2 connection.
 	for end := time.Now().Add(startingDrain); s.hasOpening() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
@@ -199,7 +201,7 @@ func (s *Starting) Stop() {
 	}
 }
 
-// startingListener adds TLS and the connection limit to kept.
+// startingListener wraps the listener in its field kept, and adds TLS and the connection limit.
 type startingListener struct {
 	net.Listener
 	kept keepOpen

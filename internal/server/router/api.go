@@ -152,8 +152,8 @@ func (p *Router) serveREST(route *httpapi.Route, w http.ResponseWriter, r *http.
 	return route.Handle(w, request, func(err error) { p.limits.Failed(p.client(r), err) })
 }
 
-// checkCluster rejects a request that names another cluster. A cluster that is created again repeats
-// revisions, so the conditions of such a request could be true by chance.
+// checkCluster rejects a request that names another cluster. A recreated cluster uses the same revision numbers again, so
+// the conditions of such a request could be true by chance.
 func (p *Router) checkCluster(r *http.Request) error {
 	named := r.Header["Concord-Cluster"]
 	if len(named) == 0 {
@@ -183,7 +183,7 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 }
 
 // errUnknownCaller is the error for valid credentials with a name that is not a user. It does not match
-// [kv.ErrUserNotFound], whose status 404 is for the user in a request.
+// [kv.ErrUserNotFound], because the status 404 of that error refers to a user that the request names, not to the caller.
 var errUnknownCaller = kv.WithNextStep(
 	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
 	"add the user, or use a token")

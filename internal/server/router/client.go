@@ -63,7 +63,8 @@ func withAuthor(r *http.Request) context.Context {
 // client returns the client whose limits apply to r. A page of another site cannot use up the limits of the
 // browser's user, because its cookies and certificates do not count as credentials.
 func (p *Router) client(r *http.Request) gate.Client {
-	if r.URL.Path == wire.LogIn.Path { // the user of a suspended token can still replace its cookie
+	// Ignore the cookie in a login request, so that a user can replace a cookie that contains a suspended token.
+	if r.URL.Path == wire.LogIn.Path {
 		return gate.Client{Credentials: headerCredentials(r), Origin: httpOrigin(r)}
 	}
 	events := len(r.Header["Cookie"]) > 0 && p.IsEventPath(r.URL.Path)

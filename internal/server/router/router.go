@@ -96,8 +96,9 @@ func (p *Router) RequireRight(pattern string, need kv.Right, h http.Handler) {
 	})
 }
 
-// HasRole reports whether the caller of a public page has one of these roles, or authentication is off. Unlike the check
-// of a right, it counts no denial, and it does not wait long for a quorum.
+// HasRole reports whether the caller of a public page has one of these roles. It returns true if authentication is off.
+// Unlike a check of a right, HasRole does not count a failure as a denied request, and waits at most one second for a
+// quorum.
 func (p *Router) HasRole(r *http.Request, roles ...string) bool {
 	caps := p.gate.Config().Capabilities
 	if caps.Auth == nil || !caps.Auth.Auth().Enabled {

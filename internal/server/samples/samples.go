@@ -17,7 +17,8 @@ import (
 const (
 	interval = 10 * time.Second
 	retained = int(time.Hour / interval)
-	// shortest is the minimum duration of a sample. A single request would make the rate of a shorter one jump.
+	// shortest is the minimum duration of a sample. In a shorter sample, a single request would cause a misleadingly high
+	// rate.
 	shortest = time.Second
 )
 

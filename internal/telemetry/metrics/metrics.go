@@ -57,7 +57,7 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	// restricted is like handler, but names no keys.
+	// restricted is like handler, but its metrics contain no names or prefixes of keys.
 	handler, restricted http.Handler
 
 	descs []*prometheus.Desc // descs[i] describes families[i]
@@ -89,7 +89,7 @@ func (m *Metrics) Events() *Events { return m.events }
 // OpenMetrics or protocol buffers. Only protocol buffers contain native histograms.
 func (m *Metrics) ServeHTTP(w http.ResponseWriter, r *http.Request) { m.handler.ServeHTTP(w, r) }
 
-// ServeRestricted is like ServeHTTP for a client that may not know the prefixes of quotas.
+// ServeRestricted is like ServeHTTP, but hides the key prefixes of quotas. It is for clients that have no right to see them.
 func (m *Metrics) ServeRestricted(w http.ResponseWriter, r *http.Request) {
 	m.restricted.ServeHTTP(w, r)
 }

@@ -45,7 +45,8 @@ var ruleFamilies = []Family{
 	},
 }
 
-// hidePrefixes keeps only the fullest quota for each kind of limit, without its prefix. An alert thus still fires.
+// hidePrefixes keeps only the fullest quota for each kind of limit, and hides the prefix of this quota. An alert about a
+// full quota thus still fires.
 func hidePrefixes(f *dto.MetricFamily) {
 	slices.SortStableFunc(f.Metric, func(a, b *dto.Metric) int { return cmp.Compare(b.GetGauge().GetValue(), a.GetGauge().GetValue()) })
 	var fullest []*dto.Metric

@@ -61,7 +61,8 @@ func (c Config) Enabled() bool {
 }
 
 func sdkDisabled() bool {
-	return strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") // 1 means false, as specified
+	// Only "true" disables the SDK. OpenTelemetry specifies that other values, such as "1", mean false.
+	return strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true")
 }
 
 // Check returns an error if the configuration is invalid. Invalid environment variables cause only a

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// anonymousBytes is the size of the largest body that the gateway decodes for a caller without valid
-// credentials. Small requests reach their gRPC method, so that a login works, and errors have etcd's order.
+// anonymousBytes is the size of the largest body that the gateway decodes for a caller without valid credentials. Smaller
+// requests reach their gRPC method, so that a login works, and an invalid request gets the same error as in etcd.
 const anonymousBytes = 64 << 10
 
 // admit returns an error if the body of r is large and its caller is not authenticated.

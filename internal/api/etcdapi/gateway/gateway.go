@@ -65,7 +65,8 @@ type Gateway struct {
 	limit  int64 // bytes per request body, or per message of a stream
 	limits Limits
 
-	// stopping ends when websockets must stop reading requests, and killed when they must close.
+	// The context stopping ends when websockets must stop reading requests. The context killed ends when websockets must
+	// close.
 	stopping, killed  context.Context
 	stopReading, kill context.CancelFunc
 
@@ -101,7 +102,7 @@ func New(entrance *gate.Gate, limit int64, elements int, limits Limits) (*Gatewa
 // Listener returns the in-process listener on which the gateway calls the gRPC methods.
 func (g *Gateway) Listener() net.Listener { return g.pipe }
 
-// connMetadata tells the gRPC method on which connection the request has arrived, and the author that it states.
+// connMetadata returns the gRPC metadata for r: the ID of the client's connection, and the author from the headers of r.
 func connMetadata(_ context.Context, r *http.Request) metadata.MD {
 	md := metadata.New(wire.AuthorHeaders(new(wire.StatedAuthor(r.Header.Values))))
 	md.Set(etcdapi.ConnHeader, strconv.FormatUint(uint64(gate.ConnOfRequest(r.Context())), 10))

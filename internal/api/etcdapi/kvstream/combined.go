@@ -230,7 +230,8 @@ func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler,
 	s.last, s.calls[c.id] = c, c
 }
 
-// requestWorker makes sure that the queued calls do not depend on a worker that may wait. The caller holds s.mu.
+// requestWorker starts another worker if calls are queued and no worker is about to start. The queued calls thus continue
+// even if the current call of a worker blocks. The caller holds s.mu.
 func (s *combinedStream) requestWorker() {
 	if s.first != nil && !s.workerRequested {
 		s.workerRequested = true
@@ -238,7 +239,8 @@ func (s *combinedStream) requestWorker() {
 	}
 }
 
-// executeAll executes calls until the queue is empty. It sends their results unless another worker does.
+// executeAll executes calls until the queue is empty. It also sends their results, unless another worker is already sending
+// results.
 func (s *combinedStream) executeAll() {
 	s.mu.Lock()
 	s.workerRequested = false
@@ -304,8 +306,8 @@ func (s *combinedStream) encodeStatus(failure error) mem.BufferSlice {
 	return data
 }
 
-// sendResults sends messages until no result waits. A large result is sent in parts, between which it waits
-// behind the other results.
+// sendResults sends messages until all finished calls have sent their results. A large result is sent in parts. After each
+// part, the rest of this result moves to the end of the queue.
 func (s *combinedStream) sendResults() {
 	batch := extension.NewBatch()
 	defer batch.Free()
@@ -332,8 +334,8 @@ func (s *combinedStream) sendResults() {
 	}
 }
 
-// fill appends the results of the first calls of waiting to batch. sent are the calls whose results are now
-// complete. If the message ends with a part of the next result, unfinished is its call.
+// fill appends the results of the calls in waiting to batch, in order, as far as they fit. sent contains the calls whose
+// results are now completely appended. If batch ends with only a part of a result, unfinished is the call of this result.
 func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
 	for i, c := range waiting {
 		var data []byte

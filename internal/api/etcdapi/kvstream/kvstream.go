@@ -53,9 +53,9 @@ type kvStreams struct {
 	workers  *workers
 }
 
-// Add returns a registrar that registers services with s. With the service KV, it also registers
-// KVStream, whose streams end when stopping ends. codec must be the codec of the server. It must not
-// decode a message with a method KeepEncoded, but pass the data to this method.
+// Add returns a registrar that registers services with s. When it registers the service KV, it also registers KVStream,
+// whose streams end when the context stopping ends. codec must be the codec of the server. If a message has the method
+// KeepEncoded, codec must pass the data to this method instead of decoding the data.
 func Add(stopping context.Context, s grpc.ServiceRegistrar, codec encoding.CodecV2, l Limits) grpc.ServiceRegistrar {
 	return &kvStreams{s, codec, l, stopping, newWorkers(stopping, l.Go)}
 }

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// maxIdleWorkers limits the stacks that count towards the memory of no connection.
+	// maxIdleWorkers limits the number of idle goroutines, because the memory of their stacks is not counted for any
+	// connection.
 	maxIdleWorkers = 1024
 	maxIdleTime    = time.Second
 )
@@ -24,7 +25,8 @@ type workers struct {
 	timer *time.Timer
 }
 
-// newWorkers returns workers that spawn starts. After the end of stopping, no goroutine stays idle.
+// newWorkers returns a pool that starts its goroutines with spawn. After the context stopping has ended, the pool keeps no
+// idle goroutines.
 func newWorkers(stopping context.Context, spawn func(func())) *workers {
 	w := &workers{spawn: spawn, stopping: stopping}
 	context.AfterFunc(stopping, w.endIdle)

@@ -24,7 +24,7 @@ func AccessRoutes(m wiring.Member) []httpapi.Route {
 	}
 }
 
-// managesTokens is false if a wrapper has taken that function away.
+// managesTokens reports whether the member can manage access tokens. A wrapper around the member can hide this capability.
 func (a *accessAPI) managesTokens() bool {
 	return a.Access != nil && a.AccessTokens != nil && a.Auth != nil
 }

@@ -117,7 +117,8 @@ func (a *api) setAutopilot(ctx context.Context, c *wire.AutopilotChange) (out wi
 	return a.autopilot(ctx, nil)
 }
 
-// changeAutopilot loses no concurrent change, unless a program has replaced the member's implementation of p.
+// changeAutopilot applies edit to the settings of the autopilot. If p has the method ChangeAutopilot, as a member does, no
+// concurrent change is lost. For other implementations, changeAutopilot reads and then writes the settings.
 func changeAutopilot(ctx context.Context, p kv.AutopilotAdmin, edit func(*kv.Autopilot)) error {
 	if member, ok := p.(interface {
 		ChangeAutopilot(context.Context, func(*kv.Autopilot)) error
@@ -206,7 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// After an unknown outcome, a caller repeats the removal, and takes "not found" for permission to destroy the member.
+	// A client repeats a removal whose outcome is unknown, and may destroy the member after the error "not found". Therefore
+	// return this error only after a majority has stored the removal.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

@@ -87,7 +87,8 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 	if at < 0 && text != "" {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return t.Name == text })
 	}
-	if at < 0 { // the form in lists of callers and in the history
+	// Try the name that the token has in lists of callers and in the history.
+	if at < 0 {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return kv.TokenUser(t.ID, t.Name) == text })
 	}
 	if at < 0 {
@@ -152,7 +153,7 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 	case errors.Is(err, kv.ErrTokenNotFound) && trust.Identity(name) != "" && !a.isUser(ctx, name):
 		return kv.Errorf(kv.InvalidArgument, "the check of an external identity needs its JWT, because the claims decide its roles")
 	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
-		// A user without the right to list tokens may ask for itself.
+		// Treat the name as a user name, also after a denial: a user who may not list tokens may still check its own access.
 		q.User = name
 		return nil
 	}

@@ -27,7 +27,8 @@ type Config struct {
 	OIDC *oidc.Service
 	// Exchange is [oidc.Service.Exchange] with a check that authentication is on.
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)
-	// Admit rejects a login after too many failures from its address. done records its result.
+	// Admit rejects a login after too many failed logins from the client's address. The caller passes the result of the
+	// login to done.
 	Admit func(*httpapi.Request) (done func(right bool), err error)
 }
 

@@ -15,7 +15,8 @@ import (
 // revokeTimeout limits how long a logout waits for a quorum.
 const revokeTimeout = 2 * time.Second
 
-// checkHeader keeps a page of another site from replacing or deleting the cookie.
+// checkHeader rejects a request without [wire.CookieHeader]. A page of another site cannot send this header, and therefore
+// cannot replace or delete the login cookie.
 func checkHeader(r *httpapi.Request) error {
 	if r.Header.Get(wire.CookieHeader) != "" {
 		return nil

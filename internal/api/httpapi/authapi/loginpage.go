@@ -22,7 +22,8 @@ func LoginPageRoute(cluster string, caps kv.Capabilities, external *oidc.Service
 	})
 }
 
-// passwordCache reads the users once per auth revision, so that anonymous requests are cheap.
+// passwordCache caches whether any user has a password. It reads the users only once per auth revision, so that anonymous
+// requests are cheap.
 type passwordCache struct {
 	caps kv.Capabilities
 

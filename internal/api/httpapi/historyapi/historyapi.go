@@ -48,7 +48,7 @@ func bind[Q, A any](a *api, e *wire.Endpoint[Q, A], handle func(*httpapi.Request
 	})
 }
 
-// jsonCopies is how often a result is in memory while it is encoded.
+// jsonCopies is the number of copies of a result that are in memory while the result is encoded.
 const jsonCopies = 3
 
 func reserveFor(r *httpapi.Request) func(int64) error {
@@ -84,7 +84,8 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision in one of two parameters, or 0. It also returns the error of p.
+// stateRevision returns the revision that a request selects, either by number in the parameter named rev, or by time in the
+// parameter named at. The result is 0 if both are missing. The error can concern any parameter that p has read.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {

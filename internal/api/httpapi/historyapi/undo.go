@@ -54,7 +54,8 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	switch {
 	case body.Limit < 0:
 		problem = "the field limit is negative"
-	case body.Revisions != nil && len(body.Revisions) == 0: // it must not mean the last change
+	case body.Revisions != nil && len(body.Revisions) == 0:
+		// A missing list selects the last change. An empty list must not have that effect.
 		problem = "the field revisions is empty"
 	case body.Rev != nil && body.At != nil:
 		problem = "the fields rev and at cannot be combined"
@@ -76,7 +77,7 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	return r, nil
 }
 
-// withResumption adds the request that resumes an undo to its error.
+// withResumption adds advice to the error of a partly completed undo: the request that resumes the undo.
 func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) error {
 	if res.Keys == 0 {
 		return err

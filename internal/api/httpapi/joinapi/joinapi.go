@@ -20,14 +20,16 @@ import (
 )
 
 const (
-	// maxClockDifference is far below the hour by which a certificate is valid before its creation.
+	// maxClockDifference is the maximum difference between the clocks of the new machine and this member. It is far below
+	// one hour, because the validity of a new certificate starts one hour before its creation.
 	maxClockDifference = 10 * time.Minute
 	// quorumTimeout is the time for which a request waits for a leader.
 	quorumTimeout = 3 * time.Second
 	maxNameBytes  = 100
 )
 
-// Keys is what a member shares with new members. Package server documents the fields.
+// Keys contains the secrets and settings that a member sends to new members. The type JoinKeys of package server documents
+// the fields.
 type Keys struct {
 	Cluster                            string
 	Secrets, Authorities, AuthorityKey string
@@ -73,7 +75,8 @@ func (c *Config) keysError(err error) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot read its keys; nothing was done"), "read the log of the member")
 }
 
-// join makes all checks before it consumes a use of the token, so that a mistake can be corrected.
+// join sends the keys of the cluster to a machine with a join token. A token permits a limited number of uses. join makes
+// all checks before it consumes a use, so that the user can correct a mistake and try again.
 func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
 	ctx := kv.WithoutCaller(r.Context())
 	token, rootToken, err := c.checkRequest(body)
@@ -104,7 +107,8 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 		return out, err
 	}
 	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {
-		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable) // a use is consumed
+		// The outcome is reported as unknown, because a use of the join token is already consumed.
+		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable)
 	}
 	c.Logger.Info("sent the keys of the cluster to a machine with a join token", "name", body.Name, "address", r.RemoteAddr)
 	return wire.JoinResponse{
@@ -115,8 +119,9 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
 
-// keysFor returns the current keys if the token was created under their authority. The holder cannot change
-// the pin of a token, because its entries depend on it.
+// keysFor returns the current keys if the join token was created under the current certificate authority. token.Pin
+// identifies this authority. A client cannot forge the pin, because a changed token has no entries; see
+// [invitation.Token.Entries].
 func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -146,7 +151,8 @@ func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, root
 	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
 		return token, rootToken, err
 	}
-	// Cluster time stops while the cluster is down, so the expiry of the entries is not sufficient.
+	// Check the expiry of the token with the local clock. The expiry of its entries in the cluster is not sufficient,
+	// because cluster time stops while the cluster is down.
 	now, other := time.Now(), time.Unix(r.Time, 0)
 	switch {
 	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
@@ -167,8 +173,8 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
-// unusedEntries returns the entries of the token that exist and have the role root. Without that role,
-// a caller with the role concord:auth could invite itself.
+// unusedEntries returns the remaining uses of a join token. Each use is stored as an access token, called an entry. Only
+// entries with the role root count. Otherwise a caller with the role concord:auth could create its own join token.
 func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
@@ -187,7 +193,8 @@ func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (un
 	return unused, nil
 }
 
-// errNoMajority does not wrap [kv.ErrUnavailable], which would mean that a use may be consumed.
+// errNoMajority does not wrap [kv.ErrUnavailable], because that error would tell the client that a use of its join token may
+// have been consumed.
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
 	"start the missing members, which 'concord cluster status' names, and repeat the command")
 
@@ -208,7 +215,8 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 	return members, nil
 }
 
-// asInvitation makes a change with the first entry that still exists as its author.
+// asInvitation calls change with an entry of the join token as the caller. It uses the first entry in unused that still
+// exists.
 func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
 	for _, id := range unused {
 		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
@@ -235,7 +243,8 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster}) // the invitation is the author of the previous record
+	// The author is the cluster. The join token is already the author of the previous audit record.
+	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)
 	if errors.Is(err, kv.ErrTokenExists) { // an earlier machine had this name

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// dialTimeout permits one retransmission of a lost packet.
+	// dialTimeout is the timeout for a test connection to a new member. It is long enough for one retransmission of a lost
+	// packet.
 	dialTimeout = 2 * time.Second
 	// maxPeerAddrs is the number of addresses that a member can publish.
 	maxPeerAddrs = 8
@@ -31,7 +32,8 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner { // the cluster removes an absent learner
+		// The address of a learner is no conflict, because the cluster removes an absent learner.
+		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner {
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
 				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
 		}
@@ -86,7 +88,8 @@ func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []
 		return err
 	})
 	if err == nil {
-		return func() { _, _ = tokens.RevokeAccessToken(ctx, own.ID) }, nil // otherwise it expires
+		// If the revocation fails, the reservation expires.
+		return func() { _, _ = tokens.RevokeAccessToken(ctx, own.ID) }, nil
 	}
 	var all []kv.AccessToken
 	if errors.Is(err, kv.ErrTokenExists) {

@@ -32,7 +32,9 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
-	if errors.Is(err, kv.ErrHistoryGap) { // the revisions in memory have no exact times, so they must not hide a gap
+	// If the time is in a gap of the journal, return the error. The revisions in memory cannot replace the journal there,
+	// because they have no exact times.
+	if errors.Is(err, kv.ErrHistoryGap) {
 		status, failed := a.Capabilities.History.HistoryStatus(ctx)
 		if failed != nil || !status.Started.IsZero() && !at.Time.Before(status.Started) {
 			return 0, err
@@ -120,7 +122,8 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
 		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
 	}
-	anonymous, cancel := context.WithCancel(context.Background()) // the caller needs no permission to write
+	// Use a context without the caller, so that the caller needs no permission to write.
+	anonymous, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	key := []byte(kv.ReservedPrefix + "time")

@@ -173,7 +173,8 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// The store would retain a conflict as the result of the request ID. It retains no errors, so a conflict must cause one.
+			// The store saves the result of a transaction under its request ID, even after a conflict, and the next attempt
+			// would return this saved result. The store does not save errors, so make a conflict cause an error.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)
@@ -192,10 +193,12 @@ func (c *conditions) update(
 	return kv.TxnResult{}, err
 }
 
-// missingLease returns an ID that no client can predict and grant.
+// missingLease returns the ID of a lease that does not exist. The ID is random, so that no client can predict it and grant
+// the lease.
 func missingLease() kv.LeaseID { return kv.LeaseID(rand.Int64() | 1) }
 
-// storedResult returns refusal, unless an earlier copy of the request has executed op.
+// storedResult returns the saved result of op if an earlier request with the same request ID has executed op. Otherwise it
+// returns the error refusal.
 func storedResult(r *httpapi.Request, op *kv.Op, refusal error) (kv.TxnResult, error) {
 	if r.Seed() == nil || kv.CodeOf(refusal) != kv.FailedPrecondition {
 		return kv.TxnResult{}, refusal

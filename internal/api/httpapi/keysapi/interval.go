@@ -60,7 +60,7 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine records the changes of a revision. After a pause, it sends them at once. The caller holds mu.
+// combine records the changes of a revision. If no interval is running, it sends them at once. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {

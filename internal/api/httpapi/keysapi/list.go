@@ -94,7 +94,8 @@ func (l *list) keys(out *listWriter) error {
 	for {
 		most := int64(0)
 		if l.limit > 0 {
-			most = min(max(l.limit-out.items, out.hidden), math.MaxInt64-1) + 1 // one more, to set more
+			// Read one more key, to know whether the list continues.
+			most = min(max(l.limit-out.items, out.hidden), math.MaxInt64-1) + 1
 		}
 		res, err := l.next(most)
 		if err != nil {
@@ -210,7 +211,8 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 	return !o.failed
 }
 
-// level adds a level to the response. A negative size is unknown.
+// level adds a level, which is a group of keys with a common prefix, to the response. A negative size means that the size of
+// the values is unknown.
 func (o *listWriter) level(prefix []byte, count, size int64) {
 	o.begin()
 	o.buf = appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count)

@@ -11,8 +11,8 @@ const (
 	maxSizedBytes = 16 << 20
 )
 
-// sizeBudget contains the numbers of keys and bytes that a list can still read for sizes. The zero
-// value means that the list has no sizes.
+// sizeBudget contains the number of keys and bytes that a list may still read to compute the sizes of values. The zero value
+// means that the list reports no sizes.
 type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }

@@ -86,7 +86,8 @@ func (a *api) watch(w http.ResponseWriter, r *httpapi.Request) error {
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	ws.done = r.Member.RequireLeader(func(err error) { go ws.stream.Fail(err) }) // the caller holds a lock that done needs
+	// Fail needs its own goroutine: the callback runs with a lock held, and ws.done needs this lock when the stream ends.
+	ws.done = r.Member.RequireLeader(func(err error) { go ws.stream.Fail(err) })
 	if err := ws.open(w, r, ranges, initial, resumed, after.Revision); err != nil {
 		ws.stream.Close()
 		return err

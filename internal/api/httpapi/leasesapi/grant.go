@@ -23,7 +23,8 @@ func grant(r *httpapi.Request, _ *wire.None) (wire.GrantedLease, error) {
 	case err != nil:
 	case (l.TTL - g.TTL).Abs() >= time.Millisecond:
 		err = kv.WithNextStep(kv.ErrLeaseExists, "the existing lease has another TTL; choose a random ID")
-	default: // the client computes its deadline from this request
+	default:
+		// Renew the existing lease, because the client computes the lease's deadline from the time of this request.
 		l, err = r.Store.KeepAlive(r.Context(), g.ID)
 	}
 	return wire.FromRenewal(l), err

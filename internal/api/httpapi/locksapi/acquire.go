@@ -42,7 +42,7 @@ func (a *api) acquire(r *httpapi.Request, _ *wire.None) (l wire.Lock, _ error) {
 func (q *request) explain(err error) error {
 	const next = "GET /v1/locks/NAME shows the holder"
 	switch {
-	case kv.CodeOf(err) == kv.Unavailable: // the key of the client can exist
+	case kv.CodeOf(err) == kv.Unavailable: // the client's lock key may have been written
 		return wire.WithOutcome(err, wire.OutcomeUnknown)
 	case !errors.Is(err, coord.ErrHeld):
 		return httpapi.Lost(err)
@@ -71,8 +71,9 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed derives the lease from the request ID, so that all copies of the request use the same one. No copy may revoke this
-// lease, so it is granted only if the lock is free.
+// withSeed acquires a lock with a lease whose ID is derived from the request ID, so that all retries of the request use the
+// same lease. A failed request must not revoke this shared lease. Therefore withSeed grants the lease only if the lock is
+// free.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {
@@ -85,10 +86,11 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	return q.withLease(ctx, s, name)
 }
 
-// withNewLease acquires a lock with a lease that the member renews until it responds. If the request fails or the client
-// disconnects before, the client loses its place in the queue.
+// withNewLease acquires a lock with a new lease, which the member renews until it responds. If the request fails, or the
+// client disconnects before the response, the client loses its place in the queue.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
-	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL // a shorter lease expires soon enough
+	// The key needs its own TTL (see provisionalTTL) only with a long lease. A shorter lease expires soon enough.
+	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
 		return wire.Lock{}, err
@@ -104,7 +106,7 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			lease = l.Lease() // no other lock shares it, because ctx has a caller
+			lease = l.Lease() // no other lock shares this lease: package coord shares no leases if ctx has a caller
 		}
 	}
 	if err != nil {

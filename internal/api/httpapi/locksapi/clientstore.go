@@ -23,7 +23,8 @@ type clientStore struct {
 	client map[string]any // nil in an election, whose value belongs to the client
 	// provisional is true if the key of the lock has its own TTL until [clientStore.confirm] is called.
 	provisional bool
-	// put writes the key of the lock without this TTL. It is nil until package coord writes the key.
+	// put is the operation that writes the key of the lock without the provisional TTL. It is nil until package coord writes
+	// the key.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }

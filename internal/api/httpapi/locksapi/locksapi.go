@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// minTTL leaves enough time for a renewal.
+// minTTL is the minimum TTL of a lock. It leaves the client enough time to renew the lease.
 const minTTL = time.Second
 
 type api struct{ member kv.Store }
@@ -144,7 +144,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// The revocation deletes all keys at one revision. The store retains the result of this check only if it can write.
+		// The revocation of the lease deletes all keys at one revision, so this transaction only checks the holder. It still
+		// contains a delete that never runs, because the store saves a result under the request ID only if the transaction
+		// can write.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -39,8 +39,8 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	return coord.Acquire(ctx, s, name, options...)
 }
 
-// refresh restarts the TTL of the key. It has no effect if the key is missing or confirmed, because the
-// store can execute a canceled refresh after the confirmation.
+// refresh restarts the provisional TTL of the key. It has no effect if the key is missing, or if confirm has removed the
+// TTL. This matters because the store can still execute a canceled refresh after confirm.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {

@@ -18,7 +18,8 @@ import (
 // The default delays of a failed job are those of 'concord queue work'.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
-// workerOf returns the worker of a request and the options of its queue. The error is the first one of any parameter.
+// workerOf returns the worker of a request and the options of its queue. The error describes the first invalid parameter,
+// which can also be a parameter that the caller has read earlier.
 func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	p := &r.Params
 	p.Require("lease", "694d, from POST /v1/leases")
@@ -35,7 +36,8 @@ func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	return worker, options(coord.MaxAttempts(int(attempts)), coord.RetryDelay(first, limit)), p.Err()
 }
 
-// delayOf returns a duration that can be 0.
+// delayOf returns the duration in the parameter with this name, which may be 0. If the parameter is missing, delayOf returns
+// the argument otherwise.
 func delayOf(p *httpapi.Params, name string, otherwise time.Duration) time.Duration {
 	if d, err := duration.ParseOrSeconds(p.Text(name)); err == nil && d == 0 {
 		return 0
@@ -57,7 +59,8 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {
-		r.Store.Release() // the request that has the turn may need this memory
+		// Release the memory before waiting. The request that currently watches the queue may need this memory.
+		r.Store.Release()
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
 	if err != nil {
@@ -99,7 +102,8 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	if r.Params.Flag("interrupted") {
 		if worker, _, err := workerOf(r); err == nil {
 			worker.Store = r.Repeatable()
-			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) { // a lease that has ended cannot claim either
+			// Ignore permanent errors: if the lease has ended, the worker cannot claim jobs anyway.
+			if err := worker.StopClaims(r.Context(), r.Name); retry.Temporary(err) {
 				return wire.ChangedQueue{}, err
 			}
 		}
@@ -118,7 +122,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) { // the job can be delayed in its place instead
+		// Without free space, package coord may have delayed the job instead of moving it, so the outcome is unknown.
+		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/coord"
 )
 
-// idleWorkers lets only one waiting request per queue watch for jobs, so that a new job wakes one request on each member. The
-// lock that Go workers use for this purpose would cost two writes per request.
+// idleWorkers lets only one waiting request per queue watch for jobs, so that a new job wakes only one request on each
+// member. Workers of package coord use a lock in the store for this purpose. Here, such a lock would cost two writes per
+// request.
 type idleWorkers struct {
 	mu      sync.Mutex
 	byQueue map[string]*watchTurn
@@ -20,7 +21,7 @@ type watchTurn struct {
 	requests int           // guarded by idleWorkers.mu
 }
 
-// waitForJob is like [coord.Proxy.Claim].
+// waitForJob is like [coord.Proxy.Claim], but first waits until no other request of this member watches the queue.
 func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string, opts []coord.Option) (*coord.Job, error) {
 	end, turn := time.Now().Add(p.Wait), w.count(name, 1)
 	defer w.count(name, -1)

@@ -205,7 +205,8 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	} else if ttl, err = renew(ctx, s, lease); err == nil {
 		in, err = service.PutWithLease(ctx, s, in, lease)
 	}
-	if kv.CodeOf(err) == kv.Unavailable { // a registration has several steps
+	// A registration has several steps, and the first steps may have succeeded.
+	if kv.CodeOf(err) == kv.Unavailable {
 		err = wire.WithOutcome(err, wire.OutcomeUnknown)
 	}
 	if err != nil {
@@ -216,8 +217,8 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a registration that says "down" about an instance that would receive requests. A client can still send
-// back an instance that it has read.
+// checkState rejects a registration that describes an instance as down or disabled although the instance would receive
+// requests. A client can still register an instance in the form in which it has read the instance.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}

@@ -147,7 +147,8 @@ func (q *query) eventData(services []service.Service, single bool) []byte {
 	return []byte("# no instances") // a browser ignores an event without data
 }
 
-// listDelay combines quick changes of all services, and lets the leader detect a mass failure first.
+// listDelay is the delay before a stream reads the list of all services after a change. The delay combines changes that
+// follow each other quickly, and gives the leader time to detect a mass failure.
 const listDelay = 100 * time.Millisecond
 
 // watchAll streams the list of all services.
