@@ -17,6 +17,9 @@ var (
 	quotedPath = regexp.MustCompile("`((?:api|client|cmd|concordtest|deploy|docs|internal|kv|observe|server|test)/[\\w./-]+)`")
 	// quotedTarget matches the command "make TARGET" in Markdown code.
 	quotedTarget = regexp.MustCompile("`make ([a-z][a-z0-9-]*)")
+	// quotedTest matches the name of a test in Markdown code. testFunction matches its declaration.
+	quotedTest   = regexp.MustCompile("`(Test[A-Z]\\w*)`")
+	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 	// heading matches a Markdown heading. notInAnchor matches the characters that are not part
 	// of a heading's anchor.
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
@@ -94,4 +97,41 @@ func checkMakeTargets(t *tree) []finding {
 		}
 	}
 	return out
+}
+
+// etcdTestsPage names the tests of etcd. TestList in its directory compares these names with etcd's source.
+const etcdTestsPage = "test/compat/commonapi/ETCD-TESTS.md"
+
+// checkTestNames reports names such as `TestRestart` in Markdown files that no test file declares.
+func checkTestNames(t *tree) []finding {
+	declared := declaredTests(t)
+	var out []finding
+	for _, file := range t.texts {
+		if path.Ext(file.path) != ".md" || file.path == etcdTestsPage {
+			continue
+		}
+		for i, line := range bytes.Split(file.data, []byte("\n")) {
+			for _, m := range quotedTest.FindAllSubmatch(line, -1) {
+				if name := string(m[1]); !declared[name] {
+					out = append(out, finding{path: file.path, line: i + 1, text: "the test " + name + " does not exist"})
+				}
+			}
+		}
+	}
+	return out
+}
+
+// declaredTests returns the names of the test functions of all modules. It searches the texts, because
+// nested modules have no syntax trees.
+func declaredTests(t *tree) map[string]bool {
+	names := map[string]bool{}
+	for _, file := range t.texts {
+		if !strings.HasSuffix(file.path, "_test.go") {
+			continue
+		}
+		for _, m := range testFunction.FindAllSubmatch(file.data, -1) {
+			names[string(m[1])] = true
+		}
+	}
+	return names
 }

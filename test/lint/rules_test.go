@@ -225,6 +225,24 @@ func TestMakeTargetRule(t *testing.T) {
 	}
 }
 
+func TestTestNameRule(t *testing.T) {
+	for name, want := range map[string]int{
+		"TestPut": 0, "TestInNestedModule": 0, "Testing": 0,
+		"TestMissing": 1, "TestPu": 1, "TestInComment": 1, "TestMethod": 1, "TestInProduct": 1,
+	} {
+		tr := sources(t,
+			"kv/a_test.go", "package kv\nfunc TestPut(t *testing.T) {}\n// func TestInComment(t *testing.T) {}\nfunc (s) TestMethod() {}",
+			"kv/a.go", "package kv\nfunc TestInProduct() {}",
+			"bench/go.mod", "module x",
+			"bench/a_test.go", "package a\nfunc TestInNestedModule(t *testing.T) {}",
+			etcdTestsPage, "`TestOfEtcd`",
+			"docs/a.md", "See `TestPut` and `"+name+"`.")
+		if found := checkTestNames(tr); len(found) != want {
+			t.Errorf("%s: got %v, want %d findings", name, found, want)
+		}
+	}
+}
+
 func TestCommandImports(t *testing.T) {
 	for function, want := range map[string]int{"NewLockCommand": 1, "NewCondition": 0} {
 		uses := `; import "` + module + `/internal/cli/locks"`
