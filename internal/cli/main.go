@@ -62,8 +62,8 @@ func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
 		return childprocess.NotifyContext(context.Background())
 	}
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	// A closed terminal ends dev in order, so that it deletes its data. For serve and etcd, SIGHUP
-	// requests a reload. nohup ignores the signal.
+	// When the terminal is closed, SIGHUP stops 'concord dev' cleanly, so that it deletes its data. This does not apply
+	// under nohup, which ignores SIGHUP. For 'concord serve' and 'concord etcd', SIGHUP requests a reload instead.
 	if cmdutil.Has(cmd, cmdutil.Temporary) && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 		// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ChangeAddrs changes the settings. Unless to is empty, it also replaces the endpoint from in the profile of the
-// machine. After an error, both files are as before. undo restores each file that nobody has changed since.
+// ChangeAddrs applies changes to the settings file. Unless the parameter to is empty, it also changes the
+// endpoint in the machine's profile from the address from to the address to. After an error, both files are
+// as before. undo restores each file that was not changed again in the meantime.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)

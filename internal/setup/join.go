@@ -63,7 +63,8 @@ func (j *Joiner) Join(ctx context.Context, token *invitation.Token) (*Joined, er
 		switch code := kv.CodeOf(err); {
 		case err == nil:
 			return &Joined{response, addr, seed.remote.String()}, nil
-		case errors.Is(err, kv.ErrUnavailable), ctx.Err() != nil: // the next address would consume another use
+		// The request may have consumed one use of the join token. Do not try the next address, which would consume another use.
+		case errors.Is(err, kv.ErrUnavailable), ctx.Err() != nil:
 			return nil, kv.WithNextStep(kv.Errorf(kv.Unavailable, "the request was sent, but no keys have arrived: %v", err),
 				"repeat the command; if the token is used up, run 'concord cluster invite' on a member for a new one")
 		case code == kv.Unauthenticated, code == kv.Exists: // all members give the same response

@@ -22,7 +22,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The paths and names of the packages.
+// The directories and the user that the Linux packages of Concord use.
 const (
 	serviceDir     = "/etc/concord"
 	serviceDataDir = "/var/lib/concord"
@@ -45,7 +45,8 @@ func InDirectory(dir string) (Layout, error) {
 	return Layout{Dir: dir}, err
 }
 
-// OfService returns the layout of the packages, or the reason why this process cannot set up their service.
+// OfService returns the layout of the systemd service that the Linux packages install. It returns an error
+// if this process cannot set up that service.
 func OfService() (l Layout, err error) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil { // see sd_booted(3)
 		return l, errors.New("this machine does not run systemd")
@@ -137,7 +138,7 @@ func SetAsideIdentity(dir string) error {
 	return err
 }
 
-// Occupied returns the error for files of another cluster.
+// Occupied returns the error for a directory that contains files of another cluster. what describes these files.
 func Occupied(what string) error {
 	return kv.WithNextStep(kv.Errorf(kv.Exists, "%s; nothing was changed", what),
 		"if these files are not needed any more, stop their member and move them away; otherwise use another directory or machine")

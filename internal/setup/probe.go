@@ -32,8 +32,8 @@ func (p probe) sameMachine() bool {
 	return p.remote.Addr().IsLoopback() || p.remote.Addr() == p.local.Addr()
 }
 
-// findCluster returns a peer address that accepts connections, without which the new member could not join, and the
-// client addresses to try. Those that accept connections are first.
+// findCluster probes the addresses in the token. seed is a peer address that accepts connections; the new member cannot
+// join without one. endpoints contains the client addresses to try, beginning with those that accept connections.
 func (j *Joiner) findCluster(ctx context.Context, token *invitation.Token) (seed probe, endpoints []string, err error) {
 	var peers, clients []probe
 	var both sync.WaitGroup

@@ -90,7 +90,8 @@ type Keys struct {
 	AuthorityKey string `json:"authority_key"`
 }
 
-// NewKeys creates the keys of a cluster. version counts them from 1, because OpenSSL finds an authority by its name.
+// NewKeys creates the keys of a cluster. version is 1 for the first keys. A higher version becomes part of
+// the authority's name, because OpenSSL finds an authority by its name, so the names must differ.
 func NewKeys(cluster string, version int) (Keys, error) {
 	authority, err := certs.NewKeys(strings.TrimSuffix(fmt.Sprint(cluster, " authority ", version), " 1"), certs.AuthorityLifetime)
 	return Keys{Secrets: secret.New(), Authorities: authority.Authorities, AuthorityKey: authority.Key}, err
@@ -144,7 +145,8 @@ func (l Layout) HasKeys() (bool, error) {
 	return len(entries) > 0, err
 }
 
-// ReadKeys returns keys that the operator has saved and put back, or those that have replaced them on this machine.
+// ReadKeys returns the keys that the operator has copied into the keys directory. If a rotation on this
+// machine has replaced them, it returns the newer keys.
 func (l Layout) ReadKeys() (Keys, error) {
 	dir := l.KeysDir()
 	authority, err := certs.ReadKeys(dir)
@@ -231,7 +233,7 @@ func (l Layout) writeKeys(k *Keys) error {
 	return l.setAsideRotatedKeys()
 }
 
-// setAsideRotatedKeys makes the member use the directory of the keys again.
+// setAsideRotatedKeys renames the directory with the keys of earlier rotations, so that the member uses [Layout.KeysDir] again.
 func (l Layout) setAsideRotatedKeys() error {
 	dir := profile.RotatedKeysDir(l.Dir)
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {

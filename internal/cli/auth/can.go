@@ -58,7 +58,8 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 			return err
 		}
 	}
-	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") { // also a truncated one
+	// The prefix also recognizes a truncated JWT.
+	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") {
 		return runCanJWT(ctx, env, who, p)
 	}
 	result, err := cmdutil.Call(ctx, env, func(c *client.Client, ctx context.Context) (kv.AccessDecision, error) {

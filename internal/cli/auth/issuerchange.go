@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/layout/trust"
 )
 
-// confirmTrustChange says which access a change will end, and asks on a terminal. describe returns "" if none ends.
+// confirmTrustChange prints which access a change will end, and prompts for confirmation on a terminal. The
+// function describe returns the text to print, or "" if the change ends no access.
 func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client, describe func(old client.Issuers) string) error {
 	old, err := c.Issuers(ctx)
 	if err != nil {
@@ -36,7 +37,7 @@ func endingRules(all client.Issuers, selects func(client.IssuerRule) bool) (line
 	return lines
 }
 
-// deletion describes the deletion of an issuer or a rule, as kind says.
+// deletion returns the confirmation text for deleting an issuer or a rule, or "" if no rule is affected. kind is "issuer" or "rule".
 func deletion(old client.Issuers, kind, name string) string {
 	rules := endingRules(old, func(r client.IssuerRule) bool {
 		return kind == "issuer" && r.Issuer == name || kind == "rule" && r.Name == name
@@ -64,7 +65,7 @@ func issuerChange(all client.Issuers, name string, next client.IssuerSettings) s
 	note(old.Audience != next.Audience, fmt.Sprintf("the audience changes from %q to %q", old.Audience, next.Audience))
 	note(old.Scopes != next.Scopes, fmt.Sprintf("the scopes change from %q to %q", old.Scopes, next.Scopes))
 	note(old.CA != next.CA, "the certificate authority changes")
-	givenKeysURL := next.KeysURL != "" // otherwise the member discovers it
+	givenKeysURL := next.KeysURL != "" // without a URL, the member discovers the address of the keys
 	note(old.Kubernetes != next.Kubernetes || givenKeysURL && old.KeysURL != next.KeysURL, "the address of the keys changes")
 	rules := endingRules(all, func(r client.IssuerRule) bool { return r.Issuer == name })
 	if changes == nil || rules == "" {

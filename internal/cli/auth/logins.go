@@ -56,7 +56,7 @@ func logOut(ctx context.Context, env *cmdutil.Env, c *client.Client, token strin
 	return err
 }
 
-// endLogin ends the login with a token.
+// endLogin ends the login to which the token belongs, and prints the result.
 func endLogin(ctx context.Context, env *cmdutil.Env, c *client.Client, token string) error {
 	l, err := c.EndIssuerLogin(ctx, token)
 	if err != nil {
@@ -97,7 +97,8 @@ func newLoginListCommand(std cmdutil.Streams) *cobra.Command {
 var errWho = clierr.Usagef("WHO must be the ID of a login, an email address or oidc:ISSUER:SUBJECT; " +
 	"for the token of a login, use 'concord token revoke -'")
 
-// isWho is false for an empty text, which would select all logins.
+// isWho reports whether text is valid as an argument that selects logins. It rejects a secret, and an empty
+// text, which would select all logins.
 func isWho(text string) bool { return text != "" && !trust.IsSecret(text) }
 
 func printLogins(w io.Writer, all []client.IssuerLogin) error {

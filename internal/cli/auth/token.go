@@ -136,7 +136,8 @@ func runTokenCreate(ctx context.Context, env *cmdutil.Env, opts *tokenOptions) e
 		return fmt.Errorf("generate a secret: %w", err)
 	}
 	return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
-		if opts.login { // first, so that an error leaves no token behind
+		// Build the login code before the token is created, so that an error leaves no unused token in the cluster.
+		if opts.login {
 			if secret, err = loginCode(ctx, c, secret); err != nil {
 				return err
 			}
@@ -209,7 +210,8 @@ func newTokenListCommand(std cmdutil.Streams) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			expired, _ := c.ExpiredTokens(ctx) // only for administrators, and not from older members
+			// The error is ignored: only administrators may list expired tokens, and older members do not support the request.
+			expired, _ := c.ExpiredTokens(ctx)
 			if env.Format == "json" {
 				return output.PrintJSON(env.Out, struct {
 					wire.Tokens
@@ -292,7 +294,8 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			t, err := c.RevokeTokenByName(ctx, token)
-			if args[0] == "-" && errors.Is(err, kv.ErrTokenNotFound) { // the message repeats the text, which can be another secret
+			// Return the error without its details. They repeat the text from standard input, which can be a secret.
+			if args[0] == "-" && errors.Is(err, kv.ErrTokenNotFound) {
 				return kv.ErrTokenNotFound
 			}
 			if err != nil {

@@ -58,10 +58,11 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 		if err := cmdutil.CheckKey("value of --prefix", opts.prefix); err != nil {
 			return err
 		}
-		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete { // as in --prefix "$APP/web/"
+		// A leading slash can come from an unset variable, as in --prefix "$APP/web/". With --delete, that could delete the wrong keys.
+		if prefix, slash := strings.CutPrefix(opts.prefix, "/"); slash && opts.delete {
 			return clierr.Usage(fmt.Errorf("--prefix is %q, but the keys of Consul do not start with /; nothing was done", opts.prefix),
 				"Check that the variable in the command is set, or omit the slash. To use --delete for all keys, omit --prefix.")
-		} else if slash { // as the program consul does
+		} else if slash { // the program consul also removes a leading slash
 			fmt.Fprintf(env.Err, "note: the keys of Consul do not start with /, so the command uses --prefix %q\n", prefix)
 			opts.prefix = prefix
 		}

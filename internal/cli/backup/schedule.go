@@ -100,7 +100,8 @@ func (o *scheduleOptions) change(f *pflag.FlagSet, args []string) (c kv.BackupSc
 	if o.plain || len(recipients) > 0 {
 		c.Recipients = new(recipients.Texts())
 	}
-	for flag, field := range map[string]**time.Duration{"interval": &c.Interval, "keep-all": &c.KeepAll} { // any error will do
+	// The order of the map does not matter: if both flags are invalid, either error may be reported.
+	for flag, field := range map[string]**time.Duration{"interval": &c.Interval, "keep-all": &c.KeepAll} {
 		if text := f.Lookup(flag).Value.String(); f.Changed(flag) {
 			d, err := duration.Parse(text)
 			if err != nil {

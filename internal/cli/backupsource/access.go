@@ -23,10 +23,10 @@ type Machine struct {
 	// Keys contains the fingerprints of the keys that the machine has found in KeysDir. It is nil for new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token that the machine has received with these keys, or "". Only a state that contains it shows that the
-	// tokens of the other machines belong to these keys too.
+	// Token is the root token that the machine has received with these keys, or "". If the restored state contains this
+	// token, the tokens of the other machines belong to the same keys. Otherwise the restore revokes those tokens.
 	Token string
-	// Pod is true if the member has no token of a machine, and adds the root token of its secret.
+	// Pod is true for a restore in a Kubernetes pod. Such a member has no machine token; it adds the root token from its Kubernetes secret.
 	Pod bool
 }
 
@@ -39,7 +39,7 @@ type accessReport struct {
 	rootToken string // empty if the operator needs no new one
 }
 
-// loadWithoutEndedAccess returns the selected state, after its hash was verified.
+// loadWithoutEndedAccess loads the selected state and verifies its hash. It then removes the access that has ended since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
 	// The other states are read first, so that only one state is in memory.
 	var others []laterState
@@ -70,7 +70,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	for _, r := range s.earlier { // its last state lacks the credentials that were created after the fork
+	// Earlier branches cause only a warning: their last states lack the credentials that were created after the fork.
+	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
 	}
@@ -95,7 +96,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		if o.newestAccess { // the state has the newest credentials, which an older one would end
+		// The state already has the newest credentials. A comparison with an older state would revoke those that the older state lacks.
+		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
 		ending.Later = append(ending.Later, l.access)
@@ -110,7 +112,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	if o.newestAccess {
 		report.list("A later cluster or branch lacks this access, so it no longer works:", lacking)
 	} else {
-		listed := state.Lacks(own, ending.Now) // as ended
+		listed := state.Lacks(own, ending.Now) // the report already lists these lines as ended access
 		report.list("This access is newer than the restored state, and no longer works; a restore with --newest-access keeps it:",
 			slices.DeleteFunc(lacking, func(line string) bool { return slices.Contains(listed, line) }))
 	}
@@ -124,7 +126,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	return report.addRootToken(state, ended.Root)
 }
 
-// lackingAccess returns one line for each part of the access of any later state that state does not grant.
+// lackingAccess returns one line for each part of the access that exists in a later state, but not in the state being restored.
 func lackingAccess(state *backup.State, later []laterState, now time.Time) (lines []string) {
 	for _, l := range later {
 		lines = append(lines, state.Lacks(l.access, now)...)
@@ -133,8 +135,8 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 	return slices.Compact(lines)
 }
 
-// takeNewestAccess gives state the access of the last later state. A cluster that was restored from an earlier time lacks
-// credentials that it has never ended, so these remain.
+// takeNewestAccess replaces the access in state with the access in the newest of the later states. If a later cluster was
+// restored from an older backup, it can lack credentials that it never had and thus never revoked. These credentials are kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -153,8 +155,8 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation returns the states that continue the selected one, and the time up to which they show all revocations.
-// newest contains the newest states of s.later and s.following.
+// continuation returns the later states that descend from the selected state, and the time up to which they
+// contain all revocations. newest contains the newest state of each series in s.later and s.following.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -190,11 +192,13 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// first is the access in the oldest backup of a following cluster, if --newest-access needs it and it is readable.
+	// first is the access in the oldest backup of a cluster in Selected.following. It is nil without
+	// --newest-access, and if that backup is unreadable.
 	first *backup.Access
 }
 
-// readFirst returns nil after an error. The report then lists the access that is lost for this reason.
+// readFirst returns the access in the oldest full backup of a series, or nil after an error. The error is
+// not reported, because the report of the restore lists the access that is lost as a result.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -234,7 +238,8 @@ func (r *accessReport) list(title string, lines []string) {
 	}
 }
 
-// listCredentials lists all credentials, because no source knows the last seconds of its cluster.
+// listCredentials adds all restored credentials to the report. The operator must check them, because a
+// backup cannot contain the revocations from the last seconds of its cluster.
 func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 	since := "the backup"
 	if !known.IsZero() {
@@ -278,7 +283,9 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	if m.Keys != nil { // the backup can be older than their replacement, or have a feature level that does not record it
+	// The cluster may have replaced these keys although the backup does not show it: the backup can be older
+	// than the replacement, or have a feature level that does not record replacements.
+	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}
 	return nil

@@ -33,7 +33,7 @@ func packedFormat(head []byte) string {
 	return ""
 }
 
-// checkCopy returns an error that names the repair if store is a copy of a destination with changed names.
+// checkCopy detects a copy of a backup destination in which files or directories were renamed. Its error explains how to repair the names.
 func (o *Options) checkCopy(ctx context.Context, store destination.Store) error {
 	objects, _ := store.List(ctx, "", "") // only for a better message
 	for _, object := range objects {

@@ -92,13 +92,14 @@ type Selected struct {
 	Summary string
 
 	hasKey     bool      // a single backup is read with a key
-	recipients uint32    // the fingerprint for the newest object of a destination
+	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// earlier contains the branches before that of the state, and copies the later ones that ran next to it.
+	// earlier contains the branches that precede the branch of the selected state. copies contains the later
+	// branches that ran at the same time as the original cluster.
 	earlier, copies []series.Reader
 	// later contains the branches that continue after the state.
 	later []series.Reader
-	// following contains the clusters that began when that of the state had ended, the newest one last.
+	// following contains the clusters that started after the selected cluster had ended, as after a restore. The newest one is last.
 	following []series.Reader
 }
 
@@ -139,7 +140,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers adds the series that know about later changes of the access in the series of r.
+// selectOthers sets s.earlier, s.copies, s.later and s.following. The restore reads these series to find
+// the changes of access that were made after the selected state. r is the series of that state.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}
@@ -149,7 +151,7 @@ func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 		switch {
 		case branch.Branch < r.Series.Branch:
 			s.earlier = append(s.earlier, readerOf(branch))
-		case slices.Contains(copies, branch): // it still has the credentials that the original has revoked
+		case slices.Contains(copies, branch): // a copy still has the credentials that the original cluster has revoked
 			s.copies = append(s.copies, readerOf(branch))
 		case branch != r.Series || !at.IsZero():
 			s.later = append(s.later, readerOf(branch))

@@ -27,7 +27,7 @@ import (
 
 // Options contains the flags of the commands that read a file or a destination.
 type Options struct {
-	// Settings contains the values for S3 that apply without a flag and without a variable of Concord.
+	// Settings contains the defaults for S3. Flags and CONCORD_ environment variables take precedence over them.
 	Settings destination.Options
 	// Machine is nil except for a restore by 'concord init --start'.
 	Machine *Machine
@@ -38,7 +38,7 @@ type Options struct {
 	s3           destination.Options
 	cluster      string
 	identities   []string
-	keys         archive.Identities // of identities; set by OpenSeries
+	keys         archive.Identities // the keys from the field identities; set by OpenSeries
 	branches     series.Branches    // of the selected cluster; set by OpenSeries
 	clusters     []series.Branches  // all in the destination, the newest one last; set by List
 	at           string
@@ -192,7 +192,8 @@ func (f *File) Read(use func(content io.Reader) error) error {
 		return clierr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
 			"Unpack it first, and specify the resulting file or directory.")
 	case damage != nil:
-		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint) // name of a package
+		// The prefix is the name of a Go package, which means nothing to the user.
+		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint)
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return Explain(fmt.Errorf("%s: %w", f.Name, err))
 	}
@@ -225,7 +226,7 @@ func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
 	}
 }
 
-// FormatTime returns a local time that selects the state at t as the value of --at.
+// FormatTime formats t in the local time zone. It rounds up to a whole second, so that --at with the result includes the state at t.
 func FormatTime(t time.Time) string {
 	return pasttime.Format(t.Add(time.Second - time.Millisecond).Local())
 }

@@ -16,7 +16,8 @@ import (
 // Operation is a kind of request that can be measured.
 type Operation struct {
 	Name, Help string
-	// prepare returns the call, and a function that releases what it needs. end can be nil, and is also valid with an error.
+	// prepare returns the call to measure, and the function end, which releases the resources of the call. end
+	// can be nil. If it is not nil, it must be called even if prepare returns an error.
 	prepare func(ctx context.Context, d *Data, clients int) (call Call, end func() error, err error)
 }
 

@@ -15,7 +15,7 @@ import (
 // eventTimeout is the time limit for the events of one put.
 const eventTimeout = 30 * time.Second
 
-// watches gives each client a key. All watches cover all these keys.
+// watches is the state of the benchmark "watch". Each client writes its own key, and each watch covers the keys of all clients.
 type watches struct {
 	*Data
 	prefix  string

@@ -16,7 +16,8 @@ import (
 // HintFor returns the next step after an error, or "" if none is known.
 func HintFor(err error) string {
 	if hinted, ok := errors.AsType[*hintedError](err); ok {
-		if errors.Is(err, kv.ErrQuotaExceeded) { // a repetition alone cannot succeed
+		// Put the hint about the quota first, because repeating the command cannot succeed while the quota is exceeded.
+		if errors.Is(err, kv.ErrQuotaExceeded) {
 			return findHint(err).text + " " + hinted.hint
 		}
 		return hinted.hint
@@ -25,7 +26,7 @@ func HintFor(err error) string {
 		return cmp.Or(usage.hint, "Run the command with --help for a description of its flags and arguments.")
 	}
 	h := findHint(err)
-	general, _ := wire.Advice(err) // the HTTP API sends it for an error without its own next step
+	general, _ := wire.Advice(err) // the general advice, which the HTTP API sends for an error without a next step of its own
 	denied := kv.CodeOf(err) == kv.PermissionDenied || kv.CodeOf(err) == kv.Unauthenticated
 	switch next := kv.NextStep(err); {
 	case next != "" && h.always:
@@ -41,7 +42,8 @@ func HintFor(err error) string {
 	if !ok {
 		return h.text
 	}
-	if h.profile == "" && errors.Is(err, client.ErrUnreachable) { // other servers can have taken the other addresses
+	// No member of the profile was reached. The hint for a single address could mislead, because another server may use it now.
+	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}
 	return cmp.Or(strings.ReplaceAll(h.profile, "PROFILE", output.ShellQuote(p.name)), h.text)

@@ -11,12 +11,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A hint is the next step for the errors that match is and have the code. The zero value of either field matches all errors.
+// A hint is the next step that is printed for an error. It applies if the error wraps the field is, and has
+// the code in the field code. If one of these two fields is zero, that field matches all errors.
 type hint struct {
 	is   error
 	code kv.Code
 	text string
-	// profile replaces text if the command uses a profile, which the flags in text would turn off. PROFILE stands for its name.
+	// profile replaces text if the command uses a profile, because text recommends flags that would disable the
+	// profile. The word PROFILE is replaced with the name of the profile.
 	profile string
 	// always adds text even to an error that has its own next step.
 	always bool

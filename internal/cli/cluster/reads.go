@@ -56,7 +56,8 @@ func newClusterRetentionCommand(std cmdutil.Streams) *cobra.Command {
 	}, "time", "size")
 }
 
-// readRulesCommand makes cmd show and change the retention, and the reads from the leader if it has the flag --leader-reads.
+// readRulesCommand sets up cmd as a command that shows and changes the retention of old revisions. If cmd
+// has the flag --leader-reads, it also shows and changes that setting.
 func readRulesCommand(std cmdutil.Streams, cmd *cobra.Command, timeFlag, sizeFlag string) *cobra.Command {
 	env := cmdutil.NewEnv(std)
 	var history time.Duration

@@ -71,7 +71,7 @@ type recoverOptions struct {
 type recoveryResult struct {
 	backup.Salvaged
 	done   bool
-	states []member.PeerState // of Others, before the recovery
+	states []member.PeerState // the state of each member in Salvaged.Others before the recovery
 }
 
 // inState returns the names of the other members that have this state.

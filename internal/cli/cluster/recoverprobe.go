@@ -54,7 +54,8 @@ func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.Clus
 func probeClientAddr(ctx context.Context, cluster kv.ClusterID, endpoint string) member.PeerState {
 	cfg := client.Config{Endpoints: []string{endpoint}, ClusterID: cluster, ConnectTimeout: 2 * time.Second}
 	if strings.HasPrefix(endpoint, "https://") {
-		// The data directory does not contain the authority. Nothing secret is sent, and a response can only prevent the recovery.
+		// The certificate cannot be verified, because the data directory does not contain the certificate authority.
+		// This is safe: the request contains no secret, and a forged response can only prevent the recovery.
 		cfg.TLS = &tls.Config{InsecureSkipVerify: true}
 	}
 	c, err := client.New(cfg)

@@ -54,14 +54,14 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 		return err
 	}
 	defer c.Close()
-	// The removed member can be the only endpoint, so these requests are first.
+	// Request the members and the identity before the removal, because the member to remove can be the client's only endpoint.
 	members, err := c.ClusterMembers(ctx)
-	if err != nil && kv.CodeOf(err) != kv.Unavailable { // the removal explains a missing quorum
+	if err != nil && kv.CodeOf(err) != kv.Unavailable { // without a quorum, the removal below fails with its own explanation
 		return err
 	}
 	var id wire.Identity
 	if err == nil {
-		id, _ = cmdutil.Identity(ctx, c) // an older member has no machines
+		id, _ = cmdutil.Identity(ctx, c) // after an error, as from an older member, no tokens are revoked
 	}
 	if id.Authorities != "" {
 		if err := confirmRevocation(ctx, env, c, members, member); err != nil {
@@ -102,7 +102,7 @@ func confirmRevocation(ctx context.Context, env *cmdutil.Env, c *client.Client, 
 	}
 	m := members[at]
 	hasNamesake := slices.ContainsFunc(members, func(o kv.Member) bool { return o.Name == m.Name && o.ID != m.ID })
-	all, _, _ := c.AccessTokens(ctx) // a caller that cannot list them revokes none
+	all, _, _ := c.AccessTokens(ctx) // a caller that may not list the tokens does not revoke any
 	tokens := cmdutil.CredentialsOf(m.Name, all)
 	if hasNamesake || len(tokens) == 0 {
 		return nil
@@ -165,7 +165,8 @@ func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string,
 	return err
 }
 
-// describeRemaining names the tokens that the machine can know. found is true if it had a root token with its name.
+// describeRemaining adds notes about the tokens that remain valid, and that the removed machine may know.
+// found is true if a root token with the name of the machine existed.
 func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
 	names := func(keep func(*kv.AccessToken) bool) string {
 		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
@@ -181,7 +182,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether t was created below feature level 3, or by a token from that time without a machine.
+// hasUnknownCreator reports whether t grants rights and does not record which machine has created it. This is
+// the case if t was created below feature level 3, or by a root token from that time that belongs to no machine.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)

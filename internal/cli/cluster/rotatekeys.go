@@ -25,7 +25,7 @@ import (
 
 const (
 	rotationPoll = 250 * time.Millisecond
-	// rotationPatience is the time after which the command prints for what it waits. Members load a secret within a second.
+	// rotationPatience is the time after which the command prints why it is still waiting. Members normally load a secret within a second.
 	rotationPatience = 5 * time.Second
 )
 
@@ -45,7 +45,7 @@ type keyRotation struct {
 	wait    time.Duration
 
 	cfg         client.Config
-	authorities string // of the last response
+	authorities string // the CA certificates in the last response, as PEM
 	revoked     []string
 }
 
@@ -103,7 +103,8 @@ func (r *keyRotation) run(ctx context.Context) (err error) {
 	}
 }
 
-// trustResponses makes a command with --tls-ca continue after the authority was replaced.
+// trustResponses makes new connections also trust the CA certificates in the last response of the cluster.
+// A command with --tls-ca can thus continue after the certificate authority was replaced.
 func (r *keyRotation) trustResponses() {
 	if load := r.cfg.LoadTLS; load != nil {
 		r.cfg.LoadTLS = func() *tls.Config {

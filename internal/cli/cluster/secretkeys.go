@@ -41,7 +41,7 @@ func newClusterSecretKeysCommand(std cmdutil.Streams) *cobra.Command {
 		for _, text := range texts {
 			if err := cmdutil.CheckKey("prefix or pattern", text); err != nil {
 				return err
-			} else if !utf8.ValidString(text) { // the JSON encoder would change it
+			} else if !utf8.ValidString(text) { // the JSON encoder would replace the invalid bytes
 				return clierr.Usagef("invalid prefix or pattern %q: it is not valid UTF-8", text)
 			}
 		}

@@ -65,7 +65,7 @@ func reasonNotToReplace(s *client.ClusterStatus) string {
 	for i := range s.Members {
 		m := &s.Members[i]
 		if m.Learner && (m.Name == "" || m.Report == nil && !m.Connected) {
-			continue // has never started, or is absent, which can last for days
+			continue // this learner has never started or is absent, which can last for days
 		}
 		if problem := memberProblem(s, m); problem != "" && !m.Learner {
 			return cmp.Or(m.Name, m.ID) + " " + problem

@@ -55,7 +55,7 @@ func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, 
 	return rev, nil
 }
 
-// EndOfSecond returns the last millisecond that is displayed like p, if p has no fraction of a second.
+// EndOfSecond returns the last millisecond of the second that starts at p. If p is zero or has a fraction of a second, it returns p.
 func (p PastTime) EndOfSecond() time.Time {
 	if p.IsZero() || p.Nanosecond() != 0 {
 		return p.Time
@@ -63,8 +63,8 @@ func (p PastTime) EndOfSecond() time.Time {
 	return p.Add(time.Second - time.Millisecond)
 }
 
-// NoteSameSecond prints a note if the history displays changes with the time p that the state at p, which has the
-// revision rev, does not contain yet.
+// NoteSameSecond prints a note if changes were made within the second that starts at p. The history displays
+// them with the time p, but the state at p does not contain them yet. rev is the revision of that state.
 func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr io.Writer, rev kv.Revision) {
 	if p.EndOfSecond().Equal(p.Time) {
 		return
@@ -123,7 +123,8 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	if r.Revision != 0 { // the reader must see the gaps
+	// Read a past revision through s, so that its history.Reader can record the gaps in the history.
+	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}
 	return s.client.Children(ctx, r)

@@ -44,7 +44,7 @@ func (env *Env) ConnectionVariables() (variables []string) {
 			set(f.env, absolute(*f.to))
 		}
 	}
-	// A variable with a higher priority must not replace the caller that the flags have selected.
+	// Clear the credential variables that have a higher priority. Otherwise they would override the credentials from the flags.
 	switch c := env.credentials; {
 	case c.tokenFile != "":
 		set(envvar.Token, "")
@@ -115,8 +115,8 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables is like [Env.ConnectionVariables] for a command that does not pass on its flags. It returns
-// variables only if the child could otherwise use a profile of another cluster.
+// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has
+// none. It is for commands that pass on their connection only to keep the child from using a profile of another cluster.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

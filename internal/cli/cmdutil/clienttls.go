@@ -38,7 +38,7 @@ func (c *clientTLS) flags() []tlsFlag {
 func (c *clientTLS) addFlags(flags *pflag.FlagSet) {
 	for _, f := range c.flags() {
 		flags.StringVar(f.to, f.name, os.Getenv(f.env), f.usage+" ("+f.env+")")
-		flagvalue.OnEmpty(flags, flagvalue.Warn, f.name) // it overrides the variable
+		flagvalue.OnEmpty(flags, flagvalue.Warn, f.name) // an empty flag overrides the environment variable
 	}
 }
 

@@ -33,7 +33,7 @@ func (env *Env) Confirm(ctx context.Context, text string) error {
 	}
 	fmt.Fprint(env.Err, "Continue? [y/N] ")
 	answers := make(chan string, 1)
-	go func() { // after an interrupt, it runs until the process ends
+	go func() { // after an interrupt, this goroutine stays blocked until the process ends
 		line := make([]byte, 64)
 		n, _ := output.Terminal(env.In).Read(line) // a terminal returns one line
 		answers <- strings.ToLower(strings.TrimSpace(string(line[:n])))

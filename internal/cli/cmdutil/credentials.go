@@ -111,7 +111,8 @@ func (env *Env) tokenLoader(path string) func() string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	open := func(path string) (io.Reader, func() error, error) { // with OpenInput, a signal would end the holder of a lock
+	// Do not use OpenInput: a signal during its read would end the process at once, even while the process holds a lock.
+	open := func(path string) (io.Reader, func() error, error) {
 		f, err := os.Open(path)
 		return f, f.Close, err
 	}

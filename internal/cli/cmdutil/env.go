@@ -153,7 +153,7 @@ func (env *Env) WithClient(ctx context.Context, f func(context.Context, *client.
 	return f(env.Paced(ctx), c)
 }
 
-// Paced makes the calls with the returned context wait for a rate limit, and prints this cause.
+// Paced returns a context with which calls wait when they reach a rate limit, instead of failing. The reason for the wait is printed.
 func (env *Env) Paced(ctx context.Context) context.Context {
 	return retry.PacedWithReport(ctx, func(err error) { fmt.Fprintf(env.Err, "waiting: %s\n", output.ReplaceUnprintable(err.Error())) })
 }

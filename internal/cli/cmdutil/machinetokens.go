@@ -37,11 +37,12 @@ func CredentialsOf(machine string, all []kv.AccessToken) []kv.AccessToken {
 	return append(joins, own...)
 }
 
-// RevokeTokens revokes tokens, and that with the secret callerToken last. It continues after an error, and returns the first one.
+// RevokeTokens revokes tokens. The caller's own token, whose secret is callerToken, is revoked last.
+// RevokeTokens continues after an error, and returns the first error.
 func RevokeTokens(ctx context.Context, store kv.AccessTokenStore, tokens []kv.AccessToken, callerToken string) (
 	revoked, remaining []kv.AccessToken, failure error,
 ) {
-	caller, _ := kv.ParseSecretToken(callerToken) // no token has the ID of an invalid secret
+	caller, _ := kv.ParseSecretToken(callerToken) // if callerToken is invalid, the ID matches no token
 	isCaller := func(t *kv.AccessToken) bool { return t.ID == caller }
 	for _, t := range append(FilterTokens(tokens, func(t *kv.AccessToken) bool { return !isCaller(t) }), FilterTokens(tokens, isCaller)...) {
 		if _, err := store.RevokeAccessToken(ctx, t.ID); err == nil || errors.Is(err, kv.ErrTokenNotFound) {

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// These flags and variables describe a connection. A command that has one of them uses a profile only if it is named.
+// These flags and variables describe a connection. If one of them is set, a command uses a profile only if the user names the profile.
 var (
 	credentialFlags     = []string{"user", "token", "token-file", "jwt-source"}
 	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
@@ -123,8 +123,8 @@ func completeProfile(*cobra.Command, []string, string) ([]string, cobra.ShellCom
 	return profile.Names(), cobra.ShellCompDirectiveDefault
 }
 
-// OverrideProfile returns a copy of p in which the flags of the command line have replaced fields. password is
-// that in --user NAME:PASSWORD, or nil.
+// OverrideProfile returns a copy of p in which the connection flags replace the corresponding fields.
+// password is the password from --user NAME:PASSWORD, or nil.
 func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password *string, err error) {
 	if env.HasEndpointsFlag() {
 		p.Endpoints = splitEndpoints(env.Endpoints)

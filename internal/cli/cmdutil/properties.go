@@ -43,7 +43,7 @@ func LongRunningWithout(switches ...string) Property {
 	return Property{"long-running", strings.Join(switches, " ")}
 }
 
-// SingleValue applies [RejectRepeated] to flags.
+// SingleValue marks a command whose given flags accept only one value; see [RejectRepeated].
 func SingleValue(flags ...string) Property { return Property{"single-value", strings.Join(flags, " ")} }
 
 // Renamed keeps the former name of one flag working.

@@ -16,7 +16,8 @@ func RejectRepeated(flags *pflag.FlagSet, names ...string) {
 	}
 }
 
-// ErrRepeated follows the name of the flag. The message contains no value, because a URL can contain a password.
+// ErrRepeated is the error for a flag with two different values. Its message is printed after the name of
+// the flag. The message omits the values, because a URL can contain a password.
 var ErrRepeated = errors.New("accepts only one value, but has two different values; nothing was done")
 
 // singleValue is a flag value that cannot be replaced with a different value.

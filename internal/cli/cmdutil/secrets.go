@@ -17,13 +17,13 @@ type valueFilter struct {
 	isSecret         func(key []byte) bool // nil until the rules are known
 }
 
-// AddValueFlags is for a command that describes changes of keys. The command must call LoadSecretKeys.
+// AddValueFlags adds --no-values and --show-secrets to a command that prints changes of keys. The command must call LoadSecretKeys.
 func (p *Printer) AddValueFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&p.values.hideAll, "no-values", false, "print which keys change, but no values")
 	flags.BoolVar(&p.values.showAll, "show-secrets", false, "also print the values of the keys in 'concord cluster secret-keys'")
 }
 
-// LoadSecretKeys requests the rules of the cluster. If that fails, all values are hidden.
+// LoadSecretKeys requests the cluster's rules that define which keys have secret values. If the request fails, all values are hidden.
 func (p *Printer) LoadSecretKeys(ctx context.Context, c *client.Client) {
 	if p.values.hideAll || p.values.showAll || p.values.isSecret != nil {
 		return

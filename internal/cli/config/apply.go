@@ -99,7 +99,7 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		if !flags.Changed("name") {
 			opts.name = opts.prefix
-		} else if opts.name == "" && opts.prefix != "" { // the name of the configuration without a prefix
+		} else if opts.name == "" && opts.prefix != "" { // the empty name belongs to the configuration without a prefix
 			return clierr.Usage(errors.New("--name is empty; nothing was written"),
 				"Check that the variable in the command is set, or omit --name.")
 		}
@@ -162,7 +162,8 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if o.check || o.dryRun {
 			return o.judgePlan(ctx, env, s, p)
 		}
-		readers, err := startRollout(ctx, env, s, o, p) // a repeated pipeline must fail again
+		// Check the readers even if nothing has changed, so that a pipeline whose change was rejected fails again when it is repeated.
+		readers, err := startRollout(ctx, env, s, o, p)
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
 }
@@ -195,7 +196,7 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 // checkRoom returns an error if the plan exceeds a limit for requests or a quota. The member's check of writes covers neither.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
-	if cannotAsk(err) { // rehearse has printed a note
+	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change
 		return nil
 	}
 	if err != nil {
@@ -300,7 +301,8 @@ func printChanges(printer *cmdutil.Printer, p *apply.Plan, revision kv.Revision)
 }
 
 func changeText(printer *cmdutil.Printer, c apply.Change) (text string) {
-	if c.Old == nil && schemakey.Is([]byte(c.Key)) { // its lines would bury the changes of the settings
+	// Do not print the text of a new schema: its many lines would make the changed settings hard to find.
+	if c.Old == nil && schemakey.Is([]byte(c.Key)) {
 		return "+ " + output.Printable([]byte(c.Key)) + ": a new schema\n"
 	}
 	if !c.Temporary || !bytes.Equal(c.Old, c.New) {

@@ -106,7 +106,7 @@ func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	}
 	var found bytes.Buffer // the first check has printed the warnings
 	if err = checkSchemas(ctx, &found, c, o, file, p); err != nil {
-		_, _ = found.WriteTo(env.Err) // err is the result
+		_, _ = found.WriteTo(env.Err) // an error of this write is less important than err
 	}
 	return p, err
 }

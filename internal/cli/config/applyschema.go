@@ -39,7 +39,8 @@ func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *clie
 	return err
 }
 
-// prepareSchema gives an old schema its key, from which an undo restores it.
+// prepareSchema stores the old schema again if it has no key yet (see package schemakey). This creates the
+// key, from which an undo can restore the old schema.
 func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	if !p.SchemaLacksKey {
 		return nil

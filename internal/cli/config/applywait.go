@@ -23,7 +23,8 @@ type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
 	*applyOptions
-	// readers contains each reader that was seen since before the write, because the change can end a program.
+	// readers contains all readers that were listed just before the write or later. Readers that disappear
+	// remain in the list, because the change itself can have ended their programs.
 	readers []seenReader
 	// unproven is true if a selected reader has not accepted the values before the change.
 	unproven bool
@@ -49,7 +50,8 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	return r, nil
 }
 
-// startRollout must be called before the write.
+// startRollout lists the readers, and waits until those that --undo-if selects have accepted or rejected
+// the previous change. It returns nil without --wait. Call it before the write.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -71,7 +73,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	if r.unproven { // the author of the previous change may be about to undo it, which this write would prevent
+	// Pause, because the author of the previous change may be about to undo it. This write would make that undo fail.
+	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
 	if err := p.StillCurrent(ctx, c, 0); err != nil {
@@ -117,8 +120,8 @@ type verdicts struct {
 	undo              bool
 }
 
-// judgePlan judges the changed keys, or all keys if none has changed. The readers of other keys prove nothing about a change,
-// because its own program can be down.
+// judgePlan returns the verdicts of the readers of the changed keys, or of all keys if none has changed.
+// Readers of other keys are ignored: they can be healthy while the program that reads the changed keys is down.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
@@ -142,14 +145,15 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		case reader.Revision >= needed && reader.Rejected == 0: // a revision above a rejected one is from an earlier cluster
+		// If a reader reports a rejection and also a higher accepted revision, the accepted revision is from an earlier cluster.
+		case reader.Revision >= needed && reader.Rejected == 0:
 			v.accepted++
 			continue
-		case reader.Ended: // after an earlier change
+		case reader.Ended: // the program has exited because it rejected an earlier change
 			continue
 		case reader.gone && r.hasSuccessor(reader, needed):
 			continue
-		case reader.gone: // a report also expires during an outage
+		case reader.gone: // the reader may still run, because its report also expires during an outage
 			problem = "has ended or is disconnected, and has not accepted the change"
 			v.pending++
 		default:

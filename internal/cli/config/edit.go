@@ -105,7 +105,9 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	case runtime.GOOS == "windows":
 		words := strings.Fields(cmp.Or(editor, "notepad"))
 		cmd = exec.Command(words[0], append(words[1:], path)...)
-	default: // the variable can contain flags; with the trap, only the editor decides what Ctrl-C means
+	default:
+		// Use a shell, because the editor variable can contain flags. The trap keeps Ctrl-C from ending the shell,
+		// so only the editor reacts.
 		cmd = exec.Command("sh", "-c", "trap : INT QUIT; "+cmp.Or(editor, "vi")+` "$1"`, "sh", path)
 	}
 	cmd.Env = append(os.Environ(), env.ProfileVariables()...)

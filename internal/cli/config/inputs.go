@@ -117,8 +117,8 @@ func isPipe(path string) bool {
 	return path == "-" || err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0
 }
 
-// selectDocuments returns the only document of a file, or those that --document selects. It adds the
-// values of --document that select one to matched.
+// selectDocuments returns the only document of a file, or the documents that --document selects. It records
+// in matched which values of --document have selected a document.
 func (in *inputs) selectDocuments(
 	std cmdutil.Streams, path string, all []configfile.Document, matched map[string]bool,
 ) ([]configfile.Document, error) {

@@ -141,7 +141,8 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	if o.files == "" && strings.Contains(o.checkCommand, "{}") { // not an error, because it can be JSON
+	// This is only a note, because {} in the command can also be JSON.
+	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
 	return env.WithClient(ctx, func(ctx context.Context, s *client.Client) (err error) {
@@ -193,14 +194,16 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
-	// previous is the configuration to which the program can return, or nil. mayUseCache is true until there was one.
+	// previous is the configuration to use if the program fails with the current one, or nil. mayUseCache is
+	// true during the first start, when only the cache can provide such a configuration.
 	previous    []configfile.Entry
 	mayUseCache bool
 	// failed contains the last values with which the program has failed, and failure the cause.
 	failed   map[string]string
 	failure  error
 	restarts bool // the running process must end for new values
-	// wasChanged is true after the first change of a running program. If it then ends early, it has failed, whatever its exit code.
+	// wasChanged is true once the running program has received changed values. From then on, an early exit of
+	// the program counts as a failure, even with the exit code 0.
 	wasChanged bool
 	loop       *reload.Loop
 	// revision and cluster are those of the last read.
@@ -229,7 +232,7 @@ func (r *runner) notePrefixes() {
 	}
 }
 
-// received returns the values of the program by the names of their variables or files.
+// received returns the values that the program receives for entries. The map key is the name of the variable or file.
 func (r *runner) received(entries []configfile.Entry) map[string]string {
 	values := map[string]string{}
 	for _, e := range entries {
@@ -283,8 +286,8 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// prepareFiles does what is possible while the program runs: it switches the files for --signal, or else checks that
-// they have space, so that a full disk causes no restart.
+// prepareFiles does the work on the files that is possible while the program runs. With --signal, it switches to the new
+// files. Otherwise it only checks that the disk has space for them, so that the program is not restarted if the disk is full.
 func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
 	switch {
 	case r.files == "":

@@ -33,8 +33,8 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld replaces a configuration with which the program cannot run by the previous one, or at the first start by that of the
-// cache. It returns an error if there is none.
+// loadOld returns to the previous configuration after the program has failed with the current one. At the first
+// start, it loads the configuration in the cache instead. It returns an error if there is no older configuration.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false
@@ -77,7 +77,8 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// The check can run as any user that --owner and --mode permit. Other users cannot list the random name.
+		// The mode 0711 lets the check run as any user that --owner and --mode permit. Other users cannot list this
+		// directory, so they cannot find the subdirectory with the random name.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}

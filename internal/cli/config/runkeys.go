@@ -75,7 +75,8 @@ func namelessText(key string) string {
 		output.Printable([]byte(key)))
 }
 
-// merge lets a file replace a directory of an earlier prefix, and the reverse. The variables TLS and TLS_CERT can both exist.
+// merge combines the entries of all prefixes; a later prefix takes precedence. With --files, a file can replace a directory
+// of an earlier prefix, and a directory can replace a file. Variables have no such conflict: TLS and TLS_CERT can both exist.
 func (r *runner) merge(all []configfile.Layer) (entries []configfile.Entry, err error) {
 	if r.files != "" {
 		entries, _, err = configfile.Merge(all...)

@@ -23,7 +23,7 @@ import (
 // defaultSettle is how long a program without --settle must run before its values are saved and reported.
 const defaultSettle = 3 * time.Second
 
-// The reasons for reports. The errors themselves can contain names and values.
+// The reasons for a rejection that are reported to the cluster. They are fixed texts, because the errors can contain names and values.
 const (
 	reasonKeys  = "the keys are missing, or cannot be variables or files"
 	reasonCheck = "the values fail --check"
@@ -41,7 +41,7 @@ func (r *runner) setLoop(l *reload.Loop) {
 	}
 	if r.ready != "" {
 		l.Ready = func(ctx context.Context) error {
-			variables, _ := r.environment(r.entries) // the program has started with them
+			variables, _ := r.environment(r.entries) // cannot fail: the program has started with these entries
 			c := shellCommand{
 				flag: "--ready", text: r.ready, variables: slices.Concat(r.profile, variables), out: r.std.Err, timeout: r.checkTimeout,
 			}
@@ -62,7 +62,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// The disk can fill after prepareFiles. Each attempt restarts the program, so the same values get only one more.
+			// The disk can become full after prepareFiles has checked it. Try the same values only once more, because
+			// each attempt restarts the program.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()
@@ -113,7 +114,7 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	if err != nil && ctx.Err() == nil {
 		fmt.Fprintf(r.std.Err, "concord: start %s: %v\n", r.program[0], err)
 	}
-	if status.KeyPressed { // Raise ends this process
+	if status.KeyPressed { // close the reporter now, because Raise below ends this process
 		r.loop.Reporter.Close(false)
 	}
 	status.Raise()
@@ -123,7 +124,8 @@ func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error
 	return false, clierr.Exit(status.Code)
 }
 
-// supervise runs the program beside the loop, which stops it for a restart, or if it is not ready.
+// supervise runs the program, and runs r.loop at the same time. It stops the program if new values require
+// a restart, or if the program does not become ready.
 func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.Status, notReady, _ error) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -148,7 +150,8 @@ func (r *runner) supervise(ctx context.Context, env []string) (_ childprocess.St
 	return status, notReady, err
 }
 
-// returnToOld gives up the current values until the keys differ from them. cause must not contain values.
+// returnToOld returns to the old configuration after the program has failed. The failed values are not
+// tried again until the keys change. cause is reported to the cluster, so it must not contain values.
 func (r *runner) returnToOld(ctx context.Context, cause error) error {
 	r.failed, r.failure = r.received(r.entries), cause
 	r.loop.Reject(cause.Error())

@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// compiledSchema checks all keys of a prefix together, with the types in their file.
+// compiledSchema is a schema with its parsed rules. It checks all keys of a prefix together, and uses the
+// types that the values have in their input file.
 type compiledSchema struct {
 	kv.Schema
 	rules *keyschema.Schema
@@ -84,8 +85,8 @@ type planCheck struct {
 	own    map[string]bool // the keys in the files, and those that the plan deletes
 }
 
-// checkSchemas prints the violations that the keys would have after the plan. It returns an error if one prevents the plan.
-// The plan then depends on the keys that the check has read.
+// checkSchemas prints the violations that the keys would have after the plan. It returns an error if a violation prevents
+// the plan. It also makes the plan conditional: the plan fails if a key that the check has read changes before the commit.
 func checkSchemas(ctx context.Context, notes io.Writer, c *client.Client, o *applyOptions, file *configfile.File, p *apply.Plan) error {
 	schemas, err := c.Schemas(ctx)
 	if errors.Is(err, client.ErrOnlyHTTP2) {
@@ -131,11 +132,11 @@ func reportViolations(notes io.Writer, all []kv.Violation) error {
 	return nil
 }
 
-// rehearse returns the error with which a member would refuse the writes. Only a member knows the permissions of the caller.
-// The violations are those that it would enforce.
+// rehearse asks a member to check the writes without executing them, because only a member knows the permissions of the caller.
+// It returns the error with which the member would refuse the writes, and the violations that the member would enforce.
 func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []kv.Op) ([]kv.Violation, error) {
 	violations, err := c.CheckWrites(ctx, writes)
-	cannotCheck := isTooLarge(err) || cannotAsk(err) // this route accepts less than a transaction
+	cannotCheck := isTooLarge(err) || cannotAsk(err) // CheckWrites has a lower size limit than a transaction
 	switch {
 	case cannotCheck:
 		fmt.Fprintf(notes, "note: no member has checked the change: %v\n", err)
@@ -151,7 +152,8 @@ func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
 
-// violations checks the keys of one schema. An existing violation in a key of somebody else is only a warning.
+// violations checks the keys of one schema. An existing violation in a key that this apply does not manage
+// is only a warning, unless the schema is strict.
 func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Violation, err error) {
 	prefix := stored.Prefix
 	if stored.Document == "" {

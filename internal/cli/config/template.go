@@ -118,11 +118,11 @@ type renderer struct {
 	reserved keyfiles.FileClaim
 	file     atomicfile.Output   // without a path for --dry-run without FILE
 	cache    *lastgood.Cache     // nil without --cache
-	started  bool                // the file has had an output of this process
+	started  bool                // an update of the file has succeeded in this process
 	accepted []byte              // the last output that has passed the check
 	unsaved  *keymirror.Snapshot // the source of accepted, until the reload has succeeded
 	rendered bool
-	replaced bool     // by this process, since the last successful reload
+	replaced bool     // this process has replaced the file since the last successful reload
 	warned   []string // the warnings of the last output
 }
 
@@ -177,7 +177,8 @@ func newRenderer(env *cmdutil.Env, o *templateOptions, source, file string) (*re
 		fmt.Fprintf(env.Err, "note: the lines of %s end with CRLF or CR, but those of the output end with LF; "+
 			"for CRLF, end a line with {{ \"\\r\" }}\n", source)
 	}
-	if strings.Contains(o.reload, "{}") { // not replaced, because it can be JSON for curl
+	// --reload receives {} unchanged, because the braces can be JSON, for example for curl.
+	if strings.Contains(o.reload, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for the file only in --check; the command of --reload receives it unchanged")
 	}
 	r.template.Datacenter = o.datacenter
@@ -229,8 +230,8 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the snapshot that read provides, and installs the output. Until that has succeeded once, it tries the cache
-// after a failure. rejected is true if the check or the write has failed for the values of the cluster.
+// update renders the snapshot that read provides, and installs the output. Until the first update has succeeded, it uses the
+// cache after a failure. rejected is true if the output for the cluster's values has failed the check or could not be written.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	fallback := r.cache
@@ -291,7 +292,8 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	loop.Quiet, loop.MaxQuiet, r.usesCached = r.wait, r.maxWait, loop.AlsoReads
 	loop.Update = func(ctx context.Context) (result reload.Result) {
 		result, failure = r.attempt(ctx, keys)
-		if result.Keys != nil && stopReports == nil { // before that, each read reports its error
+		// Start the outage reports after the first successful read. Until then, each failed read reports its own error.
+		if result.Keys != nil && stopReports == nil {
 			if named := keymirror.NewSnapshot(s); result.Reason != "" && r.report != "" {
 				r.template.ReadNamed(ctx, named)
 				loop.AlsoReads(named)

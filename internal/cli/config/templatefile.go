@@ -16,14 +16,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// reloadMarker returns the path of a file that exists from before the replacement until the reload succeeds. The next run
-// of the command finds equal content, and would otherwise leave the program with its old configuration.
+// reloadMarker returns the path of a marker file that records a pending reload. The marker is created
+// before the output file is replaced, and removed after the reload has succeeded. Without it, the next run
+// of the command would find the output file up to date, and leave the program with its old configuration.
 func (r *renderer) reloadMarker() (string, error) {
 	target, _, err := r.file.Target()
 	return keyfiles.Marker(target, "reload"), err
 }
 
-// claim reserves the file. Commands can share it if they write and reload in the same way.
+// claim reserves the output file for this command. Several commands can share the file if they write it and reload in the same way.
 func (r *renderer) claim() error {
 	target, _, err := r.file.Target()
 	if err == nil {
@@ -41,7 +42,8 @@ func (r *renderer) claim() error {
 		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template, other flags or other environment variables",
 			r.file.Path, err)
 	}
-	return nil // without a marker, the file can still be up to date; otherwise its replacement reports the cause
+	// Ignore other errors of Hold. The file may be up to date and need no write. If it does need one, that write reports the problem.
+	return nil
 }
 
 // awaitTurn must be called before the keys for [renderer.install] are read, see [keyfiles.FileClaim.AwaitTurn].
@@ -79,7 +81,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		var target string // another command can have written it without the check
+		// The file is unchanged, but another command may have written it without --check. Check it before its values enter the cache.
+		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
 		}
@@ -98,7 +101,7 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 	return nil
 }
 
-// hasOther reports whether the file has content, and that is not known to be output.
+// hasOther reports whether the file has content that differs from output. An existing file that cannot be read counts as different.
 func (r *renderer) hasOther(output []byte) bool {
 	content, err := os.ReadFile(r.file.Path)
 	if err != nil {
@@ -177,7 +180,8 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		if flag == "--reload" { // Raise can end this process, and the temporary file of a check must be deleted
+		// Do not call Raise for --check: Raise can end this process before the temporary file of the check is deleted.
+		if flag == "--reload" {
 			status.Raise()
 		}
 		return status, err

@@ -85,7 +85,8 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
-		restore = childprocess.ReleaseHangup() // 'init --start' and 'join' end at SIGHUP until they run the member
+		// From now on, SIGHUP requests a reload. Until here, it ends the commands 'concord init --start' and 'concord join'.
+		restore = childprocess.ReleaseHangup()
 	}
 	go func() {
 		defer close(ended)
@@ -158,8 +159,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks are the checks of /readyz that only an operator can repair. The member reports its start to systemd
-// although they fail, and during a conflict, because 'systemctl start' would otherwise never return.
+// operatorChecks are the checks of /readyz whose failure only an operator can repair. The member reports a completed start to
+// systemd even if they fail, or if it is in conflict with another cluster. Otherwise 'systemctl start' would never return.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
@@ -170,7 +171,8 @@ func failedCheck(err error, names ...string) bool {
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
-	// With etcd's rules, /readyz rejects learners. A learner can remain one, and 'systemctl start' would never return.
+	// With etcd's rules, /readyz fails on a learner. Ask the node instead, because a learner may never be
+	// promoted, and 'systemctl start' would then never return.
 	if failedCheck(err, pages.LearnerCheck) {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()

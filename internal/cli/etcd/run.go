@@ -237,7 +237,7 @@ func (l *etcdListeners) listen(u *url.URL) (net.Listener, error) {
 	if u.Scheme == "unix" || u.Scheme == "unixs" {
 		path := u.Host + u.Path
 		if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
-			if err := os.Remove(path); err != nil { // of a process that was killed
+			if err := os.Remove(path); err != nil { // a killed process has left this socket file
 				return nil, err
 			}
 		}

@@ -19,7 +19,7 @@ type Policy string
 // The policies.
 const (
 	Accept Policy = "accept" // the value has its own meaning, or the command checks it
-	Warn   Policy = "warn"   // the value selects the default, and released programs depend on this
+	Warn   Policy = "warn"   // the value selects the default; it is not rejected, because earlier releases accepted it
 	Reject Policy = "reject"
 )
 
@@ -53,8 +53,8 @@ func annotate(flags *pflag.FlagSet, key, value string, names []string) {
 	}
 }
 
-// Prepare corrects the types of package pflag before the command line is parsed. Its lists would drop an empty
-// value, and its integers would read 010 as 8.
+// Prepare replaces the list and integer values of package pflag with stricter ones. Call it before the
+// command line is parsed. The lists of pflag would drop an empty value, and its integers would read 010 as 8.
 func Prepare(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if l, ok := f.Value.(list); ok {

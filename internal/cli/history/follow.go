@@ -64,7 +64,8 @@ func (o *followOptions) start() (p history.Position, _ error) {
 	text, err := os.ReadFile(o.file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, o.save(p) // a wrong path must fail before the first record
-	} else if err == nil && len(text) == 0 { // it can have lost its content, so to start again would be a guess
+	} else if err == nil && len(text) == 0 {
+		// The file may have lost its content. The right position is then unknown, so the user must decide where to start.
 		return p, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "the position file %s is empty", o.file),
 			"to start with the oldest record or at --since, delete the file")
 	} else if err == nil {
@@ -91,7 +92,8 @@ func (o *followOptions) run(ctx context.Context, env *cmdutil.Env, q kv.HistoryQ
 	if err != nil {
 		return err
 	}
-	if at != (history.Position{}) { // "--since 1h" would skip records after a longer pause
+	// A known position overrides --since. Otherwise "--since 1h" would skip records after a pause of more than an hour.
+	if at != (history.Position{}) {
 		q.Since = time.Time{}
 	}
 	if q.HideRoutine {

@@ -131,7 +131,7 @@ func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *
 	var all kv.HistoryPage
 	records := []wire.HistoryRecord{}
 	var whole *kv.HistoryRecord
-	keys := 0 // of whole, including those that the text omits
+	keys := 0 // the number of keys in the record whole, including those that the text output omits
 	asText := !strings.HasPrefix(l.env.Format, "json")
 	flush := func() error {
 		switch {
@@ -220,8 +220,8 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError has the code NotFound unless the caller has asked for revisions or times in a gap, or the history should still
-// have the records of a gap.
+// noMatchError returns the error for a query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap] instead
+// if the query names revisions or times that overlap a gap, or if the history should still contain the records of a gap.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")

@@ -92,7 +92,8 @@ func runPurge(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end 
 	return nil
 }
 
-// nothingPurgedHint also names the compaction, because memory can have values that are older than the history.
+// nothingPurgedHint returns the hint for a purge that has found nothing. The hint also suggests a
+// compaction, because the members' memory can contain values from before the start of the history.
 func nothingPurgedHint(ctx context.Context, env *cmdutil.Env, c *client.Client, key, end []byte) string {
 	hint := "Check the spelling. 'concord history' lists the changes."
 	if len(end) == 0 {

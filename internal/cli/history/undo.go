@@ -184,7 +184,7 @@ func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *histor
 	return err
 }
 
-// otherSources says where values can be that the journal of the member lacks.
+// otherSources returns a hint on where to find the values that this member's journal lacks: on another member, in memory, or in a backup.
 func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest) string {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, Revisions: r.Revisions, NoChanges: true, Limit: history.MaxRevisions}
 	if r.To != 0 {

@@ -117,7 +117,7 @@ func runWrite(
 		if !res.Succeeded {
 			return fmt.Errorf("%s %s: %w", verb, output.Printable(t.Success[0].Key), clierr.ErrConflict)
 		}
-		if output.IsTerminal(env.Err) { // scripts are spared the request
+		if output.IsTerminal(env.Err) { // the warnings cost another request, so scripts do not get them
 			env.WarnOfViolations(ctx, s, t.Success)
 		}
 		if err := print(res); err != nil || t.Success[0].Kind != kv.OpDelete {

@@ -19,7 +19,7 @@ import (
 // parseTxn parses a transaction in the format that txnHelp describes.
 func parseTxn(text string) (kv.Txn, error) {
 	var t kv.Txn
-	block, lines := 0, 0 // each blank line ends a block; lines are those of the block, with comments
+	block, lines := 0, 0 // a blank line ends a block; lines counts the lines of the current block, including comments
 	doubled := 0         // the line that ended the second block, if that block has no lines
 	for n, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)

@@ -15,8 +15,8 @@ var envLine = regexp.MustCompile(`^#![ \t]*(?:/usr)?/bin/env[ \t]+(?:(\w[\w.+-]*
 // maxFirstLine is the number of bytes of a script that Linux reads.
 const maxFirstLine = 256
 
-// checkInterpreter returns an error if path is a script whose interpreter env would not find. The system starts such a script
-// without an error, and its exit code looks like a failed run.
+// checkInterpreter returns an error if path is a script that starts with "#!/usr/bin/env NAME", and NAME is not in PATH.
+// The system starts such a script without an error, and the exit code of env looks like a failed run of the script.
 func checkInterpreter(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || os.Getenv("PATH") == "" { // env has a default PATH
 		return nil

@@ -39,7 +39,8 @@ type lastRun struct {
 	Host   string    `json:"host,omitempty"`
 }
 
-// maxEarly exceeds the hour by which daylight saving time shortens a day.
+// maxEarly limits how much earlier than its period a run may start. It is more than an hour, because
+// daylight saving time can shorten a day by one hour.
 const maxEarly = 2 * time.Hour
 
 // earliest returns the time from which the next run is permitted. A run can be early, because cron does not start programs at
@@ -72,7 +73,8 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is the time in which the holder of the lock withdraws its run if the program cannot start.
+// startTime is the time that the holder of the lock gets to withdraw its recorded run if the program cannot
+// start. Other clients wait this long before they rely on the record.
 const startTime = time.Second
 
 // mayBeDue is like isDue for a client that does not hold the lock.
@@ -111,7 +113,8 @@ func (s schedule) acquireWhileDue(
 	due = true
 	polling.Go(func() {
 		for retry.Sleep(waiting, min(startTime, s.period/10)) {
-			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue { // acquire reports errors
+			// Errors are ignored here, because the call of acquire below reports them.
+			if run, stillDue, err := s.mayBeDue(waiting, store); err == nil && !stillDue {
 				last, due = run, false
 				cancel()
 			}

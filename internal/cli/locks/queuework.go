@@ -67,7 +67,7 @@ type worker struct {
 	// stopping ends with a signal or a call of stop. The worker then starts no further program.
 	stopping context.Context
 	stop     context.CancelFunc
-	// endWork ends [coord.Queue.Work], which then does not count a failed attempt, and waits only briefly for the cluster.
+	// endWork cancels [coord.Queue.Work]. Work then does not count the current attempt as failed, and waits only briefly for the cluster.
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
@@ -154,7 +154,7 @@ const emptyPoll = 200 * time.Millisecond
 
 func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	for retry.Sleep(ctx, emptyPoll) {
-		if empty, _ := q.IsEmpty(ctx); empty && !w.isDenied(ctx) { // the worker reports errors
+		if empty, _ := q.IsEmpty(ctx); empty && !w.isDenied(ctx) { // errors are ignored here, because Queue.Work reports them
 			w.emptied.Store(true)
 			w.stop()
 		}

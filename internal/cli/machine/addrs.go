@@ -16,10 +16,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// changeableFlags are the flags that a repeated command can change.
+// changeableFlags are the flags that may differ when 'concord init --start' or 'concord join' is repeated on a machine.
 var changeableFlags = []string{"client-addr", "host", "peer-addr", "zone", "never-vote"}
 
-// saveChangedAddrs saves the addresses of a repeated command. undo is nil if they are those of the settings.
+// saveChangedAddrs writes the values of changeableFlags to the settings file if they differ from the saved
+// ones. undo restores the previous values; it is nil if nothing has changed.
 func (m *machine) saveChangedAddrs(cluster string) (undo func() error, err error) {
 	saved := m.settings.File
 	var changes setup.Settings

@@ -79,7 +79,7 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 	}
 	if err := m.createData(ctx, state); err != nil {
 		if started, _ := backup.Started(m.DataDir(p.DataDir, state.Cluster, p.Name)); started {
-			return nil, err // the next command continues
+			return nil, err // keep the state, so that a repeated command continues with this data
 		}
 		if old != nil {
 			return nil, errors.Join(err, m.SaveState(old))
@@ -89,7 +89,8 @@ func (m *machine) createCluster(ctx context.Context, old *setup.State, r request
 	return state, nil
 }
 
-// firstKeys returns the keys that the operator has put back, or new keys.
+// firstKeys returns the keys of a new cluster. If saved is true, it reads the keys that the operator has
+// copied into the keys directory. Otherwise it creates new keys.
 func (m *machine) firstKeys(saved bool, cluster string) (setup.Keys, error) {
 	if err := profile.CheckName(cluster); err != nil || len(cluster) > maxClusterName {
 		return setup.Keys{}, clierr.Usagef("invalid value %q for --cluster: use at most %d letters, digits and dashes",
@@ -169,7 +170,8 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// The backup can contain the token of an earlier machine with this name. If the token exists, it only receives its machine.
+	// A restored backup can contain the token of an earlier machine with the same name, so try a second name
+	// with the ID. If a token with this ID already exists, CreateToken only records its machine.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {

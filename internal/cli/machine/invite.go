@@ -101,8 +101,8 @@ func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) 
 	return token, nil
 }
 
-// otherEndpoints returns the client port of a member in those networks in which it advertises only a peer address.
-// A machine that joins may reach no other network.
+// otherEndpoints returns additional client addresses of a member: the host of each peer address, with the client
+// port. They are needed because a joining machine may reach the member only in the network of a peer address.
 func otherEndpoints(clientAddrs, peerAddrs []string) (others []string) {
 	for _, peer := range peerAddrs {
 		if host, _, err := net.SplitHostPort(peer); err == nil && !settings.IsLoopback(host) && len(clientAddrs) > 0 {

@@ -127,7 +127,7 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
 	defer p.close()
-	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // a running service has the port itself
+	if l, err := listen("--peer-addr", p.Peers.Addr); err == nil { // fails if the running service already listens on the port
 		p.listeners = append(p.listeners, l)
 	}
 	_, pending, err := m.redeem(ctx, p, token)
@@ -144,7 +144,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// The operator may have edited the other settings. checkFlags needs the last three after an interruption.
+	// Replace only the setting join, because the operator may have edited the others. Also record the saved
+	// cluster, name and data-dir: checkFlags needs them if this command is interrupted and repeated.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {

@@ -46,8 +46,8 @@ var machineFlags = map[string]string{
 	"client-addr": "client-addr", "peer-addr": "peer-addr", "data-dir": "data-dir", "zone": "zone", "never-vote": "never-vote",
 }
 
-// newMachine returns the machine with the service, or that in dir if it is not empty. withDir is the command
-// line with a directory.
+// newMachine returns a machine whose files are in dir. If dir is empty, the machine uses the systemd
+// service. withDir is an example of the command line with a directory, for the hint of an error.
 func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) (m *machine, err error) {
 	m = &machine{std: std, flags: flags}
 	if dir != "" {
@@ -173,7 +173,7 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	if p.Placement.NeverVote {
 		changes = changes.Set("never-vote", "true")
 	}
-	// With root-token-file, a restore would revive a revoked token.
+	// Remove these settings from the file. For example, root-token-file would make a revoked token valid again after a restore.
 	for _, name := range []string{"root-token-file", "tls-cert", "tls-key", "tls-client-ca", "bootstrap-expect", "expect"} {
 		changes = changes.Set(name)
 	}

@@ -42,8 +42,8 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if the cluster has refused a token because the name of this member is in use,
-// although this member is stopped. refusal is the error of the token.
+// checkNoCopy returns an error if this machine is a clone of another one. This is the case if the cluster has refused a join
+// token because the member's name is in use, although the member on this machine is stopped. refusal is the cluster's error.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {
@@ -92,7 +92,7 @@ func (m *machine) savedDataDir(state *setup.State) string {
 }
 
 func samePath(path, absolute string) bool {
-	path, _ = filepath.Abs(path) // after an error, the paths differ
+	path, _ = filepath.Abs(path) // after an error, path is empty and matches nothing
 	a, _ := os.Stat(path)        // SameFile accepts nil
 	b, _ := os.Stat(absolute)
 	return path == filepath.Clean(absolute) || os.SameFile(a, b)

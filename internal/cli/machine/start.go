@@ -55,7 +55,7 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 			return err
 		}
 	}
-	undo, err := m.saveChangedAddrs(state.Cluster) // m.settings has them from the flags
+	undo, err := m.saveChangedAddrs(state.Cluster) // m.settings already contains the new addresses from the flags
 	if err != nil {
 		return err
 	}
@@ -70,13 +70,14 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 		return err
 	}
 	err = undoAddrs(undo, err)
-	if m.Service { // it was stopped for the new addresses
+	if m.Service { // start the service again, because it was stopped to change the addresses
 		_ = setup.StartService(context.WithoutCancel(ctx), false) // err names the cause of a failure
 	}
 	return err
 }
 
-// runService starts the service, and waits until it is ready. After an error without failed, the service keeps trying.
+// runService starts the service, and waits until it is ready. If it returns an error and failed is false,
+// the service still runs and keeps trying to become ready.
 func (m *machine) runService(ctx context.Context, state *setup.State, restart bool, report reportFunc) (failed bool, _ error) {
 	if err := setup.StartService(ctx, restart); err != nil {
 		return true, err
@@ -104,7 +105,7 @@ func (m *machine) runForeground(ctx context.Context, state *setup.State, s *sett
 		select {
 		case <-ctx.Done():
 			return
-		case <-serving: // earlier, another process could respond at the address
+		case <-serving: // before the member serves, another process could respond at its address
 		}
 		if err := m.await(ctx, state, s, report); err == nil {
 			fmt.Fprintf(m.std.Out, "The member runs until you press Ctrl-C. For commands in another terminal, run: export %s=%s\n",
@@ -250,8 +251,8 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether all voters respond, but the leader has not confirmed that they all work together. Two learners
-// first test their link after their promotion.
+// awaitsLinks reports whether all voters respond, but the cluster does not yet tolerate as many failures as their number
+// permits. This happens after the promotion of two learners, because they test the link between them only as voters.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

@@ -25,7 +25,7 @@ type request struct {
 type step string
 
 const (
-	checkFlags    step = "check flags"    // they must agree with those of the first command
+	checkFlags    step = "check flags"    // the flags must agree with those of the first command on this machine
 	checkStopped  step = "check stopped"  // no other process runs the member
 	checkRestored step = "check restored" // the restored data still exists
 	createCluster step = "create cluster" // creates keys and data; leads to NeedsFiles
@@ -34,7 +34,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns what r does on a machine with a state, or why it is refused. It reads no file; l is for the messages.
+// steps returns the steps that r requires on a machine with the given state, or an error if r is refused.
+// It reads no file, and uses l only for the paths in error messages.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -53,7 +54,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	case phase == setup.NeedsData: // in a later phase, a lost disk would result in a second cluster
+	// Create data only in this phase. If a later phase did so after the loss of a disk, the result would be a second cluster.
+	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
 		return []step{checkFlags, checkStopped, checkRestored}, nil

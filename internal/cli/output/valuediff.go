@@ -100,7 +100,7 @@ func sizeText(value []byte) string {
 // differentPart shortens two long values that have a common prefix. It keeps about the last 20
 // bytes of this prefix, and replaces the bytes before them by "…".
 func differentPart(a, b []byte) (restA, restB []byte) {
-	const limit, context = 80, 20 // as in printable
+	const limit, context = 80, 20 // limit is the same as in printablePart
 	if len(a) == 0 || len(b) == 0 || max(len(a), len(b)) <= limit {
 		return a, b
 	}

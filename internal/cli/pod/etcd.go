@@ -15,12 +15,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// emptyPath is where a pod without data responds with its name.
+// emptyPath is the HTTP path at which a pod without data responds with its name.
 const emptyPath = "/empty"
 
 func isModeEtcd() bool { return !exists(keysDir + "/secret") }
 
-// recoverInPlace makes the stopped member the only one. In the mode etcd, the other pods cannot join by themselves.
+// recoverInPlace makes the stopped member the only member of its cluster, in its existing data directory.
+// It is for the chart's mode etcd, in which the other pods cannot join a new cluster by themselves.
 func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	if !hasData(dataDir(0)) {
 		return errNoData
@@ -29,7 +30,7 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	if err := cmp.Or(err, p.checkOthersAreEmpty(ctx)); err != nil {
 		return err
 	}
-	debug.FreeOSMemory() // the command reads the data again
+	debug.FreeOSMemory() // free memory for the child process, which loads the data again
 	cmd := exec.Command(self, "cluster", "recover", dataDir(0), "--yes", "--force")
 	cmd.Stdout, cmd.Stderr = std.Err, std.Err
 	if err := cmd.Run(); err != nil {

@@ -83,7 +83,7 @@ func createDirectory(dir string, files map[string][]byte) error {
 		return nil
 	}
 	err := os.MkdirAll(dir, 0o700)
-	for _, name := range slices.Sorted(maps.Keys(files)) { // secret is the last one
+	for _, name := range slices.Sorted(maps.Keys(files)) { // secret sorts last, so the directory is complete if that file exists
 		if err == nil {
 			err = atomicfile.ReplaceSecret(filepath.Join(dir, name), files[name])
 		}
@@ -91,7 +91,8 @@ func createDirectory(dir string, files map[string][]byte) error {
 	return err
 }
 
-// createObjects publishes the version last, so that a refused or failed replacement does not retire the current keys.
+// createObjects creates the Kubernetes secrets and the config map for the keys. It publishes the new
+// version last, so that a refused or failed replacement does not retire the current keys.
 func (o *keysOptions) createObjects(ctx context.Context, api *kubeAPI, secret, tls map[string][]byte) error {
 	var public object[string]
 	if o.public != "" {
@@ -139,7 +140,8 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 		if err != nil {
 			return clierr.WithHint(err, "The new keys need the previous secret, to revoke its token. Raise keys.version by exactly 1.")
 		}
-		id, _ := kv.ParseSecretToken(cmp.Or(textfile.Lines(old.Data["root.token"])...)) // no member has accepted an invalid token
+		// An invalid token needs no revocation, because no member has accepted it. The error is therefore ignored.
+		id, _ := kv.ParseSecretToken(cmp.Or(textfile.Lines(old.Data["root.token"])...))
 		files[formerName], files[versionName] = fmt.Appendf(old.Data[formerName], "%x\n", id[:]), fmt.Appendln(nil, o.version)
 	}
 	return api.create(ctx, "secrets", o.secret, named(o.secret, files))
@@ -184,10 +186,12 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable forbids a new cluster of one pod, which cannot see whether pods that were scaled away have the data.
+// formedVariable is set once the cluster has existed. It keeps a single pod without data from creating a
+// new cluster, because that pod cannot know whether the volumes of scaled-down pods still have the data.
 const formedVariable = "POD_CLUSTER_FORMED"
 
-// recordFormation creates a config map that outlives the release, as the volumes and the secrets do.
+// recordFormation waits until the cluster exists, and then creates the config map that sets formedVariable.
+// Like the volumes and the secrets, this config map remains after the Helm release is uninstalled.
 func (o *keysOptions) recordFormation(ctx context.Context, api *kubeAPI, name string) error {
 	for end := time.Now().Add(time.Hour); !o.formed && !memberResponds(o.service); {
 		if !retry.Sleep(ctx, time.Second) || time.Now().After(end) {

@@ -48,7 +48,7 @@ func newAPI(log io.Writer) (*kubeAPI, error) {
 	}, cmp.Or(tokenErr, namespaceErr, err)
 }
 
-// call sends request and decodes the response, unless they are nil.
+// call sends an HTTP request to the API server. Its JSON body is request, and the result is decoded into response. Both can be nil.
 func (a *kubeAPI) call(ctx context.Context, method, path string, request, response any) error {
 	var body []byte
 	if request != nil {
@@ -71,7 +71,7 @@ func (a *kubeAPI) call(ctx context.Context, method, path string, request, respon
 		return fmt.Errorf("%s: %w", path, errNotFound)
 	case resp.StatusCode >= http.StatusMultipleChoices:
 		var status struct{ Message string }
-		_ = json.NewDecoder(resp.Body).Decode(&status) // the status code remains
+		_ = json.NewDecoder(resp.Body).Decode(&status) // without a message, the error still contains the status code
 		return fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, status.Message)
 	case response == nil:
 		return nil

@@ -90,7 +90,8 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns a generation with a signature for one request. The domain excludes a copy with the same secret.
+// announce returns the generation number with an HMAC over it and over the nonce of one request. The HMAC
+// also covers the DNS domain, so that it is invalid in another installation with the same secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))
@@ -117,7 +118,7 @@ func (p pod) generationOf(ip string) int64 {
 	nonce := rand.Text()
 	body := get("http://" + net.JoinHostPort(ip, generationPort) + "/?" + nonce)
 	number, _, _ := strings.Cut(body, " ")
-	generation, _ := strconv.ParseInt(number, 10, 64) // the signature of another text is wrong
+	generation, _ := strconv.ParseInt(number, 10, 64) // an invalid number fails the check of the signature below
 	if want, err := p.announce(generation, nonce); err != nil || !hmac.Equal([]byte(body), []byte(want)) {
 		return -1
 	}

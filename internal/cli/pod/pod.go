@@ -32,7 +32,7 @@ const (
 	generationPort = "2382"
 )
 
-// The files in the volume. A command holds pauseLock to stop the member, which runs under runLock.
+// The files in the volume. The supervisor holds runLock while the member runs. A command locks pauseLock to make it stop the member.
 const (
 	generationFile = volume + "/generation"
 	keysFile       = volume + "/keys-version"
@@ -95,7 +95,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// suffix ends the name of the cluster and of the data directory of a generation.
+// suffix returns the text that is appended to the cluster name and to the data directory of a generation.
 func suffix(generation int64) string {
 	if generation == 0 {
 		return ""

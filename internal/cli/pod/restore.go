@@ -111,7 +111,8 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	return nil
 }
 
-// startGeneration stops the member, so that create has its memory. After a failure, the member continues with its data.
+// startGeneration creates the data of a new generation with the function create, and waits until the other pods have joined
+// it. The member is stopped first, so that create can use its memory. If create fails, the member continues with its old data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
@@ -195,7 +196,8 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	if err != nil {
 		return err
 	}
-	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64) // an absent pod can have a newer generation than this one
+	// Derive the number from the time, so that it also exceeds the generation of a pod that does not respond now.
+	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64)
 	next := max(now, current+1, p.newestGeneration(ctx)+1)
 	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {
 		return errors.Join(err, os.RemoveAll(dataDir(next)))

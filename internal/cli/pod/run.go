@@ -31,9 +31,10 @@ import (
 )
 
 const (
-	// drainTime is how long a stopping pod accepts connections, because its service removes it only after the signal.
+	// drainTime is how long a pod still accepts connections after the signal to stop. Kubernetes removes the
+	// pod from its Service only after it has sent the signal.
 	drainTime = 3 * time.Second
-	// restartPause follows a failure of the member.
+	// restartPause is the time between a failure of the member and its next start.
 	restartPause = 10 * time.Second
 	poll         = 250 * time.Millisecond
 )
@@ -102,8 +103,8 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 	}
 }
 
-// obstacle returns why the member must not start now, or "". Every first cluster includes pod 0, and a failed lookup does
-// not prove that there is no cluster.
+// obstacle returns why the member must not start now, or "". A pod without data can have to wait. In the mode etcd, it waits for pod
+// 0, which is part of every new cluster. Otherwise it waits for DNS, because a failed lookup does not prove that no cluster exists.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -212,12 +213,12 @@ func awaitLock(ctx context.Context, path string) (io.Closer, error) {
 	}
 }
 
-// The chart sets these variables unless the user provides the secret. The first contains keys.version. The second contains
-// the newest version that the job has published, and outlives the volumes.
+// The chart sets these variables unless the user provides the secret. wantedKeysVariable contains the chart value keys.version.
+// newestKeysVariable contains the newest version that 'concord pod keys' has published; it survives the loss of the volumes.
 const wantedKeysVariable, newestKeysVariable = "POD_KEYS_VERSION", "POD_NEWEST_KEYS_VERSION"
 
-// checkKeysVersion refuses keys that were replaced, as after a rollback of the release. A failure of the job does not
-// prevent that a pod mounts an existing secret.
+// checkKeysVersion returns an error if the mounted keys were already replaced, as after a rollback of the Helm release.
+// The job 'concord pod keys' also checks this, but its failure does not keep a pod from mounting an existing secret.
 func checkKeysVersion() error {
 	used, err := readNumber(keysFile)
 	given, unreadable := readNumber(keysDir + "/" + versionName)

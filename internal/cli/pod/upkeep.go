@@ -47,11 +47,12 @@ func (p pod) shrink(ctx context.Context, std cmdutil.Streams, c *client.Client, 
 		set, number := splitName(m.Name)
 		return set == p.set && number >= replicas
 	}
-	// Learners are first. Otherwise they would take the votes of the others.
+	// Handle the learners first. Otherwise a learner that must leave could be promoted in place of a removed voter.
 	slices.SortStableFunc(members, func(a, b kv.Member) int { return cmp.Compare(fmt.Sprint(b.Learner), fmt.Sprint(a.Learner)) })
 	remaining := len(members)
 	for _, m := range members {
-		if m.Learner && m.Name == p.name { // the votes can be anywhere, and the last voter cannot be removed
+		// Promote this pod's member: all voters can be among the members to remove, and the last voter cannot be removed.
+		if m.Learner && m.Name == p.name {
 			if _, err := c.ClusterPromote(ctx, m.ID.String()); err != nil {
 				return fmt.Errorf("promote %s: %w", m.Name, err)
 			}

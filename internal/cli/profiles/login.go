@@ -92,7 +92,7 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 		return loginError(err, !env.HasSecurityFlags() && !fromBrowser(p))
 	}
 	if fromBrowser(p) && p.ServerName == certs.MemberName { // as with a login code, the profile survives the loss of a member
-		status, _ := c.ClusterStatus(ctx) // after an error, it has only the specified addresses
+		status, _ := c.ClusterStatus(ctx) // after an error, the profile has only the addresses that the user has specified
 		addEndpoints(p, advertisedAddrs(cfg, p, status.Members))
 	}
 	p.Name = name
@@ -184,7 +184,8 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 		return err
 	}
 	p.Cluster, p.ClusterID = id.Name, id.Cluster
-	// With another server name, a proxy with its own authority can be in front of the members.
+	// Adopt the authorities of the cluster only if the profile connects to the members directly. With another
+	// server name, a proxy with its own authority can be in front of the members.
 	if id.Authorities != "" && (p.ServerName == certs.MemberName || p.Authorities != "" && strings.Contains(id.Authorities, p.Authorities)) {
 		p.Authorities, p.ServerName = id.Authorities, certs.MemberName
 	}
@@ -197,7 +198,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// A restore changes the ID, and ends the login of a browser.
+	// A restore changes the cluster ID and ends all browser logins. A new browser login may therefore replace
+	// an old one with another cluster ID, if the name and the authorities of the cluster are the same.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err
@@ -212,7 +214,7 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil
 	}
-	if fromBrowser(old) { // another login restores it
+	if fromBrowser(old) { // nothing is lost, because the user can log in with the browser again
 		return nil
 	}
 	caller, valid := cmp.Or(summarize(old).Caller, "certificate "+old.Cert), true

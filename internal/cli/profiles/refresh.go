@@ -67,8 +67,8 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster is like update, but also accepts a cluster with another ID. If the login of a browser has ended, as in
-// each restore and recovery, it repeats the login, and sets the new token in cfg and p.
+// findCluster is like update, but also accepts a cluster with another ID. If a browser login has ended, as
+// it does in each restore and recovery, findCluster repeats the login and sets the new token in cfg and p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
@@ -122,7 +122,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 
 func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.MemberStatus) (advertised []string) {
 	scheme := ""
-	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") { // with the system's authorities
+	// A profile that uses the system's authorities has no TLS settings, so only the scheme enables TLS.
+	if cfg.LoadTLS == nil && strings.HasPrefix(p.Endpoints[0], "https://") {
 		scheme = "https://"
 	}
 	for _, m := range members {

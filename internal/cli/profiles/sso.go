@@ -46,11 +46,11 @@ func (o *ssoOptions) addFlags(cmd *cobra.Command) {
 
 func fromBrowser(p *profile.Profile) bool { return strings.HasPrefix(p.Token, trust.TokenPrefix) }
 
-// target returns the existing profile or else the flags, without credentials.
+// target returns the cluster to log in to, as a profile without credentials. It uses the existing profile, or else the connection flags.
 func target(env *cmdutil.Env) (*profile.Profile, error) {
 	p, err := env.Profile()
 	if name, _ := profile.Default(); p == nil && err == nil && name != "" && !env.HasEndpointsFlag() && cmdutil.ConnectionVariable() == "" {
-		p, err = profile.Load(name) // --tls-ca alone replaces its authority
+		p, err = profile.Load(name) // flags such as --tls-ca without --endpoints modify the default profile
 	}
 	switch {
 	case p != nil:
@@ -73,7 +73,8 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	if err != nil {
 		return err
 	}
-	if p.Authorities != "" && p.ServerName == certs.MemberName { // the authority proves the cluster, whose ID changes in a restore
+	// Accept any cluster ID: the authority already identifies the cluster, and a restore changes the ID.
+	if p.Authorities != "" && p.ServerName == certs.MemberName {
 		cfg.ClusterID = 0
 	}
 	login, err := o.logIn(ctx, env, cfg)
@@ -100,7 +101,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 	}
 	defer listener.Close()
 	login, err = c.BrowserLogin(ctx, o.issuer, "http://"+listener.Addr().String()+"/callback", func(address, state string) (string, error) {
-		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") { // the opener would run other programs
+		// Open only web addresses. For other schemes, the system could start a program other than the browser.
+		if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") {
 			return "", kv.Errorf(kv.FailedPrecondition, "the member has sent the invalid address %.100q", address)
 		}
 		fmt.Fprintf(env.Err, "Log in with your browser. If it does not open, visit:\n  %s\n", output.ReplaceUnprintable(address))
@@ -129,7 +131,8 @@ func openBrowser(address string) {
 	}
 }
 
-// awaitBrowser returns the query of the first request that has the state. Other pages and programs cannot end the wait.
+// awaitBrowser waits for the browser's redirect, and returns its URL query. It accepts only a request whose
+// parameter "state" equals state, so that other web pages and programs cannot end the wait.
 func awaitBrowser(ctx context.Context, listener net.Listener, state string) (string, error) {
 	queries := make(chan string, 1)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

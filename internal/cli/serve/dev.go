@@ -65,7 +65,7 @@ func NewDevCommand(std cmdutil.Streams) *cobra.Command {
 		if *untilEOF {
 			go func() {
 				defer stop()
-				_, _ = io.Copy(io.Discard, std.In) // an error is an end too
+				_, _ = io.Copy(io.Discard, std.In) // a read error counts as the end of the input
 			}()
 		}
 		return runDev(ctx, std, opts)

@@ -31,7 +31,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 			"  concord serve --name n1 --data-dir d1 --client-addr 127.0.0.1:2379 \\\n" +
 			"    --peers n1=127.0.0.1:2380,n2=127.0.0.1:2480,n3=127.0.0.1:2580",
 		Args: cobra.NoArgs,
-		// The Helm chart lets an operator replace any other setting with a second flag.
+		// Only these two flags must not be repeated. With the Helm chart, an operator overrides other settings by repeating their flags.
 		Annotations: cmdutil.Properties(cmdutil.RunsMembers, cmdutil.SingleValue("config", "backup-to")),
 	}
 	s.AddFlags(cmd.Flags())
@@ -47,7 +47,7 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 		if err := s.Load(cmd.Flags(), config); err != nil {
 			return err
 		}
-		if err := flagvalue.Check(flags, std.Err); err != nil { // for the environment and the file
+		if err := flagvalue.Check(flags, std.Err); err != nil { // check again, now with the values from the environment and the file
 			return err
 		}
 		return settings.Serve(cmd.Context(), std, s)

@@ -183,7 +183,7 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	running, fail := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer fail(nil)
 	registering, stop := context.WithCancel(running)
-	// Without the check, the port can be in use.
+	// With the port check disabled, assume that another process may be using the port.
 	portInUse, ended := s.noPortCheck || accepts(ctx, s.announced), make(chan bool)
 	go func() {
 		registered, err := s.keepRegistered(registering, portInUse)
@@ -241,8 +241,9 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether only a provisional address accepts connections. The instance would never be registered.
-// The final address is tested last, because the program can begin to listen on all addresses between the tests.
+// listensElsewhere reports whether the program accepts connections at the provisional address, but not at
+// the final one. Such an instance would never be registered. The final address is tested last, because the
+// program can begin to listen on all addresses between the two tests.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil

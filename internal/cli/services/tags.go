@@ -76,7 +76,7 @@ func unquoteTag(tag string) string {
 	return strings.ReplaceAll(tag, `\,`, ",")
 }
 
-// joinTags returns a list in which a comma within a tag differs from one between tags.
+// joinTags joins tags with commas. It escapes a comma within a tag with a backslash.
 func joinTags(tags []string) string {
 	escaped := make([]string, len(tags))
 	for i, tag := range tags {

@@ -37,7 +37,8 @@ func (s *Member) joinKeys() (server.JoinKeys, error) {
 		err = file.ReadSecret(s.Env)
 		keys.Secrets = file.Secret
 	}
-	if s.TLS.keys != nil && s.TLS.keys.Closed() { // last, because the replacement can start at any time
+	// Check this after reading the keys, because a rotation can start while they are read.
+	if s.TLS.keys != nil && s.TLS.keys.Closed() {
 		keys.Refusal = "it replaces its keys; first complete 'concord cluster rotate-keys'"
 	}
 	return keys, err
@@ -169,8 +170,8 @@ type ownMachine struct {
 	lookup func(name string) []netip.Addr
 }
 
-// certified returns those of addrs that cert contains. If there are none, it returns a name of cert that belongs
-// to this machine. A certificate can be shared by all members, and then has names of other machines.
+// certified returns the addresses in addrs for which cert is valid. If there are none, it returns a name in cert that belongs
+// to this machine. Not every name does: a certificate that all members share also has the names of the other machines.
 func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []string) {
 	var port string
 	for _, addr := range addrs {
@@ -198,7 +199,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 		}
 	}
 	for _, name := range append(likely, others...) {
-		// Debian maps the name of the host to 127.0.1.1. A name with an address of another machine is that of a group.
+		// Skip a name that also resolves to another machine, because it names a group of machines. The host's own
+		// name may resolve to a loopback address, as on Debian (127.0.1.1).
 		foreign := func(ip netip.Addr) bool {
 			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
 		}

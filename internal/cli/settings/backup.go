@@ -110,7 +110,8 @@ func (s *backupSettings) open(location, dataDir string, checkSpace func(dir stri
 	return store, err
 }
 
-// parseWithUnit rejects a number of seconds. Next to --backup-keep-daily 7, a user would read it as days.
+// parseWithUnit parses a duration, and rejects a number without a unit. Next to --backup-keep-daily 7, a
+// user would expect such a number to mean days, not seconds.
 func parseWithUnit(text string) (time.Duration, error) {
 	d, err := duration.Parse(text)
 	if err != nil || d < 0 {

@@ -46,12 +46,14 @@ func Serve(ctx context.Context, std cmdutil.Streams, s Member) error {
 	for {
 		again, err := p.run(ctx, s)
 		if !again {
-			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" { // join and init have no such flag
+			// 'concord join' and 'concord init' have no flag --rejoin, so explain how to set it in the settings file.
+			if s.path != "" && kv.CodeOf(err) == kv.DataLoss && s.Cluster.Name != "" {
 				err = kv.WithNextStep(err, "for --rejoin, add 'rejoin: true' to "+s.path+", and remove the line after the start")
 			}
 			return p.waitAfterRemoval(ctx, s, err)
 		}
-		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) { // Open logs the other case
+		// concord.Open has already logged ErrRemovedWhileAbsent.
+		if errors.Is(err, concord.ErrRemoved) && !errors.Is(err, concord.ErrRemovedWhileAbsent) {
 			log.Warn("the cluster removed this member while it was stopped; joining as a new member", "error", err)
 		}
 	}

@@ -41,7 +41,7 @@ func (s *webSettings) check() error {
 func (s *webSettings) apply(cfg *server.Config, addrs ...string) {
 	cfg.HTTP.Hosts, cfg.HTTP.Origins = s.Hosts, s.Origins
 	cfg.HTTP.Console = !s.NoConsole
-	cfg.HTTP.Profiles = true // require the permission to read telemetry
+	cfg.HTTP.Profiles = true // /debug/pprof/ is only for callers with the permission to read telemetry
 	for _, addr := range addrs {
 		host, _, err := net.SplitHostPort(addr)
 		if err != nil {

@@ -43,8 +43,9 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns the authorities that a client must trust after it has verified the certificate of a member.
-// An authority in trusted remains if it is newer than the one that has signed, because that member may lag.
+// Adopt returns the authorities that a client must trust after it has verified the certificate of a member:
+// those that the member announces. The result also keeps the trusted authority that has signed the
+// certificate, and all newer ones, because this member may not know the newer ones yet.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted
@@ -56,7 +57,7 @@ func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x50
 	}
 	candidates := slices.Concat(trusted, state.PeerCertificates[1:])
 	for _, uri := range chain[0].URIs {
-		// A pin covers only the public key, so the certificate must also have its own signature.
+		// A pin covers only the public key. Also require a valid self-signature, which protects the rest of the certificate.
 		at := slices.IndexFunc(candidates, func(c *x509.Certificate) bool {
 			return PinOf(c).uri().String() == uri.String() && c.CheckSignatureFrom(c) == nil
 		})

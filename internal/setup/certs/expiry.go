@@ -46,7 +46,8 @@ func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	return all
 }
 
-// due reports whether to warn of e now. The cluster's own authority gets a year, because all clients must learn the new one.
+// due reports whether to warn of e now. For the cluster's own authority, the warning starts a year before
+// the expiry, because all clients need time to receive the new authority.
 func (e *Expiry) due(now time.Time) bool {
 	const day = 24 * time.Hour
 	left := e.NotAfter.Sub(now)
@@ -89,7 +90,8 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	return chain
 }
 
-// Finding returns the finding of a member. Each certificate has its own subject, so that none hides another.
+// Finding returns the doctor's finding about e on a member. Each certificate gets a different subject, so
+// that one finding does not hide another.
 func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
 	if e.IsCA {

@@ -23,7 +23,7 @@ const MemberName = "member.concord.internal"
 const (
 	memberLifetime = 90 * 24 * time.Hour
 	renewAfter     = 24 * time.Hour
-	// hostsInterval is the time for which a member uses its list of names and addresses.
+	// hostsInterval is the time for which a member caches the list of its names and addresses.
 	hostsInterval = time.Second
 )
 
@@ -91,7 +91,8 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// ParseCertificates returns the certificates in a PEM text. An error continues a sentence about the text.
+// ParseCertificates returns the certificates in a PEM text. An error message starts with a verb, such as
+// "contains no certificate", so the caller must put the name of the text before it.
 func ParseCertificates(text string) (all []*x509.Certificate, err error) {
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
@@ -109,7 +110,7 @@ func ParseCertificates(text string) (all []*x509.Certificate, err error) {
 	return all, nil
 }
 
-// Authority returns the authority that has the key.
+// Authority returns the authority in k.Authorities to which the private key k.Key belongs.
 func (k Keys) Authority() (*Authority, error) {
 	all, err := ParseCertificates(k.Authorities)
 	if err != nil {
@@ -166,7 +167,7 @@ func (f *Files) loadIssuer(log *slog.Logger) (*issuer, error) {
 		return nil, fmt.Errorf("load the authority in %s: %w", f.authorityDir(), err)
 	}
 	if f.RequireClient {
-		own, _ := ParseCertificates(keys.Authorities) // Authority has parsed them
+		own, _ := ParseCertificates(keys.Authorities) // cannot fail: keys.Authority has parsed the same text
 		trusted, err := readCertificates(f.CA)
 		if err != nil {
 			return nil, fmt.Errorf("load certificate authorities: %w", err)

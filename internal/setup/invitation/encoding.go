@@ -25,15 +25,16 @@ const (
 	maxAddrBytes = 300
 )
 
-// format is the kind of a text.
+// format describes one kind of encoded text: join tokens or login codes.
 type format struct {
 	prefix, name string
 	// again is the next step for a damaged text.
 	again string
 }
 
-// The prefixes start with that of access tokens. A member therefore rejects such a text as a credential
-// because of its length. It would hash any other text, and could then find the entry of a join token.
+// Both prefixes start with the prefix of access tokens. If a client sends such a text as its credential, a
+// member therefore treats it as an access token, and rejects it because of its length. With another prefix, the
+// member would look up the hash of the text, and could find an entry of a join token (see [Token.Entries]).
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

@@ -71,8 +71,8 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// Entries returns the IDs of the access tokens that represent the uses of the token. They depend on all
-// fields, so a changed token has no entries.
+// Entries returns one ID per permitted use of the join token. The cluster stores an access token with each
+// ID. The IDs are hashes of all fields, so a modified join token matches no stored entry.
 func (t *Token) Entries() []kv.TokenID {
 	text, all := t.Encode(), make([]kv.TokenID, t.Uses)
 	for i := range all {

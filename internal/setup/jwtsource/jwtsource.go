@@ -58,7 +58,7 @@ func Absolute(spec string) string {
 	return spec
 }
 
-// checked keeps other secrets, and a file that is being replaced, from reaching a member.
+// checked returns text if it has the form of a JWT. This prevents sending another secret, or a partly written file, to a member.
 func checked(text, origin string) (string, error) {
 	text = strings.TrimSpace(text)
 	if !trust.IsJWT(text) {

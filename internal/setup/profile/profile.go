@@ -135,8 +135,9 @@ var (
 	ErrInvalid  = errors.New("invalid profile")
 )
 
-// Load reads the profile with a name or path, see [PathOf]. It fails if other users can access the file.
-// If the file does not exist, the error wraps [fs.ErrNotExist]. The profile of a machine receives its [Replacement].
+// Load reads the profile with a name or path, see [PathOf]. It fails if other users can access the file. If
+// the file does not exist, the error wraps [fs.ErrNotExist]. If the member on this machine has replaced its
+// keys, Load updates the profile of the machine with the [Replacement].
 func Load(name string) (*Profile, error) {
 	path, err := PathOf(name)
 	if err != nil {
@@ -235,7 +236,8 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 		if trusted.current, err = certs.ParseCertificates(p.Authorities); err != nil {
 			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
 		}
-		if saved := Reload(trusted.path); saved == nil || saved.Authorities != p.Authorities { // a flag has replaced them
+		// Do not follow the file if it is unreadable, or if a flag has replaced its authorities.
+		if saved := Reload(trusted.path); saved == nil || saved.Authorities != p.Authorities {
 			trusted.path = ""
 		}
 	}

@@ -22,13 +22,14 @@ const ReplacementFile = "login.json"
 // RotatedKeysDir returns the directory in which a member stores its keys after their first replacement. dir
 // contains the settings of the member.
 func RotatedKeysDir(dir string) string {
-	if dir == filepath.Dir(SystemDir) { // the service cannot write there
+	if dir == filepath.Dir(SystemDir) { // the service cannot write to /etc/concord
 		dir = "/var/lib/concord"
 	}
 	return filepath.Join(dir, datadir.KeysDir)
 }
 
-// Replacement is how a member passes new keys to the profiles of its machine, which it cannot write.
+// Replacement contains the new keys that a member passes to the profiles on its machine. The member stores
+// it in a separate file, because it may not write the profiles.
 type Replacement struct {
 	Authorities string `json:"authorities"`
 	// Token is the root token of the machine. It is empty until the cluster knows the token.
@@ -37,8 +38,8 @@ type Replacement struct {
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement returns the replacement of the member with the settings in dir, if it applies to one of the authorities.
-// The result contains the other authorities too.
+// ReadReplacement reads the [Replacement] of the member whose settings are in dir. ok is true if it replaces at
+// least one of the given authorities. r.Authorities also contains the given authorities that it does not replace.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -49,7 +50,7 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 		return r, false
 	}
 	current, err := certs.ParseCertificates(r.Authorities)
-	had, _ := certs.ParseCertificates(authorities) // nothing applies to an invalid text
+	had, _ := certs.ParseCertificates(authorities) // an invalid text has no authorities to replace, so ok is false
 	others := slices.DeleteFunc(slices.Clone(had), func(c *x509.Certificate) bool {
 		return slices.Contains(r.Replaces, certs.PinOf(c).String())
 	})
@@ -68,7 +69,8 @@ func (p *Profile) memberDir() string {
 	return ""
 }
 
-// replaced returns p with the current keys of its machine. Any token other than that of the machine remains.
+// replaced returns p with the current authorities and the current root token of its machine. A token that
+// is not an earlier root token of the machine remains unchanged.
 func (p Profile) replaced() Profile {
 	dir := p.memberDir()
 	if dir == "" {
@@ -92,10 +94,10 @@ func (p Profile) TokenLoader() func() string {
 	return func() string { return p.replaced().Token }
 }
 
-// update saves p if the caller may write its file. Otherwise the next process repeats the change in its memory.
+// update saves p if this process may write its file. Otherwise each later process applies the same change again, in memory only.
 func (p *Profile) update() {
 	if f, err := os.OpenFile(p.Path, os.O_WRONLY, 0); err == nil && f.Close() == nil {
-		_ = p.save(atomicfile.Replace) // a group can keep its access
+		_ = p.save(atomicfile.Replace) // keeps the mode of the file, so that a group does not lose its access
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // askTimeout is the time in which a member must send its report.
 const askTimeout = 2 * time.Second
 
-// awaited is the failure of a step on some members. It can end by itself.
+// awaited is the error of a step that some members have not completed yet. The cause can be temporary, so the client repeats its request.
 type awaited struct{ members, reasons []string }
 
 func (e *awaited) Error() string { return strings.Join(e.reasons, "; ") }
@@ -100,7 +100,8 @@ func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRota
 	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
 }
 
-// survey returns the members except those in skip, when all of them have completed their last step, and the tokens.
+// survey requests the reports of all members except those in skip, and returns these members and all access
+// tokens. It returns an error unless each of these members responds and has completed its last step.
 func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
 	all, err := s.host.Members(ctx)
 	if err == nil {
@@ -126,7 +127,7 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 			return nil, fmt.Errorf("%w: %s", kv.ErrMemberNotFound, text)
 		}
 	}
-	lead := 0 // of the voters that take part over the others
+	lead := 0 // the number of voters that take part, minus the number of skipped voters
 	for _, m := range all {
 		vote := -1
 		if !slices.Contains(skip, label(&m)) && !slices.Contains(skip, m.ID.String()) {
@@ -148,8 +149,8 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 	return members, nil
 }
 
-// ask sets the report of p, and an address in the member list at which p has responded. Only that address receives
-// keys, because another machine with the old secret can have one of the others.
+// ask requests the report of p at all its peer addresses, and stores the report and one responding address in p. New keys are
+// later sent only to that address, because another machine that knows the old secret can have one of the other addresses.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -198,7 +199,8 @@ func (s *service) send(ctx context.Context, p *participant, r request) error {
 	return nil
 }
 
-// distribute creates the keys if necessary, and makes a member that has them send them to the others.
+// distribute sends the new keys to the members. For a new rotation, this member creates and sends the keys.
+// Otherwise it asks a member that already has the keys to send them to the others.
 func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, members []participant, tokens []kv.AccessToken) error {
 	if d.now {
 		if err := checkStrangers(members, tokens); err != nil {
@@ -208,7 +210,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			failed := &awaited{reasons: []string{err.Error()}} // the sender has responded, so it must not be skipped
+			// Name the members that lack the keys, not the sender. The sender has responded, so the user must not be advised to skip it.
+			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
 			}
@@ -234,7 +237,8 @@ func checkStrangers(members []participant, tokens []kv.AccessToken) error {
 		"block a stolen machine in the firewall, and remove it again; stop any other machine, and let it join with a new join token")
 }
 
-// share sends the keys of v to the members that lack them. It trusts only its own member list.
+// share sends the keys of the rotation v to the members that lack them. It takes the recipients from this
+// member's own member list, never from the request.
 func (s *service) share(ctx context.Context, v version, skip []string) error {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -264,7 +268,7 @@ func (s *service) check(ctx context.Context, p *participant, v version) error {
 		return errors.New("still uses an old key")
 	}
 	stored, err := s.Files.load()
-	if err != nil || p.addr == "" { // this member knows its own secrets
+	if err != nil || p.addr == "" { // p.addr is empty for this member itself, which needs no test of its port
 		return err
 	}
 	for _, old := range stored.Retired {
@@ -289,7 +293,7 @@ func expectRejection(ctx context.Context, addr string, cfg *tls.Config) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	_, err = conn.Read(make([]byte, 1)) // in TLS 1.3, the alert follows the handshake of the client
+	_, err = conn.Read(make([]byte, 1)) // in TLS 1.3, the alert arrives only after the client has completed its handshake
 	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
 		return nil
 	}

@@ -24,10 +24,10 @@ const (
 	secretFile  = "secret"
 )
 
-// Files contains the keys of a machine. The service cannot write the directory of its setup, so the first rotation
-// moves the keys to a second directory. There, state.json is the original, and the other files are derived from it.
+// Files contains the keys of a machine. The setup writes them to the directory first, which the service may not write. Rotations
+// therefore store the keys in the directory rotated. There, state.json is authoritative, and the other files are derived from it.
 type Files struct {
-	disk           vfs.FS // of the second directory
+	disk           vfs.FS // for the directory rotated
 	first, rotated string
 	state          atomic.Pointer[state] // nil before the first rotation
 }
@@ -46,7 +46,8 @@ func openFiles(disk vfs.FS, keysDir string) (*Files, error) {
 		return nil, err
 	}
 	s := new(state)
-	if json.Unmarshal(data, s) != nil || s.Format != stateFormat || len(s.Secrets) == 0 { // the error could quote a key
+	// The error of json.Unmarshal is not returned, because it could quote a key.
+	if json.Unmarshal(data, s) != nil || s.Format != stateFormat || len(s.Secrets) == 0 {
 		return nil, fmt.Errorf("%s is damaged, or a newer version has written it; join the cluster again with a new join token", path)
 	}
 	f.state.Store(s)
@@ -64,7 +65,8 @@ func (f *Files) Dir() string {
 // SecretFile returns the path of the current cluster secret.
 func (f *Files) SecretFile() string { return filepath.Join(f.Dir(), secretFile) }
 
-// Closed reports whether a rotation after a theft is in progress. A machine that joins would receive the new secret.
+// Closed reports whether the member must refuse join requests, because a rotation after a theft (--now) is
+// in progress. A machine that joined now would receive the new secret.
 func (f *Files) Closed() bool {
 	s := f.state.Load()
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
@@ -105,10 +107,10 @@ func (f *Files) save(s state) error {
 	return nil
 }
 
-// derive writes the files that the member and the profiles of root read.
+// derive writes the files that are derived from state.json: the member's keys, and the [profile.Replacement] for the machine's profiles.
 func (f *Files) derive(s *state) error {
-	// After an interrupted change, state.json can be only in the page cache. The member would report a phase, and return to
-	// the previous one after a power failure, when the other members may already reject its secret.
+	// Make state.json durable first: after an interrupted change, it may be only in the page cache. Otherwise the member could report
+	// a phase, and fall back to the previous phase after a power failure. By then, the other members may reject its old secret.
 	if err := f.disk.SyncDir(f.rotated); err != nil {
 		return err
 	}
@@ -116,7 +118,7 @@ func (f *Files) derive(s *state) error {
 	if err != nil {
 		return err
 	}
-	// In this order, ca.pem always contains the certificate of ca.key.
+	// Write ca.key before ca.pem. In this order, ca.pem contains the certificate for ca.key at every moment.
 	for _, file := range [][2]string{
 		{profile.ReplacementFile, string(login)}, {"ca.key", s.Authority.Key}, {"ca.pem", s.Authority.Authorities},
 		{secretFile, strings.Join(s.Secrets, "\n") + "\n"},
@@ -128,7 +130,8 @@ func (f *Files) derive(s *state) error {
 	return nil
 }
 
-// write leaves an equal file alone, so that a member can start with a full disk.
+// write replaces a file in the directory rotated. It skips a file that already has this content, so that a
+// member can start with a full disk.
 func (f *Files) write(name, text string) error {
 	path := filepath.Join(f.rotated, name)
 	if old, err := vfs.ReadFile(f.disk, path); err == nil && string(old) == text {
@@ -141,7 +144,7 @@ func newRing(cluster string, secrets ...string) (*secret.Ring, error) {
 	return secret.NewRing(cluster, strings.Join(secrets, "\n"))
 }
 
-// authorityIDs returns IDs that have the length of those of secrets.
+// authorityIDs returns a short ID for each authority: the start of its pin, with the same length as the ID of a secret.
 func authorityIDs(all []*x509.Certificate) (ids []string) {
 	for _, cert := range all {
 		ids = append(ids, certs.PinOf(cert).String()[:8])

@@ -19,8 +19,8 @@ import (
 // Config describes the keys of a member.
 type Config struct {
 	Cluster, Name string
-	// Files is nil if the member cannot replace its keys. Refusal is then the reason, and SecretFile and
-	// AuthorityDir are its settings, which can be empty.
+	// Files is nil if the member cannot replace its keys. In that case, Refusal contains the reason, and
+	// SecretFile and AuthorityDir contain the paths from the member's settings, which can be empty.
 	Files                             *Files
 	Refusal, SecretFile, AuthorityDir string
 	// Certificate returns the chain that the member presents to clients. It is nil without an authority.
@@ -36,14 +36,14 @@ type service struct {
 	changing sync.Mutex // serializes the changes of Files
 }
 
-// Attach makes a member report its keys, and take part in rotations. The caller runs the result as long as the member.
+// Attach makes a member report its keys, and take part in rotations. The caller must run the returned function while the member runs.
 func Attach(host *keyhost.Host, cfg Config) (run func(context.Context) error) {
 	s := &service{Config: cfg, host: host}
 	host.Attach(s)
 	return s.followRetiredKeys
 }
 
-// request is a message between members. Without further fields, it only asks for a [report].
+// request is a message between members. If only the field To is set, the receiver changes nothing and returns its [report].
 type request struct {
 	// To is the member for which the request is meant.
 	To kv.MemberID `json:"to,string"`
@@ -59,7 +59,7 @@ type request struct {
 
 func (s *service) Serve(ctx context.Context, data json.RawMessage) (any, error) {
 	var r request
-	if json.Unmarshal(data, &r) != nil { // the error could quote a key
+	if json.Unmarshal(data, &r) != nil { // the error of Unmarshal is not returned, because it could quote a key
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid request about keys")
 	}
 	return s.serve(ctx, r)
@@ -84,7 +84,7 @@ func (s *service) serve(ctx context.Context, r request) (_ report, err error) {
 	return s.report()
 }
 
-// change saves the result of f. The member then loads the files by itself.
+// change passes the stored state to f, and saves the result. The running member then loads the changed files by itself.
 func (s *service) change(f func(state) (state, error)) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -146,7 +146,8 @@ func (s *service) addRootToken(ctx context.Context, token string) error {
 	return nil
 }
 
-// report compares the keys of the running member with those of its phase.
+// report returns the rotation and the phase of this member. It sets Unsettled if the running member does
+// not yet use exactly the keys of that phase.
 func (s *service) report() (report, error) {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -170,7 +171,7 @@ func (s *service) report() (report, error) {
 	return r, nil
 }
 
-// keysInUse also returns the number of connections with a removed secret.
+// keysInUse returns the IDs of the keys that the running member uses, and the number of connections that still use a removed secret.
 func (s *service) keysInUse() (keys kv.KeyReport, outdated int) {
 	keys.Secrets, outdated = s.host.Secrets()
 	if s.Certificate != nil {
@@ -189,7 +190,8 @@ func (s *service) Report() *kv.KeyReport {
 	secretFile, authorityDir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
 		secretFile, authorityDir = s.Files.SecretFile(), s.Files.Dir()
-		if stored := s.Files.state.Load(); stored != nil { // the next start repairs the other files
+		// After a rotation, the key files need no check: the next start rewrites them from state.json.
+		if stored := s.Files.state.Load(); stored != nil {
 			keys.Pending, keys.Transition = stored.Phase < checked, stored.Phase == secretRetired && !stored.Next.Version.Now
 			return &keys
 		}

@@ -15,7 +15,8 @@ type report struct {
 	Refusal string  `json:"refusal,omitempty"`
 	Version version `json:"version"`
 	Phase   phase   `json:"phase"`
-	// Keys are those that the running member uses. Unsettled is the reason why they are not yet those of its phase.
+	// Keys identifies the keys that the running member uses. If the member has not completed the change to the
+	// keys of its phase, Unsettled contains the reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
 	// Token is the ID of the root token that a rotation has created for the machine.
@@ -37,12 +38,12 @@ func (p *participant) phaseIn(v version) phase {
 	case p.report.Version == v:
 		return p.report.Phase
 	case slices.Equal(keys.Secrets, []string{v.Secret}) && slices.Equal(keys.Authorities, []string{v.Authority}):
-		return checked // it has joined after the rotation
+		return checked // the member has joined after the rotation, so it has only the new keys
 	}
 	return unaware
 }
 
-// recipients returns a text that is equal for equal sets of members.
+// recipients returns the sorted IDs of the members as one string, so that two sets of members can be compared.
 func recipients(members []participant) string {
 	ids := make([]string, len(members))
 	for i := range members {
@@ -55,11 +56,11 @@ func recipients(members []participant) string {
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
-	// version is the newest rotation. If create is true, a newer one takes its place.
+	// version is the newest rotation that any member reports. If create is true, the step starts a new rotation that replaces it.
 	version version
 	create  bool
-	now     bool // of the rotation that the step creates or continues
-	// targets are the members that must enter the phase to.
+	now     bool // the rotation that the step creates or continues has no transition period
+	// targets are the members that must enter the phase in the field to.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
@@ -78,7 +79,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
-	// After a theft, a removed or skipped machine must not have the keys. It can have those of a planned rotation.
+	// A rotation after a theft (--now) must not leave the new keys on a removed or skipped machine. Its keys therefore
+	// count as exposed if the set of members has changed since they were sent. A planned rotation has no such rule.
 	d.now = d.version.Now && lowest < checked
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
@@ -95,7 +97,7 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Old tokens end before the old authority does, because members then accept join tokens again.
+	// Revoke the old tokens before the old authority is retired, because members accept join tokens again from that phase on.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -110,13 +112,15 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 	return d, nil
 }
 
-// obsoleteTokens returns all join tokens, and the root tokens of machines except the current one of each member.
+// obsoleteTokens returns the tokens that a rotation revokes: all join tokens, and all root tokens of
+// machines except the current token of each member.
 func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) []kv.AccessToken {
 	current := map[string]bool{}
 	for _, p := range members {
 		if p.report.Version == v {
 			current[p.report.Token] = true
-		} else if own := tokensOf(p.Name, tokens); len(own) > 0 { // it has joined after the rotation
+		} else if own := tokensOf(p.Name, tokens); len(own) > 0 {
+			// This member has joined after the rotation, so its newest token is the current one.
 			current[slices.MaxFunc(own, func(a, b kv.AccessToken) int { return cmp.Compare(a.Created, b.Created) }).ID.String()] = true
 		}
 	}
@@ -129,8 +133,8 @@ func tokensOf(machine string, tokens []kv.AccessToken) []kv.AccessToken {
 	return slices.DeleteFunc(slices.Clone(tokens), func(t kv.AccessToken) bool { return machine == "" || t.MachineName() != machine })
 }
 
-// strangers returns the names of members whose machines have no root token. A removed machine has lost its token,
-// but it can become a member again with the old secret.
+// strangers returns the names of members whose machines have no root token. Such a member can be a removed machine
+// that has returned: the removal has revoked its token, but the old cluster secret still lets it become a member.
 func strangers(members []participant, tokens []kv.AccessToken) (names []string) {
 	seen := map[string]int{}
 	for _, p := range members {

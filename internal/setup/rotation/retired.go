@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Fingerprints identifies secrets, and the authorities in a valid PEM text.
+// Fingerprints returns a hash of each secret, and of the public key of each authority. authorities must be a valid PEM text.
 func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte) {
 	for _, text := range secrets {
 		all = append(all, secret.Fingerprint(text))
@@ -27,7 +27,7 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire records the former keys that are not part of the current state.
+// retire records in the cluster that the keys in former are retired, except those that the state current still uses.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })
@@ -37,10 +37,12 @@ func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, curren
 	return nil
 }
 
-// followRetiredKeys compares the keys of the setup with those that the cluster has retired, until ctx ends.
+// followRetiredKeys compares the original keys, which the setup of the machine has written, with the
+// cluster's list of retired keys. It runs until ctx ends.
 //
-// A member that still uses them returns an error if one is retired. A member that has replaced them retires them, with its
-// last old secrets. The cluster can lack them because its feature level was lower, or because it was restored.
+// If the member still uses the original keys and one of them is retired, followRetiredKeys returns an error. If the
+// member has replaced them, it adds them to the list, together with the secrets that the last rotation has retired. The
+// list can lack these keys because the feature level was too low to record them, or because the cluster was restored.
 func (s *service) followRetiredKeys(ctx context.Context) error {
 	secretPath, dir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
@@ -49,7 +51,7 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	if dir == "" {
 		return nil
 	}
-	secrets, authority, _ := readKeys(secretPath, dir) // an operator can have deleted obsolete keys
+	secrets, authority, _ := readKeys(secretPath, dir) // errors are ignored, because an operator may have deleted obsolete keys
 	first := Fingerprints(secrets, authority.Authorities)
 	for tokensChecked := false; ctx.Err() == nil; {
 		changed, retired := s.host.Machine.ConfigChanged(), s.host.Machine.RetiredKeys()
@@ -76,10 +78,11 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens repeats the replacement of the root tokens if the data is older than the keys, as after a recovery from
-// an old copy. Each member replaces its own token, and revokes those of former machines.
+// replaceOldTokens repeats the replacement of the root tokens if the cluster's data is older than the last rotation, as after a
+// recovery from an old copy. Each member replaces its own root token, and revokes the join tokens and the tokens of removed machines.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
-	current, invalid := kv.ParseSecretToken(keys.Token) // keys.Replaced contains it too
+	// keys.Replaced also contains the ID of the current token, so the search below must exclude that ID.
+	current, invalid := kv.ParseSecretToken(keys.Token)
 	if keys.Phase != checked || invalid != nil {
 		return nil
 	}
@@ -101,7 +104,8 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 		former := t.MachineName() != "" && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == t.MachineName() })
 		return !former && !t.IsJoinToken() && !t.OfFirstMachine()
 	})
-	for _, t := range append(ended, tokens[own]) { // the own token is last, so that an interrupted call is repeated
+	// Revoke this member's old token last. As long as it exists, the next call repeats an interrupted replacement.
+	for _, t := range append(ended, tokens[own]) {
 		if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
 			return err
 		}

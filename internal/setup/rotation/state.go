@@ -21,16 +21,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// phase is the progress of one member in a rotation. The numbers are in files and messages.
+// phase is the progress of one member in a rotation. Its numeric values are stored in files and sent in messages, so they must not change.
 type phase int
 
 const (
 	unaware          phase = iota // the member does not have the new keys
-	accepted                      // it accepts the new secret, and announces the new authority to clients
-	used                          // it connects with the new secret, and its machine has a new root token
-	secretRetired                 // it rejects the old secret; a planned rotation pauses here
-	authorityRetired              // it signs its certificate with the new authority
-	checked                       // no member has accepted an old key
+	accepted                      // the member accepts the new secret, and announces the new authority to clients
+	used                          // the member connects with the new secret, and its machine has a new root token
+	secretRetired                 // the member rejects the old secret; a planned rotation pauses here
+	authorityRetired              // the member signs its certificate with the new authority
+	checked                       // the final check has found no member that accepts an old key
 )
 
 // version identifies a rotation, and contains no secret. The zero value means none.
@@ -45,7 +45,8 @@ type version struct {
 	Recipients string `json:"recipients,omitempty"`
 }
 
-// compare orders rotations by age. Two commands at the same time can create the same number.
+// compare orders rotations from oldest to newest. Two concurrent commands can create rotations with the
+// same number. A rotation with Now then counts as newer; otherwise the ID of the authority decides.
 func (v version) compare(o version) int {
 	if v.Number == o.Number && v.Now != o.Now {
 		if v.Now {
@@ -65,7 +66,8 @@ type newKeys struct {
 
 func generate(cluster string, number uint64, now bool) (keys newKeys, err error) {
 	keys.Secret = secret.New()
-	// The first authority has no number. OpenSSL finds an authority by its name.
+	// Each authority needs a different name, because OpenSSL finds an authority by its name. The original
+	// authority has no number in its name, so the first rotation creates "authority 2".
 	if keys.Authority, err = certs.NewKeys(fmt.Sprint(cluster, " authority ", number+1), certs.AuthorityLifetime); err != nil {
 		return keys, err
 	}
@@ -94,16 +96,17 @@ type state struct {
 
 	Phase phase   `json:"phase"`
 	Next  newKeys `json:"next"`
-	// NextToken becomes Token, the root token of the machine, when the cluster knows it.
+	// Token is the root token of the machine. NextToken replaces it after the cluster has stored NextToken.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
 	// Replaced contains the hashes of all earlier tokens and authorities that a profile of the machine can have.
 	Replaced []string `json:"replaced"`
-	// Retired contains the secrets that the final check presents to the members.
+	// Retired contains the old secrets. The final check connects to the other members with each of them, and expects a rejection.
 	Retired []string `json:"retired,omitempty"`
 }
 
-// accept starts a rotation with a new root token for the machine. It keeps all keys of earlier rotations.
+// accept returns the state in the phase accepted of a new rotation. token is the future root token of the
+// machine. The secrets and authorities of earlier rotations remain valid.
 func (s state) accept(keys newKeys, token string) (state, error) {
 	switch order := keys.Version.compare(s.Next.Version); {
 	case order == 0:
@@ -125,7 +128,7 @@ func (s state) accept(keys newKeys, token string) (state, error) {
 
 var errSuperseded = kv.Errorf(kv.FailedPrecondition, "the member takes part in another replacement of the keys")
 
-// advance enters the next phase after accepted.
+// advance returns the state in the next phase. s must be at least in the phase accepted, which only [state.accept] enters.
 func (s state) advance() state {
 	old := slices.DeleteFunc(slices.Clone(s.Secrets), func(text string) bool { return text == s.Next.Secret })
 	switch s.Phase++; s.Phase {

@@ -21,7 +21,7 @@ type Access struct {
 
 // setFile changes an open file. It needs no permission for a property that the file already has.
 func (a Access) setFile(f *os.File) error {
-	if a.aclOf != "" { // first, because it changes the mode
+	if a.aclOf != "" { // copy the list first, because that also changes the mode of the file
 		if err := copyACL(a.aclOf, f); err != nil {
 			return fmt.Errorf("copy the access control list: %w", err)
 		}

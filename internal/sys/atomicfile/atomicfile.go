@@ -17,8 +17,8 @@ import (
 type Options struct {
 	// Access defaults to a file that only the current user can read.
 	Access Access
-	// Suffix makes the name of the temporary file that of the target with this suffix, so that the next attempt deletes the remains of
-	// a crash. By default, the name is hidden and random, and patterns such as *.conf do not match it.
+	// Suffix, if set, gives the temporary file a fixed name: the path of the target plus Suffix. The next attempt then deletes
+	// a file that a crash has left. By default, the name is hidden and random, and patterns such as *.conf do not match it.
 	Suffix string
 	// NoSync omits the syncs, for a file that is written again after each start of the machine.
 	NoSync bool

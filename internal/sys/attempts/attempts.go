@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A task keeps failing if it has failed in minFailures rounds in a row, over at least minDuration. An election is shorter.
+// A task counts as failing after minFailures consecutive failed rounds that span at least minDuration.
+// minDuration is longer than an election, so an election alone does not make a task count as failing.
 const (
 	minFailures = 2
 	minDuration = 10 * time.Second

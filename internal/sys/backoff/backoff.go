@@ -4,8 +4,8 @@ package backoff
 
 import "time"
 
-// Next returns the pause that follows last, which is 0 after a success. The result is at least first, unless that
-// exceeds limit.
+// Next returns the pause after another failure: twice the previous pause last, but at least first. The
+// result never exceeds limit. The caller passes 0 as last after a success.
 func Next(last, first, limit time.Duration) time.Duration {
 	return min(max(Doubled(last, 1, limit), first), limit)
 }

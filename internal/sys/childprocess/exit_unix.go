@@ -23,7 +23,7 @@ func (s Status) Raise() {
 		signal.Notify(make(chan os.Signal, 1), s.keyboard)
 		_ = syscall.Kill(0, s.keyboard)
 		if s.keyboard == syscall.SIGQUIT {
-			os.Exit(s.Code) // while the handler is installed
+			os.Exit(s.Code) // exit while the handler is installed, so that Go does not print all stacks for SIGQUIT
 		}
 	}
 	exitBy(s.keyboard)

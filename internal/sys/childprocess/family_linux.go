@@ -16,13 +16,12 @@ import (
 // 'helper & exec concord' in a script.
 var inheritedChildren = sync.OnceValue(reapChildren)
 
-// adoptOrphans makes this process the parent of all orphans among its descendants, so that they remain
-// in the family. It is called before the program starts: the existing descendants, such as the daemons
-// of an earlier program, are unrelated.
+// adoptOrphans makes this process the parent of all orphans among its descendants, so that they remain in the family. It
+// is called before the program starts: the existing descendants, such as the daemons of an earlier program, are unrelated.
 //
-// An orphan does not show who has started it. If other processes can also leave orphans to this process,
-// only the group and the marker identify the family. As PID 1, a guarded program still claims all orphans,
-// because no process may outlive a lock.
+// An orphan does not show which process has started it. If other processes can also leave orphans to this
+// process, only the process group and the marker identify the family. The exception is PID 1 with a guarded
+// program: all orphans then count as part of the family, because no process may outlive a lock.
 func (f *family) adoptOrphans(guarded bool) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
 	if inheritedChildren() || os.Getpid() == 1 && !guarded {
@@ -35,7 +34,7 @@ func (f *family) adoptOrphans(guarded bool) {
 	self := os.Getpid()
 	all, _ := listProcesses()
 	for _, p := range withDescendants(all, func(p processInfo) bool { return p.parent == self }) {
-		f.unrelated[p.group], f.unrelated[p.id] = true, true // it may still start its own group
+		f.unrelated[p.group], f.unrelated[p.id] = true, true // the process may still create a group with its own ID
 	}
 }
 
@@ -79,8 +78,8 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether a process of the group is suspended, while SIGTTIN cannot suspend the
-// program.
+// hidesSuspension reports whether a process of the group is suspended while the program itself ignores or
+// catches SIGTTIN. The system does not report such a suspension to this process.
 func (f *family) hidesSuspension() bool {
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false

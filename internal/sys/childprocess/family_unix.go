@@ -16,8 +16,8 @@ type family struct {
 	group int // the process group; also the process ID of the program
 	// marker is an entry of the environment that only the family has, or "".
 	marker string
-	// unrelated contains the process groups of this process's children that the program did not start.
-	// It is nil unless all other children belong to the family.
+	// unrelated contains the process groups of this process's children that the program did not start. All other children
+	// belong to the family. If unrelated is nil, being a child of this process does not make a process part of the family.
 	unrelated map[int]bool
 }
 
@@ -26,7 +26,7 @@ func (f *family) signalGroup(s syscall.Signal) { _ = syscall.Kill(-f.group, s) }
 
 // signalAll sends s to all processes of the family.
 func (f *family) signalAll(s syscall.Signal) {
-	others := f.others() // first, because the end of a parent can hide its children
+	others := f.others() // list them before the signal: after a parent has ended, its children may not be found
 	f.signalGroup(s)
 	signalEach(others, s)
 }

@@ -24,7 +24,7 @@ import (
 // the deadline passes or the pipe is closed.
 type guard struct {
 	cmd  *exec.Cmd
-	pipe int // does not block, so that a suspended guard cannot block Run
+	pipe int // non-blocking, so that a suspended guard cannot block Run
 	file *os.File
 }
 
@@ -37,8 +37,8 @@ const (
 	guardPrecision = time.Millisecond
 )
 
-// guardArgs are the arguments of a guard. The name of the executable is not among them, so that a command
-// such as pkill -f does not kill both processes. A test that lacks [RunGuard] rejects the flag.
+// guardArgs are the arguments of a guard. They omit the name of the executable, so that a command such as pkill -f does not
+// kill both processes. A test binary that does not call [RunGuard] rejects the flag --guard, instead of running its tests.
 var guardArgs = []string{"lock-guard", "--guard"}
 
 // guardAvailable is true if this executable calls RunGuard.

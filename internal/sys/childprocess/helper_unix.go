@@ -50,7 +50,7 @@ func runHelper(ctx context.Context, cmd *exec.Cmd) (Status, error) {
 	for canceled := ctx.Done(); ; {
 		select {
 		case <-children:
-			_, _, _ = pollChild(f.group, 0) // fails if Run was faster
+			_, _, _ = pollChild(f.group, 0) // fails if Run has already reaped the helper
 		case <-canceled:
 			canceled = nil
 			f.signalAll(syscall.SIGKILL)

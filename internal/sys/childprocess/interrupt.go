@@ -13,8 +13,8 @@ import (
 
 // Signals and child processes belong to the whole process, so this state is global.
 var (
-	// command is set by NotifyContext. Only this package starts child processes then, so this process can adopt
-	// orphans and wait for any child.
+	// command is set by NotifyContext. From then on, only this package starts child processes, so this process
+	// can adopt orphans and wait for any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -56,7 +56,8 @@ func NotifyContext(parent context.Context) (ctx context.Context, stop func()) {
 		if s == syscall.SIGHUP { // for a closed terminal, both the shell and the system can send it
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
-		if s == syscall.SIGTERM { // timeout(1) sends it to the process, and again to its group
+		// Ignore a second SIGTERM for one second, because timeout(1) sends the signal to the process and again to its group.
+		if s == syscall.SIGTERM {
 			repeated := make(chan os.Signal, 1)
 			signal.Notify(repeated, s)
 			time.AfterFunc(time.Second, func() { signal.Stop(repeated) })

@@ -215,7 +215,7 @@ func (p *process) collect(ctx context.Context) {
 		if command.Load() != nil {
 			target = -1
 		} else if p.ended {
-			target = -p.group // orphans, if this process has PID 1
+			target = -p.group // as PID 1, this process must also reap the orphans in the program's group
 		}
 		pid, status, err := pollChild(target, syscall.WUNTRACED)
 		switch {
@@ -331,7 +331,8 @@ func (p *process) finished(ctx context.Context) bool {
 // report calls write in another goroutine, because a write to the output can block.
 func (p *process) report(write func()) {
 	p.reports.Go(func() {
-		closed := make(chan os.Signal, 1) // Run can release its signals before the write
+		// Catch SIGPIPE here, because Run may have removed its signal handlers before the write happens.
+		closed := make(chan os.Signal, 1)
 		signal.Notify(closed, syscall.SIGPIPE)
 		defer signal.Stop(closed)
 		write()
@@ -353,7 +354,7 @@ func (p *process) terminate() {
 		p.signalAll(syscall.SIGKILL)
 		return
 	}
-	others := p.others() // first, because the end of a parent can hide its children
+	others := p.others() // list them before the signal: after a parent has ended, its children may not be found
 	p.terminateGroup()
 	signalEach(others, syscall.SIGTERM)
 	signalEach(others, syscall.SIGCONT)

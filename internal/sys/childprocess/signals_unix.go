@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	// endSignals end a Go program by default. SIGPIPE is not forwarded: Run only prevents that a
-	// message to a closed pipe ends this process before the program.
+	// endSignals end a Go program by default. Run does not forward SIGPIPE. It catches that signal only so that
+	// a write to a closed pipe does not end this process before the program.
 	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
 	// quietSignals have no effect on a Go program by default.
 	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
@@ -103,8 +103,9 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	}
 }
 
-// endRemaining handles a request to stop that arrives after the end of the program. Only a further request limits the
-// time of the remaining processes. A copy of the first one, as from timeout(1), must not cut their shutdown short.
+// endRemaining handles a request to stop that arrives after the program has ended, while other processes of its group
+// still run. The first request sends only SIGTERM, and a later request also schedules SIGKILL. A request within
+// remainingTime of the first one counts as a duplicate, as from timeout(1), and does not shorten the shutdown.
 func (p *process) endRemaining() {
 	p.setStopping()
 	if time.Since(p.stoppingSince) < remainingTime {
@@ -123,7 +124,7 @@ func (p *process) forwardSuspension(s syscall.Signal) {
 		p.foreground = false
 		p.terminal.reclaim()
 		_ = syscall.Kill(0, syscall.SIGCONT)
-	case s != syscall.SIGTSTP && p.terminal.isForeground(): // that process has the terminal already
+	case s != syscall.SIGTSTP && p.terminal.isForeground(): // the job already has the terminal, so nothing needs to be suspended
 	case p.kill != nil:
 	default:
 		p.signalGroup(s)
@@ -144,7 +145,7 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	case p.suspending:
 		p.suspendSelf(by)
 	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
-		// The sender of the signal continues the program.
+		// This process keeps running. The sender of the signal is responsible for continuing the program.
 	case needsTerminal && p.terminal.isForeground():
 		p.foreground = true
 		p.continueProgram(ctx)

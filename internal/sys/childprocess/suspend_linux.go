@@ -66,8 +66,8 @@ func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal)
 	}
 	restoreDefault(s)
 	defer catchSuspension(signals)
-	// The signal for this thread is delivered when it is unblocked, so the function cannot return too early.
-	// SIGCONT discards it if the signal for the group has suspended this process first.
+	// Block s, send it to this thread, and unblock it afterwards. The system delivers it during the unblocking, so this function
+	// cannot return before the suspension. If the signal for the group suspends this process first, SIGCONT discards the pending one.
 	var blocked, before unix.Sigset_t
 	blocked.Val[0] = 1 << (s - 1)
 	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &blocked, &before)

@@ -48,7 +48,7 @@ func ParseOrSeconds(text string) (time.Duration, error) {
 
 // unitOf returns the unit word as a multiple of a unit of package time. The factor is 0 for an unknown word.
 func unitOf(word string) (unit string, factor time.Duration) {
-	if word == "M" { // minutes or months
+	if word == "M" { // rejected, because it could mean minutes or months
 		return "", 0
 	}
 	switch word = strings.ToLower(word); word {

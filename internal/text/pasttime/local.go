@@ -37,8 +37,8 @@ func unloadedZone(tz string) (*time.Location, error) {
 		return time.UTC, nil
 	}
 	if regexp.MustCompile(`^([A-Za-z]{3,}|<[-+0-9A-Za-z]{3,}>)[-+]?\d`).MatchString(tz) {
-		// Package time evaluates such a rule at the end of a zone file (RFC 8536). This file has no transitions,
-		// and one zone with the name "?", which applies if the rule is invalid.
+		// tz looks like a POSIX rule. Package time evaluates such a rule only at the end of a zone file (RFC 8536), so build
+		// a minimal file. It has no transitions, and one zone with the name "?", which applies if the rule is invalid.
 		part := "TZif3" + strings.Repeat("\x00", 15+4*4) + "\x00\x00\x00\x01\x00\x00\x00\x02" + "\x00\x00\x00\x00\x00\x00?\x00"
 		zone, err := time.LoadLocationFromTZData(tz, []byte(part+part+"\n"+tz+"\n"))
 		if err == nil && time.Unix(0, 0).In(zone).Format("MST") != "?" {

@@ -29,7 +29,7 @@ var (
 // Moment is a moment in the past.
 type Moment struct {
 	Time time.Time
-	// Relative is true if the text was a duration. Ago then has the same meaning on a machine with another clock.
+	// Relative is true if the text was a duration, which is then stored in Ago. Unlike Time, Ago does not depend on this machine's clock.
 	Relative bool
 	Ago      time.Duration
 }
@@ -51,7 +51,8 @@ func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 
 // Format returns t with its zone, in a form that [Parse] accepts if local is the location of t.
 func Format(t time.Time) string {
-	if name, offset := t.Zone(); offset != 0 && (strings.EqualFold(name, "UTC") || strings.EqualFold(name, "GMT")) { // TZ=UTC-3
+	// With a rule such as TZ=UTC-3, the zone has the name UTC but another offset. Print the offset instead of the name.
+	if name, offset := t.Zone(); offset != 0 && (strings.EqualFold(name, "UTC") || strings.EqualFold(name, "GMT")) {
 		return t.Format("2006-01-02 15:04:05 -07:00")
 	}
 	return t.Format("2006-01-02 15:04:05 MST")

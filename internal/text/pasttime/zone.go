@@ -38,8 +38,8 @@ func unknownZone(text string) error {
 	return fmt.Errorf("the time zone %s is unknown or ambiguous; write UTC, an offset such as +01:00, or a name such as Europe/Paris", text)
 }
 
-// inZone returns the moment at which the clocks of a zone show the date and time that wall has in UTC. When
-// daylight saving time starts or ends, there can be no such moment, or two.
+// inZone interprets the date and the time of day in wall, which is in UTC, as a local time in zone. When
+// daylight saving time starts or ends, this local time can be missing or occur twice.
 func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Duration{-48 * time.Hour, 0, 48 * time.Hour} {

@@ -89,7 +89,7 @@ func (r *Reader) check(f field) error {
 		return r.Each(func(string) error { return r.check(f.element()) })
 	}
 	seen := map[string]bool{}
-	var invalid error // a null; it is reported last, because a repeated name explains more
+	var invalid error // the error for a null value; it is returned last, because an error for a repeated name is more useful
 	err := r.Each(func(name string) error {
 		id, value := name, f.element()
 		if f.Kind() == reflect.Struct {
@@ -118,7 +118,8 @@ func (f field) checkScalar(raw []byte) error {
 	case raw[0] == 'n' && f.nonnull:
 		return fmt.Errorf("the field %s contains null; set a value, or omit it", f.name)
 	case raw[0] == 'n':
-	case f.nonzero && (string(raw) == `""` || isNumber && !bytes.ContainsAny(raw, "123456789")): // a duration can be "0s"
+	// Only "" and the number 0 are rejected. A string such as the duration "0s" is accepted.
+	case f.nonzero && (string(raw) == `""` || isNumber && !bytes.ContainsAny(raw, "123456789")):
 		return fmt.Errorf("the field %s cannot be %.20s; to use the default, omit it", f.name, raw)
 	case raw[0] == '"':
 		return checkString(raw)
