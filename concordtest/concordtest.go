@@ -94,7 +94,7 @@ func Start(t testing.TB, n int, opts ...concord.Option) *Cluster {
 	errs := make([]error, n)
 	var group sync.WaitGroup
 	for i, m := range c.members {
-		m.empty = false // it bootstraps the cluster
+		m.empty = false // the member bootstraps the cluster and does not join it
 		group.Go(func() { errs[i] = c.open(ctx, m) })
 	}
 	group.Wait()

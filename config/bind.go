@@ -26,12 +26,12 @@ type Binding[T any] struct {
 
 	mu       sync.Mutex
 	value    T
-	revision kv.Revision // of value
-	err      error       // of the newest state
-	outage   error       // why the store cannot confirm the newest state
+	revision kv.Revision // the revision of value
+	err      error       // the error from decoding or validating the newest keys
+	outage   error       // why the store cannot confirm that the newest keys are current
 	seen     *View       // the newest state; nil before the first response of the store
 	changed  chan struct{}
-	rejected kv.Revision // of the newest state, if it is invalid
+	rejected kv.Revision // the revision of the newest keys, if they are invalid
 	reporter *report.Reporter
 	ended    bool
 }
@@ -89,8 +89,8 @@ func validate(value any) error {
 	return nil
 }
 
-// bind returns a binding without a cache. The parameters prefix and single have the
-// same meaning as in the function follow.
+// bind returns a binding without a cache. If single is true, the binding follows only the key that equals prefix. Otherwise it
+// follows all keys that start with prefix.
 func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, decode func(*View) (T, error)) (*Binding[T], error) {
 	from := source{ctx, s, prefix, single}
 	decode = guardMissing(from, decode)

@@ -60,13 +60,14 @@ func BindJSONCached[T any](ctx context.Context, s kv.Store, key string, defaults
 	return f.bind(ctx, s, c, fmt.Sprintf("the key %q", key))
 }
 
-// cachedFollower updates a binding and its cache. It reads the keys after each change, because a watch does not identify its cluster.
+// cachedFollower updates a binding and its cache file. It reads the keys again after each change, because the cache needs the
+// ID of the cluster, and watch events do not contain this ID.
 type cachedFollower[T any] struct {
 	source source
 	decode func(*View) (T, error)
 	cache  *lastgood.Cache
 
-	last  *View     // of the store; nil before its first response
+	last  *View     // the last keys that were read from the store; nil before its first response
 	saved time.Time // zero unless the value of the binding is from the cache
 }
 
@@ -123,12 +124,13 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 			return err
 		}
 		if starting {
-			_ = f.fallback(ctx, b, err) // without saved values, the start waits for the store
+			_ = f.fallback(ctx, b, err) // if the cache has no usable values, the start keeps waiting for the store
 		}
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil { // the defaults must not replace the cache
+	// If the store has no settings at the start, use the cached values. The defaults must not overwrite them.
+	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil {
 		f.last = view
 		return nil
 	}

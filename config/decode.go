@@ -49,7 +49,7 @@ func decodeKind(v reflect.Value, data []byte, text string) (err error) {
 	switch {
 	case len(data) == 0 && canBeNil(v.Kind()): // 'concord apply' writes null as an empty value
 		v.SetZero()
-	case len(data) == 0 && v.Kind() == reflect.Struct: // null leaves the fields unchanged, as in package json
+	case len(data) == 0 && v.Kind() == reflect.Struct: // an empty value (null) leaves the fields unchanged, as in package json
 	case v.Kind() == reflect.String:
 		v.SetString(string(data))
 	case v.Kind() == reflect.Bool:
@@ -99,7 +99,8 @@ func hasOwnType(data []byte) bool {
 	case bool:
 		return strconv.FormatBool(value) == string(data)
 	case float64:
-		return strconv.FormatFloat(value, 'f', -1, 64) == string(data) && string(data) != "-0" // other languages print it as 0
+		// "-0" remains text, because other languages print this number as 0.
+		return strconv.FormatFloat(value, 'f', -1, 64) == string(data) && string(data) != "-0"
 	}
 	return false
 }

@@ -32,7 +32,7 @@ func onlyLists(data json.RawMessage) json.RawMessage {
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("[")) {
 		return data
 	}
-	members, _ := objectOf(data) // nil for other values, which is encoded as null
+	members, _ := objectOf(data) // nil unless data is an object; a nil map is encoded as null
 	for name, member := range members {
 		members[name] = onlyLists(member)
 	}

@@ -8,10 +8,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Report tells the cluster under a name which revision the binding uses, and whether it has rejected a newer one. The report
-// contains no values, and ends with the binding. Further calls have no effect.
+// Report starts to report to the cluster which revision the binding uses, and whether it has rejected a newer one. The cluster
+// lists the report under the given name. The report contains no values, and ends with the binding. Further calls have no
+// effect.
 //
-// It returns [kv.ErrUnsupported] unless the store is a client or a member. Later failures go to [slog.Default].
+// Report returns [kv.ErrUnsupported] unless the store is a client or a member. Later failures are logged to [slog.Default].
 func (b *Binding[T]) Report(name string) error {
 	registry, ok := b.source.store.(kv.ReaderRegistry)
 	if !ok {

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// source describes what a binding reads. ctx can contain its caller.
+// source describes the keys that a binding reads. ctx is stored because it can contain the identity of the caller.
 type source struct {
 	ctx    context.Context
 	store  kv.Store
@@ -23,7 +23,7 @@ type source struct {
 	single bool
 }
 
-// settings returns a copy of a view without the keys that are no settings.
+// settings returns a copy of a view with only the configuration keys. It omits, for example, the keys of locks and queues.
 func (s source) settings(all *View) *View {
 	view := &View{Revision: all.Revision, Keys: maps.Clone(all.Keys)}
 	maps.DeleteFunc(view.Keys, func(_ string, k kv.KeyValue) bool { return !keyclass.IsSetting(s.prefix, &k) })
@@ -56,7 +56,8 @@ func (s source) goneError() error {
 }
 
 // guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would
-// otherwise switch a running program to its defaults. For a single key, that is the meaning of its deletion.
+// otherwise switch a running program to its defaults. A binding of a single key has no such guard: the deletion of its key
+// selects the defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
 	if from.single {
 		return decode
@@ -82,8 +83,8 @@ func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View)
 // probeInterval is the time between two reads that test the store, and also their time limit.
 const probeInterval = 5 * time.Second
 
-// watchStore sets b.outage while the store cannot confirm the value. A watch does not show this: that of a client waits for
-// another member without an error.
+// watchStore regularly reads from the store, and sets b.outage while the store cannot confirm the value. The watch cannot
+// detect an outage, because the watch of a network client waits for another member without returning an error.
 func (b *Binding[T]) watchStore(ctx context.Context) {
 	for retry.Sleep(ctx, probeInterval) {
 		b.mu.Lock()
@@ -92,12 +93,13 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		limited, cancel := context.WithTimeout(ctx, probeInterval)
 		if outage == nil {
 			outage = b.source.probe(limited)
-		} else if b.source.isCurrent(limited, seen) { // the watch can resume later than the reads
+		} else if b.source.isCurrent(limited, seen) {
+			// Reads can succeed again before the watch has resumed, so the outage ends only when the keys are equal.
 			outage = nil
 		}
 		cancel()
 		b.mu.Lock()
-		if b.seen == seen { // a newer view proves more than the probe
+		if b.seen == seen { // discard the result if the watch has delivered a newer view meanwhile
 			b.outage = outage
 		}
 		b.mu.Unlock()
@@ -114,7 +116,7 @@ func (s source) isCurrent(ctx context.Context, v *View) bool {
 func (s source) probe(ctx context.Context) error {
 	key := keymirror.Prefix(s.prefix, kv.Strong).Watch.Key
 	_, err := s.store.Range(ctx, kv.Range{Key: key, CountOnly: true})
-	if err == nil || errors.Is(err, kv.ErrRateLimited) { // a limit does not end the watch
+	if err == nil || errors.Is(err, kv.ErrRateLimited) { // a rate limit is no outage, because the watch continues
 		return nil
 	}
 	return fmt.Errorf("config: the value can be outdated: %w", err)

@@ -131,7 +131,7 @@ var errNoObject = errors.New("not a JSON object")
 func objectOf(data []byte) (fields map[string]json.RawMessage, err error) {
 	err = json.Unmarshal(data, &fields)
 	if err == nil && fields == nil {
-		err = errNoObject // null
+		err = errNoObject // the JSON value is null
 	}
 	return fields, err
 }

@@ -12,12 +12,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The records of 'concord apply' identify the keys of a configuration by their revisions. An undo gives these keys
-// new revisions, so it cannot restore a record like other keys.
+// 'concord apply' stores a record that lists the keys which a configuration owns, each with its revisions. An undo gives these
+// keys new revisions, so it cannot simply restore the old value of the record.
 
 func isRecord(key []byte) bool { return bytes.HasPrefix(key, []byte(applyrecord.Prefix)) }
 
-// resolveRecord returns an old state of a key in a form that has the same meaning at a new revision.
+// resolveRecord prepares an old apply record for being written again, and returns other keys unchanged. In a stored record, the
+// revision 0 means the revision of the record itself, so resolveRecord replaces each 0 by the real number.
 func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	if k == nil || !isRecord(k.Key) {
 		return k
@@ -31,8 +32,9 @@ func resolveRecord(k *kv.KeyValue) *kv.KeyValue {
 	return &resolved
 }
 
-// updateRecords gives the keys that were written at the revision rev the owners that they had in the restored state.
-// It is a separate transaction, because callers with a permission for their keys often have none for the records.
+// updateRecords updates the apply records after the undo has written keys at the revision rev. Each key then belongs to the
+// configuration that owned it in the restored state. The records are written in separate transactions, because a caller that
+// may write the keys often may not write the records.
 func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revision) error {
 	past := p.Request.To
 	if past == 0 {
@@ -87,7 +89,8 @@ func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[strin
 	return records, nil
 }
 
-// maxRecordReads limits the attempts of a caller who can read no record.
+// maxRecordReads is the maximum number of prefixes that permittedRecords tries to read. It limits the requests of a caller who
+// may read no apply record.
 const maxRecordReads = 32
 
 func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision) (map[string]*kv.KeyValue, error) {
@@ -104,7 +107,8 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries returns the entries of record.New, in which those for the written keys are from record.Old.
+// restoredEntries returns the entries of an apply record after an undo. The entries for the written keys come from record.Old,
+// with updated revisions. All other entries come from record.New.
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {
@@ -124,7 +128,7 @@ func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries
 		if c == nil || c.New == nil || e.Created != c.New.CreateRevision {
 			continue
 		}
-		if e.Changed == c.New.ModRevision { // otherwise another client had changed the key
+		if e.Changed == c.New.ModRevision { // false if another client had changed the key after the apply
 			e.Changed = rev
 		}
 		e.Created = rev

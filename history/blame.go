@@ -25,7 +25,7 @@ type BlameResult struct {
 	Revision kv.Revision
 	// Keys contains the keys in key order. It can be empty although more follow.
 	Keys []LastChange
-	// Gaps contains the gaps in which the missing records are.
+	// Gaps contains the gaps of the history that explain why some keys have no Record.
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte

@@ -75,7 +75,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			_, _ = p.Violations(ctx) // the next attempt reports those that remain
+			// Violations sets p.exempt. The next attempt fails if a violation remains.
+			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
 			break
@@ -112,8 +113,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context whose author states what the undo reverts. first is the revision of its first
-// transaction, or 0 for this transaction.
+// mark returns a context whose author records what the undo reverts. first is the revision of the first transaction of the
+// undo, or 0 if the context is for this first transaction.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {
@@ -122,7 +123,7 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If the revisions are the transactions of one change, the last one stands for all.
+	// If the reverted revisions are the transactions of a single change, Reverts names only the newest of them.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision
@@ -174,7 +175,7 @@ func (p *Plan) conflict(ctx context.Context, batch []Change) error {
 	for i := range batch {
 		keys[i] = batch[i].Key
 	}
-	current, _ := p.readKeys(ctx, 0, keys) // the conflict is the more important error
+	current, _ := p.readKeys(ctx, 0, keys) // ignore a failed read, because the conflict is the more important error
 	for i, k := range current.KVs {
 		if modRevision(k) != modRevision(batch[i].Old) {
 			return conflictError("another client has changed %s in the meantime", quote(keys[i]))

@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// keyEvent is the change of one key, with the head of its record.
+// keyEvent is the change of one key, with the revision and the author of its history record.
 type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
@@ -20,15 +20,16 @@ type keyEvent struct {
 
 // keyUndo describes one key of an undo of revisions.
 type keyUndo struct {
-	// selected contains the changes to revert, and others the remaining changes after the first of these. Both are newest first.
+	// selected contains the changes to revert. others contains the changes that are not selected and that follow the oldest
+	// selected change. Both lists are sorted newest first.
 	selected, others []keyEvent
 	current          *kv.KeyValue
 }
 
 func (k *keyUndo) oldest() *keyEvent { return &k.selected[len(k.selected)-1] }
 
-// needsRecords reports whether only the later records can show a conflict. Equal values do not prove that nobody has written
-// the key, and a deleted key has no revision.
+// needsRecords reports whether the later history records must be read to detect a conflict. The current key is not always
+// enough: another client may have written the same value again, and a deleted key has no revision.
 func (k *keyUndo) needsRecords() (needed bool) {
 	if newest := &k.selected[0]; newest.Omitted == 0 && !equal(newest.New, k.current) {
 		return false
@@ -43,7 +44,7 @@ func (k *keyUndo) needsRecords() (needed bool) {
 // keyState is a state of a key from a revision on.
 type keyState struct {
 	*keyEvent
-	// origin is the change that is responsible for the value. An undo makes an earlier change responsible again.
+	// origin is the change that the value comes from. After an undo, it is the earlier change whose value the undo has restored.
 	origin *keyEvent
 }
 
@@ -75,7 +76,8 @@ func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf returns the change that is responsible for the value after e. states contains the earlier states, oldest first.
+// originOf returns the change that the value of the key after e comes from. This is e itself, unless e restores or repeats an
+// earlier change. states contains the earlier states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -92,13 +94,15 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a write of the same value only repeats a command. A new message makes it a decision of its own.
+// repeats reports whether a later write of the same value only repeats the first write. The same named client must have made
+// both. A write with a new message counts as a separate change.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
 }
 
-// indexedKeys is the number of keys up to which one query per key, which uses the index, replaces a query for their range.
+// indexedKeys is the largest number of keys for which readOthers sends one query per key. Such a query uses the index of the
+// journal. For more keys, readOthers sends one query for their whole range.
 const indexedKeys = 16
 
 // readOthers reads the other changes of the keys, which are sorted, and returns the gaps between them.
@@ -116,7 +120,7 @@ func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.Histo
 			end = append(bytes.Clone(part[size-1].oldest().Key), 0)
 		}
 		more, err := p.readOthersIn(ctx, part, part[0].oldest().Key, end)
-		if kv.CodeOf(err) == kv.PermissionDenied { // the range contains keys of other users
+		if kv.CodeOf(err) == kv.PermissionDenied { // the range also contains keys that the caller may not read
 			more, err = p.readOthersIn(ctx, part, nil, nil)
 		}
 		if err != nil {

@@ -18,7 +18,8 @@ type Position struct {
 	// epoch is the time, in milliseconds, at which the history started or the cluster was last recovered.
 	epoch    int64
 	revision kv.Revision
-	// index is the log entry of an administrative change, and count its number in this entry. Both are 0 for a change of keys.
+	// For an administrative change, index is its log entry, and count is its number among the changes of this entry. Both are 0
+	// for a change of keys.
 	index kv.Index
 	count int
 }
@@ -100,7 +101,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	}
 	for _, g := range slices.Backward(gaps) {
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			continue // reported, by resume if it affects all series, or already passed
+			// Skip a gap that was already reported or lies before the position. resume reports the gaps that affect all series.
+			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
 			return Batch{}, kv.Errorf(kv.Unavailable, "the history lacks %v", g)
@@ -169,7 +171,7 @@ func (f *Follower) read(
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
 	q, span := f.query, min(f.span, latest-from)
 	q.MinRevision, q.MaxRevision = from, from+span
-	if span == 0 { // only administrative changes can be new
+	if span == 0 { // there is no new revision, so only administrative changes can be new
 		if q.Series != 0 && q.Series&kv.SeriesAdmin == 0 {
 			return from, nil, nil, nil
 		}

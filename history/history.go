@@ -90,7 +90,8 @@ func equal(a, b *kv.KeyValue) bool {
 
 func isTemporary(k *kv.KeyValue) bool { return k != nil && (k.Lease != 0 || k.Expires != 0) }
 
-// isHidden reports whether key is reserved, and the range that starts at first does not ask for reserved keys.
+// isHidden reports whether a result omits key. Reserved keys are omitted, unless the start of the requested range, first, is
+// itself a reserved key.
 func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }

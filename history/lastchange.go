@@ -37,15 +37,15 @@ type ownChange struct {
 	keys      []kv.KeyChange
 }
 
-// lastChange passes through the caller's changes, newest first. An undo and the change directly before it cancel each other
-// like a pair of brackets. The first change outside of all pairs is the result.
+// lastChange searches the caller's changes, newest first, for the last one that is not reverted. An undo and the change
+// directly before it cancel each other, like a pair of brackets. The result is the first change outside of all such pairs.
 type lastChange struct {
 	empty Plan
 	// open contains the undos whose targets the search has not reached yet.
 	open []*ownChange
 	// seen contains the first revision of each change so far.
 	seen map[kv.Revision]bool
-	// undone contains the changes of the undos so far, newest first.
+	// undone contains the key changes of all undos that the search has found so far, newest first.
 	undone []kv.KeyChange
 }
 
@@ -93,7 +93,7 @@ func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 // examine returns the revisions to revert, or nil if the search continues with earlier records.
 func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
 	if a := record.Admin; a != nil && (a.Action == "schema override" || strings.HasSuffix(a.Details, schemakey.AuditNote)) {
-		return nil, nil // it accompanies a change of keys
+		return nil, nil // skip this record: it only annotates a change of keys, which has its own record
 	} else if a != nil {
 		return nil, inDoubt(nil, "the caller's last change, %q, cannot be undone", strings.TrimSpace(a.Action+" "+a.Target))
 	}
@@ -131,8 +131,8 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone returns an error if a key has changed since the caller's last undo of it. A change that the search has
-// passed over can then be in effect again.
+// checkStillUndone returns an error if a key has changed since the caller's last undo of this key. The search has skipped the
+// reverted change, but that change may now be in effect again.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}
@@ -169,7 +169,8 @@ func (c *ownChange) checkReverts(target *ownChange) error {
 	return nil
 }
 
-// checkIntended returns an error if the caller can be unaware of the change.
+// checkIntended returns an error if the caller may not mean this change. Examples are a change of a lock, which a client makes
+// automatically, and a change that another anonymous client may have made.
 func (c *ownChange) checkIntended() error {
 	rev, plain := c.revisions[len(c.revisions)-1], false
 	for _, k := range c.keys {
@@ -191,7 +192,8 @@ func (c *ownChange) checkIntended() error {
 	return nil
 }
 
-// isAnonymous reports whether only the address identifies a client. All programs on a machine, or behind a proxy, share it.
+// isAnonymous reports whether a network client has no user and no stated name, so that only its IP address identifies it. All
+// programs on a machine, or behind a proxy, share this address.
 func isAnonymous(a *kv.Author) bool {
 	remote := []string{kv.InterfaceGRPC, kv.InterfaceGateway, kv.InterfaceHTTP, kv.InterfaceConsole}
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)

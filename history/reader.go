@@ -24,7 +24,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// hidden is a gap in which a key that was read may have been deleted, or nil.
+	// hidden is a gap that may hide the deletion of a requested key, so that a result may lack this key. It is nil if there is
+	// no such gap.
 	hidden *kv.HistoryGap
 }
 
@@ -127,7 +128,7 @@ func (r *Reader) readJournal(ctx context.Context, read kv.Range) (res kv.RangeRe
 	defer r.mu.Unlock()
 	inKeyOrder := read.Sort.By == kv.SortByKey && read.Sort.Order != kv.Descending
 	memory := budget{reserve: read.Reserve}
-	var last []byte // of the result, if the limit has ended it
+	var last []byte // the last key of the result; nil until the result has reached its limit
 	for next := read.Key; next != nil && (last == nil || !read.NoCount); next = r.page.Next {
 		if err := r.load(ctx, &read, next); err != nil {
 			return kv.RangeResult{}, err
@@ -159,7 +160,7 @@ func (r *Reader) readJournal(ctx context.Context, read kv.Range) (res kv.RangeRe
 	return res, nil
 }
 
-// load makes the cached page contain the key start of a read.
+// load reads the page that begins at the key start into the cache, unless the cached page already covers this key.
 func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	want := kv.PastRange{
 		Key: bytes.Clone(start), End: bytes.Clone(read.End), Revision: read.Revision, Limit: kv.MaxHistoryLimit, Level: read.Level,
@@ -184,7 +185,7 @@ func (r *Reader) noteMissing(first, last []byte) {
 			r.unknown[string(u.Key)] = u.Reason
 		}
 	}
-	if len(r.request.End) == 0 && len(r.page.KVs) == 1 { // exact in spite of gaps
+	if len(r.request.End) == 0 && len(r.page.KVs) == 1 { // a single key that was found is exact, even if the history has gaps
 		return
 	}
 	r.gaps = addGaps(r.gaps, r.page.Gaps)

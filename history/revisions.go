@@ -53,7 +53,8 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 // partDistance is the number of revisions after a transaction in which [Plan.findOtherParts] expects the next one.
 const partDistance = 200
 
-// findOtherParts sets p.partOf.
+// findOtherParts detects whether the request selects only some of the transactions of one change, such as an import. If so, it
+// sets p.partOf to the first revision of this change.
 func (p *Plan) findOtherParts(ctx context.Context) error {
 	for i := range p.Records {
 		if first := p.Records[i].Author.Continues; first != 0 && !slices.Contains(p.Request.Revisions, first) {
@@ -175,7 +176,8 @@ func (p *Plan) revert(ctx context.Context, k *keyUndo, conflict Reason) error {
 	case equal(k.current, oldest.Prev):
 	case conflict == "" || p.Request.Force:
 		return p.add(ctx, Change{oldest.Key, k.current, oldest.Prev})
-	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "": // its client has written it again
+	case isTemporary(k.current) && isTemporary(oldest.Prev) && keyclass.Of(k.current) != "":
+		// A running client has written its temporary key again, for example the key of a lock or a service instance.
 		p.skip(oldest.Key, Temporary)
 	default:
 		p.skip(oldest.Key, conflict)

@@ -9,8 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Violations returns the changes that violate a schema. A required key may be deleted together with all keys of an
-// optional map or of the schema, or if a map and a value replace each other.
+// Violations returns the changes that violate a schema. The deletion of a required key is no violation if the undo also deletes
+// all other keys of an optional map around it, or of the whole schema. Neither is it a violation if a map replaces a value, or
+// a value replaces a map.
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {

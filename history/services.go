@@ -44,7 +44,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The leader deletes a check that is older than its instance.
+		// The leader deletes a health check that is older than its instance. So an instance that the undo creates keeps its
+		// check only if one transaction writes both.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -68,7 +69,8 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// A client that writes keys directly can create an instance with neither. The undo of an edit makes it no worse.
+	// A client that writes keys directly can create an instance that has neither a lifetime nor a health check. If the instance
+	// is already like that, the undo does not need to add a check.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }

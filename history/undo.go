@@ -104,7 +104,8 @@ type Plan struct {
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps contains the gaps that can hide keys. Only gaps of [kv.SeriesBusy] do not prevent the undo.
+	// Gaps contains the gaps of the history that can hide changed keys. Such a gap prevents the undo, unless it is a gap of
+	// [kv.SeriesBusy].
 	Gaps []kv.HistoryGap
 	// Recorded is false if the history is disabled. The state to restore is then in memory.
 	Recorded bool
@@ -120,9 +121,9 @@ type Plan struct {
 	clockRead time.Time
 	// oldRecords contains the records of apply in the restored state. It is nil until they are needed.
 	oldRecords map[string]*kv.KeyValue
-	// partOf is the first revision of a change with several transactions, if the request contains only some of them.
+	// partOf is set if the request selects only some of the transactions of one change. It is the first revision of this change.
 	partOf kv.Revision
-	// exempt is nil until Violations is called.
+	// exempt contains the keys that a schema requires, but that the undo may delete. It is nil until Violations is called.
 	exempt schemaplan.Exempt
 }
 
@@ -136,7 +137,8 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) { // an older member has the revisions in memory
+	// An older member has no history. An undo to the revision To still works, with the revisions that the member has in memory.
+	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}
 	if limiter, ok := s.(interface {
@@ -248,7 +250,8 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 		return LeaseEnded, nil
 	}
 	if k.Expires != 0 && p.clockRead.IsZero() {
-		// A read returns the time of the last log entry, which can be hours old. This write never has an effect.
+		// Get the current cluster time with a write whose condition is never true. A read would return the time of the last log
+		// entry, which can be hours old.
 		res, err := p.store.Txn(ctx, kv.Txn{
 			Compare: []kv.Compare{{Key: k.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}},
 		})

@@ -142,9 +142,9 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// Machine is the name of the machine whose root token this is. Creator is the [Caller.User] that has
-	// created the token. Origin is the machine whose root token has created it, directly or through other
-	// tokens. All three are empty for a token that was created below feature level 3.
+	// Machine is set for the root token of a machine, and is the name of this machine. Creator is the [Caller.User] that
+	// created the token. Origin is the machine whose root token created this token, directly or through other tokens. All three
+	// are empty for a token that was created below feature level 3.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits

@@ -17,11 +17,11 @@ type ClusterAdmin interface {
 	// current state, then each change. A slow reader can miss states, but receives the
 	// latest one. The sequence ends when ctx is canceled or the member stops.
 	Follow(ctx context.Context) iter.Seq[MembershipView]
-	// Leave removes this member from the cluster and stops it. It first hands its vote to a learner,
-	// and transfers the leadership. It repeats temporary failures until ctx ends; without a deadline, for 30
-	// election timeouts. It returns an error if the other members would lose their majority, see [Overview.MayRemove].
-	// It succeeds when a majority of the remaining voters has stored the removal. After an error that matches
-	// [ErrUnavailable], they may still need the vote of this member: keep it open, or open it again.
+	// Leave removes this member from the cluster and stops it. It first hands its vote to a learner, and transfers the
+	// leadership. After a temporary failure, it retries until ctx ends, or for 30 election timeouts if ctx has no deadline. It
+	// returns an error if the other members would lose their majority, see [Overview.MayRemove]. It succeeds when a majority of
+	// the remaining voters has stored the removal. After an error that matches [ErrUnavailable], the remaining voters may still
+	// need the vote of this member: keep the member open, or open it again.
 	Leave(ctx context.Context) error
 }
 

@@ -99,14 +99,14 @@ type StoredBackupSchedule struct {
 	// Paused is true after a restore or a recovery, until an operator confirms the schedule. Meanwhile, members
 	// do not use any destination.
 	Paused bool
-	// Marker is the name of a file that identifies a directory. Members do not use a directory that lacks this file.
-	// For a bucket, it is empty, or records from feature level 4 that the server is not AWS. After a restore, its
-	// end can record that the source was encrypted.
+	// Marker is the name of a file that identifies the destination directory. Members do not use a directory that lacks this
+	// file. For a bucket, Marker is empty; from feature level 4, it can instead record that the server is not AWS. After a
+	// restore, a suffix of Marker can record that the restored backup was encrypted.
 	Marker string
 }
 
-// BackupScheduleChange is a change of a [BackupSchedule]. Nil fields keep their values. For the first schedule,
-// these are the values of the members' settings, or the defaults.
+// BackupScheduleChange is a change of a [BackupSchedule]. A nil field keeps the current value. If no schedule is stored yet,
+// the current value is that of the members' settings, or else the default.
 type BackupScheduleChange struct {
 	// Destination also has the effect of Confirm.
 	Destination *string

@@ -88,13 +88,13 @@ type Capabilities struct {
 
 	// History reads the journal and changes its settings.
 	History History
-	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local
-	// state. Unlike [Status.ClusterLevel], it rises with the last upgrade, and falls with a downgrade.
+	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local state. Unlike
+	// [Status.ClusterLevel], it rises as soon as the last member is upgraded, and falls when a member is downgraded.
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
 	Level LevelAdmin
-	// DemoteMember takes the vote of a member until [Cluster.PromoteMember] is called for it. It needs
-	// feature level 3, and fails if the other voters would have no majority.
+	// DemoteMember makes a voter a learner until [Cluster.PromoteMember] is called for it. It needs feature level 3, and fails
+	// if the other voters would have no majority.
 	DemoteMember func(ctx context.Context, id MemberID) error
 	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes that this member has
 	// applied. If that takes too long, it returns an error that matches [ErrUnavailable].
@@ -103,17 +103,15 @@ type Capabilities struct {
 	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 
-// CapabilitiesOf returns the capabilities of the member that a server uses through
-// store and cluster. It calls the method Capabilities of both. If a type does not have
-// this method, it supports a capability if it implements the interface of the
-// capability, or has a method with the name of the field. This applies only to the fields
-// up to Image. A type that embeds a member has the capabilities of the member, and
-// replaces these fields with its methods.
+// CapabilitiesOf returns the capabilities of the member that a server uses through store and cluster. It calls the method
+// Capabilities of both. If a type does not have this method, it supports a capability if it implements the interface of the
+// capability, or has a method with the name of the field. This detection by methods covers only the fields of [Capabilities] up
+// to Image. A type that embeds a member inherits the capabilities of the member, but its own methods take precedence for these
+// fields.
 //
-// Both arguments may be wrappers that hide the other methods of the member. Therefore,
-// if store does not support Auth or AccessTokens, those of cluster are used.
-// CallbackWatcher and KeepAliveMany are used only if store itself supports them, because
-// those of the member behind a wrapper would bypass the wrapper.
+// Both arguments may be wrappers that hide the other methods of the member. Therefore, if store does not support Auth or
+// AccessTokens, those of cluster are used. CallbackWatcher and KeepAliveMany are used only if store itself supports them,
+// because those of the member behind a wrapper would bypass the wrapper.
 func CapabilitiesOf(store Store, cluster Cluster) Capabilities {
 	own, c := capabilitiesOf(store), capabilitiesOf(cluster)
 	c.CallbackWatcher, c.KeepAliveMany = own.CallbackWatcher, own.KeepAliveMany
@@ -145,7 +143,7 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
-// implementedBy finds capabilities by their methods. Its list is final.
+// implementedBy returns the capabilities whose methods v implements. Do not add further capabilities to this function.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

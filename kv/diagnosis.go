@@ -19,7 +19,8 @@ type Finding struct {
 	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
 	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
 	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
-	// Key is a key that a caller must be able to read to learn the subject.
+	// Key is the prefix of the keys that the finding concerns, or empty. A caller that may not read these keys receives the
+	// finding without its subject and details.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
 
@@ -30,7 +31,8 @@ const (
 	SeverityInfo     = "info"
 )
 
-// findingKinds is sorted by severity, and then has causes before their effects. Each severity follows its kinds.
+// findingKinds lists the kinds of findings, the most severe first. Within one severity, causes come before their effects. The
+// words critical, warning and info are not kinds: each gives the severity of the kinds before it.
 var findingKinds = strings.Fields(`
 	lost_writes data_mismatch cluster_conflict other_secret certificate_expired no_majority member_failed damaged disk_space disk_writes
 	memory descriptors alarm peer_port unresponsive member_fault member_down crash pause link leader critical
@@ -74,7 +76,9 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	rank := func(f Finding) int { // these kinds explain the absence of their member, but are harmless alone
+	// A crash, a pause or a slow link can explain why a member is absent. If the same member has such a finding of absence,
+	// rank the cause directly before it.
+	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
 				return 2*rankOf(effect) - 1
@@ -91,9 +95,11 @@ func MergeFindings(all []Finding) (merged []Finding) {
 
 // DiagnosisRequest selects the parts of a [Diagnosis].
 type DiagnosisRequest struct {
-	// Since adds the events, the slow requests and the ended findings of this time.
+	// Since is the length of a period that ends now. The diagnosis includes the events, the slow requests and the ended
+	// findings of this period.
 	Since time.Duration
-	// Keys samples the requests for three seconds. Files takes as long.
+	// Keys adds the most used keys, for which the members sample the requests for three seconds. Files adds the files for a bug
+	// report, which takes the same time.
 	Keys, Files bool
 }
 
@@ -109,7 +115,7 @@ type Diagnosis struct {
 	Files    []MemberFile   `json:"files,omitempty"`
 }
 
-// ClusterEvent is an entry in the record of a member.
+// ClusterEvent is an event that one member has recorded for a [Diagnosis].
 type ClusterEvent struct {
 	Time   int64  `json:"time_ms" doc:"In milliseconds since 1970."`
 	Member string `json:"member"`

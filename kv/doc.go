@@ -1,7 +1,7 @@
 // Package kv defines the types that all parts of Concord share: the [Store]
 // interface, its requests and results, and the errors. The embedded member
 // (package concord) and the network client (package client) implement Store. The
-// package imports only the standard library.
+// package imports only the standard library and package observe.
 //
 // # Keys
 //

@@ -23,7 +23,8 @@ func (all *findings) add(kind, subject, next, format string, args ...any) {
 func (o *Overview) Findings() []Finding {
 	all, h := findings(o.details()), o.Health()
 	switch asked := o.label(o.Asked); {
-	case h.Unknown && o.Commits && o.Asked != o.Leader: // only the leader can judge the others
+	case h.Unknown && o.Commits && o.Asked != o.Leader:
+		// Without a report from the leader, the state of the other members is unknown, so do not judge the majority.
 		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
 			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
@@ -88,7 +89,8 @@ func (o *Overview) details() []Finding {
 	if len(versions) > 1 {
 		all.add("versions", "", "upgrade the older ones", "the members run versions %s", join(versions, "and"))
 	}
-	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool { // the member has returned since the last test of its ports
+	// Drop a finding about the ports of a member if this member has connected again since the last test of its ports.
+	return MergeFindings(slices.DeleteFunc(all, func(f Finding) bool {
 		hasReturned := func(m MemberOverview) bool { return m.Name == f.Subject && m.Connected }
 		return (f.Kind == "peer_port" || f.Kind == "unresponsive") && slices.ContainsFunc(o.Members, hasReturned)
 	}))
@@ -148,7 +150,8 @@ func (m *MemberOverview) Findings() []Finding {
 
 func (o *Overview) dataFindings() (all findings) {
 	const rejoin = "start it with 'concord serve --rejoin', or with 'rejoin: true' in its settings file"
-	// The member that differs then has the better data, and its condition says so.
+	// If acknowledged writes were lost, the member whose data differs is the one that still has these writes. Its condition
+	// lost_writes already reports this.
 	lostWrites := slices.ContainsFunc(o.Members, func(m MemberOverview) bool { return m.hasCondition("lost_writes") })
 	for _, a := range o.Alarms {
 		subject := "the cluster"

@@ -62,7 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		if slices.ContainsFunc(o.Members, stoppedByConflict) { // more old voters would stop the writes of a recovered cluster
+		// Do not advise to start more voters: voters of the old cluster would stop the writes of a recovered cluster.
+		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}
 		if o.Unconfirmed {
@@ -84,7 +85,7 @@ func (o *Overview) Health() Health {
 	}
 	if i := slices.IndexFunc(details, func(f Finding) bool { return f.Kind == "peer_port" || f.Kind == "unresponsive" }); i >= 0 &&
 		len(silent) > 0 && silent[0].Label() == details[i].Subject {
-		h.Next = details[i].Next // the member runs
+		h.Next = details[i].Next // the silent member is running, so the advice of its finding applies instead
 	}
 	return h
 }
@@ -121,7 +122,8 @@ func (o *Overview) brokenLinks(learners bool) (links []string) {
 	return links
 }
 
-// majorityAdvice names the step that gives a cluster its majority back. The start of a voter without data cannot help.
+// majorityAdvice returns the advice for a cluster that has lost its majority. It never advises to start a voter that has lost
+// its data, because such a voter cannot restore the majority.
 func majorityAdvice(silent []*MemberOverview, voters int) string {
 	const recovery = "run 'concord cluster recover' for a member that has its data, or restore a backup"
 	mayReturn := slices.DeleteFunc(slices.Clone(silent), func(m *MemberOverview) bool { return m.LostData })
@@ -259,7 +261,7 @@ func Retire(ctx context.Context, c Cluster, id MemberID) error {
 		return err
 	}
 	if h := o.Health(); !h.Serving() {
-		if h.Up <= h.Voters/2 { // the advice of the report names a command
+		if h.Up <= h.Voters/2 { // replace the advice of Health, which names a command of the command line
 			h.Next = "start the members that do not respond"
 		}
 		return WithNextStep(Errorf(Unavailable, "%s; nothing was done: %w", h.Summary, ErrNoLeader), h.Next)

@@ -6,21 +6,25 @@ import (
 	"time"
 )
 
-// Series is a class of records. Each series has its own share of the journal, so that the records of one
-// series cannot displace those of another. A query can combine several with |.
+// Series is a class of records. Each series has its own share of the journal, so that the records of one series cannot displace
+// those of another. A query can combine several with |.
 //
-// The revisions that change only prefixes with a [Quota] have shares of their own within SeriesMain (3/16) and
-// SeriesBusy (1/16). The first quota takes both from the share of SeriesBusy.
+// The revisions that change only prefixes with a [Quota] have separate shares: 3/16 of the journal for SeriesMain, and 1/16 for
+// SeriesBusy. When the first quota is set, the ordinary share of SeriesBusy shrinks by these 4/16.
 type Series uint8
 
 // The series.
 const (
 	// SeriesMain contains the revisions that are not in SeriesBusy. It has half of the journal.
 	SeriesMain Series = 1 << iota
-	// SeriesBusy contains the revisions in which each change concerns a key
-	// below [ReservedPrefix], concerns a key that has a lease or TTL both before and after the change (if it
-	// exists), or is a put with a version above 1,000. It has 7/16 of the journal. It also contains edits of people,
-	// so use [HistoryQuery.HideRoutine] to omit lock traffic.
+	// SeriesBusy contains the revisions that are typical for frequent, automatic writes. Each change of such a revision is one
+	// of these:
+	//   - a change of a key below [ReservedPrefix]
+	//   - a change of a key that has a lease or TTL both before and after the change (if it exists)
+	//   - a put with a version above 1,000
+	//
+	// The series has 7/16 of the journal. It can also contain changes by people, so use [HistoryQuery.HideRoutine] instead of a
+	// series to omit lock traffic.
 	SeriesBusy
 	// SeriesAdmin contains the changes of users, roles, tokens, members and settings. It has 1/16 of the journal.
 	SeriesAdmin
@@ -56,8 +60,9 @@ type HistoryQuery struct {
 	// An empty Key selects all keys that the caller may read. A record contains only the changes of the
 	// selected keys, and is omitted if there are none. A query for one key uses an index; others read the journal.
 	Key, End []byte
-	// Audit makes the query independent of the permissions for keys, and needs the right [ManageAuth] instead.
-	// It implies NoValues. Records of [SeriesAdmin] need an empty Key, and either Audit, or Own with this series in Series.
+	// Audit makes the query independent of the permissions for keys, and needs the right [ManageAuth] instead. It implies
+	// NoValues. A query returns records of [SeriesAdmin] only if Key is empty and one of these is true: Audit is set, or Own is
+	// set and Series includes SeriesAdmin.
 	Audit bool
 	// Series selects the series; 0 means all.
 	Series Series
@@ -203,14 +208,15 @@ type HistoryGap struct {
 	// Series is the series whose records are missing; the other series are not affected. It is 0 for
 	// [GapDisabled] and [GapLost], which affect all.
 	Series Series
-	// From and To are inclusive bounds for the revisions of the missing records. After a recovery that has kept
-	// the revision, From is To+1: the lost changes follow the revision To, and have no revisions in this cluster.
+	// From and To are inclusive bounds for the revisions of the missing records. If a recovery of the cluster has lost changes
+	// without skipping any revisions, From is To+1. The lost changes then came after the revision To, and have no revisions in
+	// this cluster.
 	From, To Revision
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder is the name of another member that has requested records of this gap, and HolderAddr its client address.
-	// They are empty if no such member has responded.
+	// Holder is the name of another member that has some of the records which the query selects in this gap. HolderAddr is its
+	// client address. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 

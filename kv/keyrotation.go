@@ -10,7 +10,7 @@ import (
 type KeyRotation struct {
 	// Start begins a replacement, unless one is in progress.
 	Start bool
-	// Now omits the transition period. With Start, it also discards the new keys of a planned replacement.
+	// Now omits the transition period. With Start, it also replaces a rotation that was begun without Now, and discards its new keys.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool
@@ -113,7 +113,7 @@ func (o *Overview) keyFindings() (all findings) {
 	case transition:
 		all.add("keys", "", "when all clients trust the new one, run 'concord cluster rotate-keys --finish'",
 			"the old certificate authority is still in use")
-	case twoAuthorities: // a restore has ended the replacement
+	case twoAuthorities: // no replacement is in progress, because a restore has interrupted it
 		all.add("keys", "", "complete it, or start a new one with 'concord cluster rotate-keys'",
 			"the members have several certificate authorities, so a replacement of the keys is incomplete")
 	}

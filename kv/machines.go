@@ -17,7 +17,7 @@ const (
 
 func (t *AccessToken) isRoot() bool { return slices.Contains(t.Roles, RootName) }
 
-// unrecorded reports whether the token is a permanent root token about which the cluster knows only the name.
+// unrecorded reports whether t is a permanent root token for which the cluster has recorded neither a machine nor a creator.
 func (t *AccessToken) unrecorded() bool {
 	return t.Machine == "" && t.Creator == "" && t.Expires == 0 && t.isRoot()
 }

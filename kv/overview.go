@@ -99,9 +99,9 @@ type MemberReport struct {
 	// DiskFull is true if the disk is full; the member then rejects puts. DiskStalled
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
-	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that
-	// counts towards it. If MemoryFull is true, the member does not work if it is also Blocked. Otherwise, if it is a
-	// voter, all members reject writes that add data.
+	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that counts towards the limit.
+	// MemoryFull is true if the limit is reached. If [Status.Blocked] is also true, the member does not work. If a voter is
+	// full but not blocked, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
 	// Copy is nil unless the member copies the data from the leader.

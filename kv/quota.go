@@ -23,11 +23,11 @@ type Quota struct {
 	Prefix string
 	// MaxBytes limits the total length of the keys and values, and MaxKeys their number. 0 means no limit.
 	MaxBytes, MaxKeys int64
-	// Bytes and Keys are the use. They can exceed the limits, for example after these were lowered.
+	// Bytes and Keys are the current size and number of the keys. They can exceed the limits, for example after a limit was lowered.
 	Bytes, Keys int64
 }
 
-// Used returns the fraction in use of the limit that is closer to being reached.
+// Used returns the larger of Bytes/MaxBytes and Keys/MaxKeys. It ignores a limit of 0.
 func (q Quota) Used() (fraction float64) {
 	if q.MaxBytes > 0 {
 		fraction = float64(q.Bytes) / float64(q.MaxBytes)

@@ -33,7 +33,8 @@ type Schema struct {
 	Document string
 	// Warn accepts violations. The member counts and logs them.
 	Warn bool
-	// Strict accepts a write only if the whole prefix is valid or empty afterwards. Nothing is exempt. It needs feature level 4.
+	// Strict accepts a write only if the whole prefix is valid or empty afterwards. The exemptions above, such as deletions of
+	// ranges, do not apply. It needs feature level 4.
 	Strict bool
 }
 

@@ -143,7 +143,7 @@ type AuthStats struct {
 	// Users and Roles are the numbers of existing users and roles. Checking is the
 	// number of passwords that wait to be checked.
 	Users, Roles, Checking int64
-	// ExpiringTokens is the number of access tokens in the last tenth of their lifetime, and in its last 14 days.
+	// ExpiringTokens is the number of access tokens that expire soon: within 14 days, and within a tenth of their lifetime.
 	ExpiringTokens int64
 }
 

@@ -51,7 +51,7 @@ func checkAll(compiled *keyschema.Schema, prefix string, puts []kv.Op) *kv.Viola
 			d.Keys[name] = keyschema.Key{Name: name, Value: puts[i].Value}
 		}
 	}
-	if len(d.Keys) == 0 { // a prefix with only a lock is empty
+	if len(d.Keys) == 0 { // a prefix without settings is valid, even if it contains a lock
 		return nil
 	}
 	if all := compiled.CheckAll(d); len(all) > 0 {

@@ -65,7 +65,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
-			// The condition keeps a late copy of the request from hiding a later failure.
+			// Delete the key only if it is unchanged. Otherwise a delayed duplicate of this request could delete the record of
+			// a later failure.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
 		}
@@ -76,7 +77,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	retained := found.filter(func(in *Instance) bool { return in.Retained }) // healthy instances also have a copy
+	// Healthy instances also have a retained copy, but only the failed ones belong in the result.
+	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)
 	}

@@ -278,7 +278,8 @@ func Deregister(ctx context.Context, s kv.KV, name, id string) error {
 		return err
 	}
 	res, err := retry.DeleteCurrent(keyclass.Intervention(ctx, "service deregister"), s, ref.InstanceKey(), deleteOps(ref))
-	// If the instance has registered during the call, that registration counts as the later one.
+	// The transaction does not succeed if the instance has registered again during the call. This is no error: the registration
+	// counts as having happened after the deregistration.
 	if err == nil && res.Succeeded && res.Ops[0].Deleted+res.Ops[1].Deleted+res.Ops[2].Deleted == 0 {
 		return fmt.Errorf("%s: %w", ref, ErrNotRegistered)
 	}
@@ -305,7 +306,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	}
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	if err == nil && !res.Succeeded { // the lease has expired, but a copy of the instance can exist
+	// If the lease has expired, the instance key is gone, but a retained copy or a crash key can still exist. Delete those.
+	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),
 		}

@@ -61,7 +61,8 @@ func (r *Registration) restore(ctx context.Context, in *registered) (err error) 
 		return nil
 	}
 	health := servicekey.HealthValue{State: string(Unknown)}
-	if in.Check != nil && in.Check.RemoveAfter > 0 { // clients can receive an instance whose state is unknown
+	// Start in the state Down, because clients can be sent to an instance whose state is Unknown.
+	if in.Check != nil && in.Check.RemoveAfter > 0 {
 		health = servicekey.HealthValue{State: string(Down), Reason: "the instance was removed, and has not passed its check since"}
 	}
 	res, err := r.store.Txn(ctx, kv.Txn{
@@ -85,7 +86,7 @@ func (r *Registration) wasDeregistered(ctx context.Context, in *registered) (boo
 		case len(b.Events) == 0:
 			continue
 		case b.Events[0].Type == kv.PutEvent:
-			if b.Events[0].KV.Lease == r.leaseID() { // an Add whose response was lost
+			if b.Events[0].KV.Lease == r.leaseID() { // this put is from an Add of this registration whose response was lost
 				continue
 			}
 			return false, nil

@@ -36,7 +36,8 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	return kv.WithNextStep(err, "upgrade all members")
 }
 
-// isSupported also returns true for a store that knows no members.
+// isSupported reports whether all members run a program with at least extendedLevel. It also returns true if s provides no
+// information about members.
 func isSupported(ctx context.Context, s kv.KV) (bool, error) {
 	switch cluster := s.(type) {
 	case interface {

@@ -55,7 +55,7 @@ type checker struct {
 	mirror           *mirror
 	id, name         string
 	excluded         []string
-	noChecks         bool          // the member only publishes its ports
+	noChecks         bool          // the member runs no checks, and only publishes its ports
 	passing, failing chan struct{} // semaphores, see maxProbes
 }
 
@@ -327,10 +327,10 @@ type thresholds struct {
 	check               service.Check
 	successes, failures int           // consecutive; one of the two numbers is 0
 	state               service.State // empty until the first threshold is reached
-	reason              string        // of the vote
+	reason              string        // the reason that this member's vote contains
 	lastReason          string        // of the last failed test
-	downSince           time.Time     // the start of RemoveAfter; can be in the future
-	disabled            bool          // at the last test
+	downSince           time.Time     // the time from which Check.RemoveAfter counts; can be in the future
+	disabled            bool          // whether the instance was disabled at the last test
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
@@ -360,7 +360,9 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		if t.isNew { // the quick first tests must not shorten the time that a program has for its start
+		// A new instance is down after its first failure instead of after DownAfter failures. Start RemoveAfter later by the
+		// time of the skipped tests, so that the program does not have less time to start.
+		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}
 	case reason == t.lastReason: // errors that differ in each test would cause a write per test

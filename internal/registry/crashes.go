@@ -26,7 +26,8 @@ type expiry struct {
 
 type crashKey struct {
 	revision kv.Revision
-	// obsolete is true if the instance has registered again, even if it has stopped since.
+	// obsolete is true if the instance has registered again after the crash, even if it has stopped since. The leader then
+	// deletes the crash key.
 	obsolete bool
 }
 
@@ -62,13 +63,14 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 // planCrash returns the operation that writes or deletes the crash key of an instance, if one is needed. The caller holds m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
-	// The condition keeps the reason that the supervisor of the program has reported in the meantime.
+	// Change the crash key only if it is unchanged. The supervisor of the program may have reported a crash reason in the
+	// meantime, which must not be overwritten.
 	notReplaced := unchanged(ref.CrashKey(), stored.revision)
 	e, expired := m.crashes.unrecorded[ref]
 	switch {
 	case expired && m.isRecent(e):
 		crash := servicekey.CrashValue{Instance: e.instance.Value(), Since: e.at.UnixMilli(), Reason: servicekey.LeaseExpired}
-		if !e.instance.Since.IsZero() { // its health check has failed earlier
+		if !e.instance.Since.IsZero() { // the health check failed before the lease expired, so use the earlier time
 			crash.Since = e.instance.Since.UnixMilli()
 		}
 		t := crash.Record(ref)
@@ -80,7 +82,8 @@ func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	return nil
 }
 
-// isRecent also uses the cluster time, because a restarted member applies old expiries again.
+// isRecent reports whether an expiry happened within expiryWindow. It checks the cluster time as well as the local time,
+// because a restarted member applies old expiries again, which gives them a recent local time.
 func (m *mirror) isRecent(e expiry) bool {
 	oldest := m.member.RevisionAt(m.member.Status().Time - kv.Time(expiryWindow.Milliseconds()))
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest

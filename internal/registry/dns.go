@@ -40,11 +40,12 @@ const (
 	retainDelay = time.Second
 )
 
-// Initialized reports whether the state of the member includes everything up to its entry into the
-// cluster, and the mirror has read this state.
+// Initialized reports whether the member has applied the log up to the point at which it joined the cluster, and whether the
+// mirror has read this state.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// An initial member creates the first log entry itself. This entry has data only after a restore.
+	// Log entry 1 does not count, because an initial member creates it without contact to the cluster. The exception is a
+	// restored cluster, in which this entry contains keys.
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}

@@ -194,7 +194,9 @@ const retryPause = 200 * time.Millisecond
 // follow updates the mirror until ctx ends.
 func (r *Registry) follow(ctx context.Context) {
 	keys := keymirror.Prefix(servicekey.Root, kv.Eventual)
-	keys.Watch.Progress = 0 // the watch of the own member is not resumed, so an idle member need not wake up
+	// Disable progress notifications, so that an idle member does not wake up. They only help to resume a watch, and a watch on
+	// the local member is not resumed.
+	keys.Watch.Progress = 0
 	for logged := false; ; logged = true {
 		first := true
 		for view, err := range keymirror.Views(ctx, r.member, servicekey.Root, keys) {

@@ -143,8 +143,8 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the result of a check, or nothing if the health key has had this value since
-// the revision since. The zero result stands for a disabled instance without a check.
+// putHealth returns the operation that stores the result of a health check. It returns nothing if the health key already has
+// this value and was written at or after the revision since. The zero result means a disabled instance without a check.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {

@@ -76,7 +76,8 @@ type watcher struct {
 
 const (
 	retryPause = 5 * time.Second
-	// silence is the time without a first result after which calls fail instead of waiting without a reason.
+	// silence is how long the resolver waits for its first result. After this time, it reports an error, so that gRPC calls
+	// fail with a reason instead of waiting.
 	silence = 3 * time.Second
 )
 
@@ -105,7 +106,7 @@ func (w *watcher) update(healthy []service.Instance) {
 	state := w.state
 	for _, in := range healthy {
 		addr := resolver.Address{Addr: in.HostPort()}
-		if w.weighted { // gRPC connects again if an attribute changes
+		if w.weighted { // set the weight only if it is used, because gRPC reconnects when an attribute changes
 			addr.Attributes = attributes.New(weightKey{}, in.Weight)
 		}
 		state.Addresses = append(state.Addresses, addr)

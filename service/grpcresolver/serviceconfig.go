@@ -8,8 +8,9 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// serviceConfig returns the client's default service config, with the given load balancing policy unless it names one.
-// gRPC ignores the default if a resolver has a service config, and without one it sends all calls to one instance.
+// serviceConfig returns the client's default service config, and adds the given load balancing policy unless the config names
+// one. The resolver must pass on the default, because gRPC ignores it if a resolver provides a service config. Without a
+// policy, gRPC would send all calls to one instance.
 func serviceConfig(cc resolver.ClientConn, policy string) string {
 	var config map[string]json.RawMessage
 	if json.Unmarshal([]byte(defaultServiceConfig(cc)), &config) != nil || config == nil {

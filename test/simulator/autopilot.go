@@ -51,13 +51,16 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	if !s.options.Lasting { // after the many elections of such a run, a pause would outlast the check of the shape
+	// Except in a run with lasting failures, do not make members wait before they may lead again. After the many elections of a
+	// run, this pause would last longer than checkShape waits.
+	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0
 		}
 		return v, true
 	}
-	for _, m := range v.Successors() { // as Membership.askSuccessors does
+	// Ask each possible successor whether it has recently failed as the leader, as Membership.askSuccessors does.
+	for _, m := range v.Successors() {
 		asked := s.memberByID(uint64(m.ID))
 		m.CannotLead = m.CannotLead || asked.state.FailedAsLeader(asked.clock())
 	}

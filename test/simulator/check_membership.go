@@ -63,7 +63,7 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	}
 	newVoters = slices.DeleteFunc(newVoters, func(v uint64) bool { return slices.Contains(a.Demote, kv.MemberID(v)) })
 	if shape := s.settings.autopilot.shape; shape != nil && len(a.Demote) > len(a.Promote) && len(newVoters) >= shape.voters {
-		return // the operator has lowered the number of voters
+		return // the tolerance may decrease, because the operator has lowered the number of voters
 	}
 	if oldTolerance, newTolerance := p.member.failureTolerance(conf.GetVoters()), p.member.failureTolerance(newVoters); newTolerance < oldTolerance {
 		violate("%s reduces the failure tolerance to %d failures, from %d: %s", p.member, newTolerance, oldTolerance, a.Reason)

@@ -126,7 +126,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// One output can report a commit and a configuration change that the core applied after the commit.
+		// Also accept a majority of the previous configuration, because one output can contain both a commit and a
+		// configuration change that the core applied after this commit.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

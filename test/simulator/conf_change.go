@@ -41,8 +41,8 @@ func (s *simulation) faultConfChange() {
 	}
 }
 
-// canRequest reports whether the members with intact data can finish a change. The leader cannot always tell, because it does not
-// know of damage that no start has found yet.
+// canRequest reports whether the members with intact data can finish a membership change. The simulator must check this itself,
+// because the leader does not know of damaged data until the affected member has restarted and found the damage.
 func (s *simulation) canRequest(changes ...*raftpb.ConfChangeSingle) bool {
 	return s.canFinish(changes, (*member).isIntact)
 }

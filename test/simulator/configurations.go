@@ -12,8 +12,9 @@ type appliedConf struct {
 	state *raftpb.ConfState
 }
 
-// checkComplete checks the report of a member that all configuration changes up to an index are complete. The previous voters may
-// end after this report, so a majority of the new voters must never start with an earlier configuration again.
+// checkComplete checks the report of a member that all configuration changes up to an index are complete. After this report,
+// the previous voters may be shut down. A majority of the new voters must therefore have stored the change, so that they never
+// restart with an earlier configuration.
 func (m *member) checkComplete(index uint64) {
 	s := m.sim
 	for len(s.activeConfs) > 1 && s.activeConfs[1].index <= index {
@@ -46,8 +47,8 @@ func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool
 // isIntact reports whether no fault has damaged or deleted the data of the member.
 func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
 
-// canLose reports whether the guarantees cover the loss of the data of a member: each configuration from the last complete one must
-// keep a majority. The members decide when a change is complete.
+// canLose reports whether the cluster must survive the loss of the data of a member. This is the case if the last configuration
+// that a member has reported as complete, and each later one, keeps a majority with intact data.
 func (s *simulation) canLose(lost *member) bool {
 	if !lost.isIntact() {
 		return false

@@ -38,7 +38,8 @@ func (s *simulation) faultDelete() {
 	d.replaceFiles(names, nil)
 }
 
-// stopForDamage stops a member whose data the cluster can lose, and starts it again later. It returns nil if it has selected another.
+// stopForDamage selects a random member, stops it and schedules its restart, so that the caller can damage its disk. It does
+// nothing and returns nil if the cluster could not survive the loss of this member's data.
 func (s *simulation) stopForDamage() *member {
 	m := s.faultTarget()
 	if !s.canLose(m) {
@@ -51,10 +52,11 @@ func (s *simulation) stopForDamage() *member {
 	return m
 }
 
-// oldCopy describes the leader that can show a member that its disk has returned to an earlier state.
+// oldCopy is set for a member whose disk was replaced by an older copy. It identifies the leader whose heartbeats can reveal
+// the lost entries to this member.
 //
-// No member can detect this loss by itself, and Raft is unsafe if the member votes before it knows. The member therefore receives
-// only the heartbeats of this leader. If they do not show the loss, the disk is lost completely.
+// No member can detect this loss by itself, and Raft is unsafe if the member votes before it has detected the loss. The member
+// therefore receives only the heartbeats of this leader. If they do not reveal the loss, the simulator deletes the whole disk.
 type oldCopy struct {
 	leader *member
 	term   uint64
@@ -104,7 +106,8 @@ func (m *member) accepts(r route) bool {
 	return !m.process.rejects(sender.id)
 }
 
-// endAfterLostEntries saves that a leader has shown the loss of acknowledged entries.
+// endAfterLostEntries ends a process that has learned from a leader that its log lacks acknowledged entries. It first records
+// this loss in the member file.
 func (p *process) endAfterLostEntries(cause error) {
 	m := p.member
 	if !m.disk.damaged {

@@ -276,7 +276,7 @@ func (s *simulation) faultTransfer() {
 }
 
 func (s *simulation) faultSnapshot() {
-	// Replica.Snapshot refuses the request while a member has no state.
+	// Skip a member that has applied no entry, because Replica.Snapshot also refuses the request in this state.
 	if m := s.faultTarget(); m.running() && !m.paused && m.state.Applied > 0 {
 		m.process.step(replica.Input{Kind: replica.InputTakeSnapshot})
 	}

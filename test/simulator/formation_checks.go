@@ -82,7 +82,9 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		lost := s.settings.expect == 0 && s.identities > len(s.processes) // q may know that c cannot get a majority
+		// With a static list of peers, q may know after the loss of a disk that c cannot get a majority, and may have formed
+		// another cluster.
+		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
 		}
@@ -92,7 +94,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			continue // members without a record of this cluster may have dropped their promises
+			// The proposer of d has lost its disk, so servers without a record of d may have dropped their promises for it.
+			continue
 		}
 		for _, m := range x.Members {
 			if slices.ContainsFunc(d.proposal.Members, func(n bootstrap.Member) bool { return n.ID == m.ID }) {

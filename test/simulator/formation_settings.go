@@ -64,7 +64,7 @@ func (set *formationSettings) bootstrapSettings(p *formationProcess) bootstrap.S
 	s.Peers = map[string][]string{}
 	for _, q := range p.sim.processes {
 		if set.misconfigured && p.number < 3 && q.number >= 3 {
-			continue // a list without the last processes
+			continue // the misconfiguration: the first three processes do not list the others
 		}
 		s.Peers[q.name] = []string{q.addr}
 	}

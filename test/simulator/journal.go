@@ -101,7 +101,7 @@ func (s *simulation) checkJournals() {
 		}
 		complete = complete || len(gaps) == 0
 	}
-	for range 2 { // a member can receive records that an earlier one also needs
+	for range 2 { // two passes, because a member can receive records that a member earlier in the list also needs
 		for i, m := range members {
 			for m.process.journal.Fill(context.Background(), slices.Delete(slices.Clone(peers), i, i+1)) {
 			}

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A run with Options.Lasting checks the guarantees "Progress", "True status" and "Safe changes". A run whose failures end
-// cannot do that. Source of the method: tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
+// A run with Options.Lasting injects failures that never end. It checks that the guarantees "Progress", "True status" and "Safe
+// changes" hold during these failures, which a run with temporary failures cannot show. Source of the method:
+// tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 
 // These limits of the guarantees are in election timeouts.
 const (
@@ -74,7 +75,8 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 	})
 }
 
-// checkMajorityServes also checks that the leadership comes to rest, and that spares replace the voters that do not work.
+// checkMajorityServes fails a minority of the voters, and checks that the other voters keep accepting writes. It also checks
+// that the leader stops changing, and that spare learners replace the voters that do not work.
 func (s *simulation) checkMajorityServes() {
 	fail := s.failMinority
 	if s.faultRand.chance(0.1) {
@@ -85,7 +87,8 @@ func (s *simulation) checkMajorityServes() {
 	before := s.stats
 	for range 5 {
 		s.wait(5)
-		// A vote can move to a better zone, and the guarantee does not cover learners.
+		// Check only the members that are still voters. The autopilot can move a vote to another zone, and the progress
+		// guarantee does not cover learners.
 		majority = slices.DeleteFunc(majority, func(m *member) bool { return !slices.Contains(s.conf.GetVoters(), m.id) })
 		s.requireWrites("progress", majority, len(majority), progressLimit)
 	}
@@ -101,7 +104,8 @@ func (s *simulation) checkMajorityServes() {
 	})
 }
 
-// checkTruth stops the voters that the status calls dispensable.
+// checkTruth checks the failure tolerance that the leader reports. It stops this number of voters, and requires that writes
+// still succeed.
 func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
@@ -122,7 +126,8 @@ func (s *simulation) checkTruth() {
 	s.requireWrites(fmt.Sprintf("truth: the status promised %d failures", peers.Tolerance), s.voters(), 1, progressLimit)
 }
 
-// checkConcurrentChanges requests the removal or demotion of most voters at the same time, beside failed ones.
+// checkConcurrentChanges fails a minority of the voters, and then requests the removal or demotion of most other voters at the
+// same time. The cluster must still accept writes afterwards.
 func (s *simulation) checkConcurrentChanges() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// failMinority gives the voters outside of a random majority failures that never end. It also returns those of them that can
-// work with no leader.
+// failMinority selects a random majority of the voters, and injects permanent failures into some of the other voters. broken
+// contains the failed voters that cannot work, whichever member is the leader.
 func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2
@@ -21,7 +21,8 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	return voters[outside:], broken
 }
 
-// loseEntriesOfLeader is a failure that no probe shows.
+// loseEntriesOfLeader permanently drops the large append messages of the leader. Small messages still arrive, so no probe of
+// the links detects this failure.
 func (s *simulation) loseEntriesOfLeader() (majority, broken []*member) {
 	leader := s.leader()
 	s.logf("the large entries of %s are lost for good", leader)

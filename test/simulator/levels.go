@@ -30,7 +30,8 @@ func (s *simulation) startLevelAdmin() {
 	}
 }
 
-// raiseLater waits so long that about a third of the runs keep their level.
+// raiseLater schedules the next raise of the feature level. The random delay is so long that about a third of the runs never
+// raise their level.
 func (a *levelAdmin) raiseLater() {
 	a.sim.loop.after(a.random.exponential(a.sim.options.FaultTime), a.raise)
 }
@@ -53,7 +54,7 @@ func (a *levelAdmin) raise() {
 
 // raiseCommand returns the command with which the member raises the feature level, or nil if it cannot do that now.
 func (m *member) raiseCommand(level uint32) (encoded []byte) {
-	// This stands for the linearizable read with which the request starts.
+	// A real request starts with a linearizable read. To simulate this read, require that the member has applied all entries.
 	if !m.running() || m.process.applyLoop.applied < m.sim.modelIndex {
 		return nil
 	}

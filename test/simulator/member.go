@@ -23,7 +23,7 @@ type member struct {
 	deferred      []func()
 
 	retired      bool     // must never run with its ID again, because it has lost data or has ended after its removal
-	abandoned    bool     // nobody starts it again
+	abandoned    bool     // the simulator never starts it again
 	refusals     int      // number of starts that it has refused
 	removed      bool     // a member has applied its removal
 	knowsRemoval bool     // a peer has confirmed its removal

@@ -19,9 +19,9 @@ type memoryState struct {
 }
 
 type memberMemory struct {
-	small     bool  // its limit is too low for largeData
-	fullUntil int64 // the rest of its process uses all memory
-	// size is the size of the data when the member last applied an entry, which was the one at applied.
+	small     bool  // the member's memory limit is too low for largeData
+	fullUntil int64 // until this time, other allocations of the process use all its memory
+	// applied is the index of the last entry that the member has applied. size is the size of the data at that time.
 	size    int64
 	applied uint64
 }
@@ -48,7 +48,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded kills followers, so that the paused voters must store the log, and then shrinks the data.
+// shrinkWhileNeeded kills followers, so that the leader needs the voters that are paused at their memory limit for a majority.
+// It then makes the data small again.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {
@@ -87,7 +88,8 @@ func (s *simulation) measureMemory() {
 	s.loop.after(s.settings.election/4, s.measureMemory)
 }
 
-// checkPause reports a violation if a paused member applies entries, and counts the snapshots with which it returns.
+// checkPause reports a violation if a member applies entries while it is paused at its memory limit. It also counts the
+// snapshots that such a member installs.
 func (m *member) checkPause(out *replica.Output) {
 	if !out.State.Paused {
 		return

@@ -59,7 +59,7 @@ type model struct {
 	uploads             map[machine.UploadID]map[int64]int64 // length of each piece, by upload and offset
 	requests            map[[16]byte]*clientRequests
 	auth                *auth.Tables        // package auth has its own model test
-	quotas              map[string]kv.Quota // without their use
+	quotas              map[string]kv.Quota // only the limits; the usage is computed from keys
 	tokens              map[kv.TokenID]*modelToken
 }
 

@@ -46,7 +46,8 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// PausedResets counts the snapshots that have replaced the log of a paused member, and PausedSkips those within its log.
+	// PausedResets and PausedSkips count the snapshots that members installed while they were paused at their memory limit.
+	// PausedResets counts those that replaced the member's log, and PausedSkips those whose index was within its log.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string

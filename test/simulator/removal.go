@@ -11,7 +11,8 @@ func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.Membe
 // rejects reports whether the transport of the process exchanges no messages with a member.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
-// noticeRemovals lets each member that this process has removed wait for its end.
+// noticeRemovals finds the members whose removal this process has applied. Each of them that is running starts to wait for the
+// confirmation of its removal, see watchRemoval.
 func (p *process) noticeRemovals() {
 	for _, m := range p.member.sim.members {
 		if m.removed || !p.hasRemoved(m.id) {
@@ -50,7 +51,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Below feature level 3, the cause is not stored. In a run with the autopilot, no operator removes members.
+	// Below feature level 3, the cause of a removal is not stored. In a run with the autopilot, the cause must then be an
+	// absence, because no operator removes members in such a run.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -69,7 +71,8 @@ func (p *process) saveAndEnd() {
 	m.sim.loop.after(0, m.start)
 }
 
-// destroyWhenComplete plays an operator who deletes a machine as soon as this member reports the success of its removal.
+// destroyWhenComplete simulates an operator who deletes the machine of the removed member as soon as this process reports that
+// the removal is complete.
 func (p *process) destroyWhenComplete(removed *member) {
 	m := p.member
 	applied, _ := p.machine.Hash()

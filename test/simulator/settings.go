@@ -30,7 +30,7 @@ type runSettings struct {
 // Transactional Key Value Store", SIGMOD 2021).
 type replicaSettings struct {
 	snapshotBytes int64 // size of new log data that triggers a snapshot
-	catchUpBytes  int64 // size of the log that is retained before a snapshot
+	catchUpBytes  int64 // maximum size of the log entries that are retained for slow followers
 	messageBytes  int   // maximum size of the entries in a message
 	entryBytes    int   // maximum size of an entry
 	cacheBytes    int64 // size of the cache of recent entries

@@ -13,13 +13,14 @@ import (
 // A run with Options.Shape checks this property: after the faults have ended, the autopilot restores the
 // planned shape of the cluster without an operator, and then changes nothing.
 
-// shapeSettings is the planned shape. Below level 3, there are no zones, and dead members are removed at once.
+// shapeSettings is the planned shape of the cluster: its zones, voters and spare learners. Below feature level 3, there are no
+// zones, and dead members are removed at once.
 type shapeSettings struct {
 	zones, voters, spares int
 	leaderZone            string
 }
 
-// place describes the machine of a member. A member that joins again keeps it.
+// place describes the machine of a member. A member that joins again with a new ID keeps its place.
 type place struct {
 	zone      string
 	neverVote bool
@@ -28,7 +29,8 @@ type place struct {
 
 func (m *member) addr() string { return fmt.Sprintf("%s:%d", m.name(), 2380+m.place.moves) }
 
-// drawShape also makes a run cheap: it needs few requests, messages and snapshots.
+// drawShape selects the planned shape for a run with Options.Shape. It also reduces the requests, messages and snapshots, so
+// that the run is fast.
 func (set *runSettings) drawShape(o *Options) {
 	if !o.Shape {
 		return
@@ -62,7 +64,7 @@ func (s *simulation) configureShape() {
 	if !s.options.Shape {
 		return
 	}
-	for i := range s.faults { // the autopilot acts only between faults
+	for i := range s.faults { // make faults rare, because the autopilot acts only between faults
 		s.faults[i].interval = max(s.faults[i].interval, 40*time.Second)
 	}
 	s.faults = append(s.faults,

@@ -72,7 +72,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A new member runs its core before a leader has admitted it, so it belongs to the cluster from its first start.
+	// In the simulator, a new member runs its core before a leader has admitted it. Its member file therefore names the cluster
+	// from the first start.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++

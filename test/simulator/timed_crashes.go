@@ -45,8 +45,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection makes the leader of a later term take a snapshot at once, and delete its log up to it. The previous leader
-// then receives a snapshot at an index at which its own log can have an uncommitted entry.
+// compactAfterElection waits for the leader of a later term, and makes it take a snapshot and delete its log up to this
+// snapshot. The previous leader then receives a snapshot for an index at which its own log can have an uncommitted entry.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

@@ -29,7 +29,7 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline is Key with each name in the form of [outlineOf]. It is empty if it is equal to Key.
+	// outline is the form of Key that [Merge] compares: [outlineOf] is applied to each of its names. It is empty if it equals Key.
 	outline string
 	// typed is the value that [Encode] writes instead of a text. See [WithTypes].
 	typed *typedValue
@@ -193,9 +193,9 @@ func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset
 type collector struct {
 	File
 	index map[string]int
-	// firstEmpty describes the first of the empty maps. A chart of Helm can have hundreds.
+	// firstEmpty describes the first empty map. The warning names only this one, because a Helm chart can have hundreds.
 	firstEmpty string
-	splitsMap  bool // the name of an earlier map has a slash
+	splitsMap  bool // true after the warning about a map whose name contains a slash
 }
 
 func (c *collector) warnOfEmptyMaps() {

@@ -110,7 +110,7 @@ func (t yamlText) MarshalYAML() (any, error) {
 	text := string(t)
 	special := func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }
 	indented := strings.Contains(text, "\n") && strings.ContainsAny(text[:1], " \t\n")
-	reserved := text == "<<" || text == "=" // by YAML 1.1
+	reserved := text == "<<" || text == "=" // these texts have a special meaning in YAML 1.1
 	if utf8.ValidString(text) && (reserved || indented || strings.ContainsFunc(text, special) || checkUnquoted(text, 0) != nil) {
 		return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: text}, nil
 	}

@@ -14,12 +14,12 @@ type Layer struct {
 	Directory bool
 }
 
-// level is a name in the tree of all layers. The keys a.b, a[b] and a/b have the same level.
+// level is a node in the tree of the names of all layers. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest has, for each role, the first entry of the last layer that uses the name in this role.
+	// latest is indexed by role, such as value or map. It contains the first entry of the last layer that uses this name in the role.
 	latest [roles]*layerEntry
-	// replaceable has, for each role, the entries that a later layer replaces if it uses the name in this role.
+	// replaceable is indexed by role. If a later layer uses this name in a role, it replaces the entries that are listed for the role.
 	replaceable [roles][]*layerEntry
 	// keys contains the entries of the result that have this name.
 	keys []*layerEntry
@@ -39,8 +39,8 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the roles of later layers that replace an entry with this step. Roles that the entry's own layer
-// combines do not replace each other.
+// replacedBy returns the roles in which a later layer can use this name to replace the entry. For example, a later map replaces
+// a value. If the entry's own layer uses the name in two roles, these two do not replace each other.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {

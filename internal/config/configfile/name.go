@@ -34,8 +34,8 @@ const (
 	roles
 )
 
-// outlineOf returns the form of a name that [Merge] compares. The slashes of a path such as /api/v1 do not make /api a
-// map, so they are like the dots of log.level.
+// outlineOf returns the form of a name that [Merge] compares. If the name starts with a slash, its slashes become dots. The
+// name /api/v1 then does not make /api a map, just as log.level does not make log a map.
 func outlineOf(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return strings.ReplaceAll(name, "/", ".")
@@ -58,7 +58,7 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 			lastBracket = strings.LastIndexByte(key, ']')
 		}
 		for start, inBrackets := 0, false; start <= len(key); {
-			if start > 0 && start < lastBracket && key[start] == '[' { // a/[b] is a[b]
+			if start > 0 && start < lastBracket && key[start] == '[' { // skip the bracket, so that a/[b] equals a[b]
 				start++
 			}
 			end := len(key)
@@ -69,7 +69,7 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 			if inBrackets || start > 0 && start <= lastBracket && key[start-1] == '[' {
 				name, inBrackets = strings.TrimSuffix(name, "]"), !strings.Contains(name, "]")
 			}
-			if inBrackets { // a[b/c] makes a[b] no map
+			if inBrackets { // a slash inside brackets, as in a[b/c], does not make a[b] a map
 				rest = "."
 			}
 			start = end + 1

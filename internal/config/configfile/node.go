@@ -123,7 +123,7 @@ func (n *node) warnOfChanges(key string, out *collector) {
 		out.warnOfSyntax(n.line, key, n.swallowed)
 	}
 	if len(n.children) > 0 {
-		key = shorten(key) // a list can have a warning for each value
+		key = shorten(key) // the key can be repeated in one warning per value of the list
 	}
 	for _, child := range n.children {
 		if child.typed && jsonLiteral(child.text) == "" {

@@ -45,7 +45,8 @@ func (t *tomlTree) syntaxError(text string, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	offset := min(max(0, cap(t.parser.Data())-cap(invalid.Highlight)), len(text)-1) // Highlight is a part of Data
+	// Highlight is a subslice of Data, so the difference of their capacities is its offset.
+	offset := min(max(0, cap(t.parser.Data())-cap(invalid.Highlight)), len(text)-1)
 	line := t.lines.at(offset)
 	rest, _, _ := strings.Cut(text[offset:], "\n")
 	if err := checkUnquoted(rest, line); err != nil {

@@ -85,7 +85,8 @@ func (n *node) toYAML() *yaml.Node {
 	case n.null:
 		out.Value = "null"
 	case n.typed:
-	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text): // YAML 1.1 has short words for booleans
+	case len(n.text) > len("off") && n.text[0] != '_' && envName.MatchString(n.text):
+		// Only a longer word can be written without quotes, because YAML 1.1 reads short words such as "no" and "off" as booleans.
 		out.Tag = "!!str"
 	default:
 		out.Style = yaml.DoubleQuotedStyle

@@ -128,8 +128,9 @@ func (t *yamlTree) convert(n *yaml.Node) (*node, error) {
 	return out, checkTag(n, "!!seq")
 }
 
-// checkFlowColons rejects texts such as a: in [a:, b] and {a:}. YAML 1.2 reads a name without a value, and the library
-// reads a text with a colon. For :b in [&a :b], it is the reverse.
+// checkFlowColons rejects ambiguous colons inside brackets and braces. In [a:, b] and {a:}, YAML 1.2 reads "a:" as a name
+// without a value, but the YAML library reads it as a text. In [&a :b], YAML 1.2 reads ":b" as a text, but the library reads it
+// as a value without a name.
 func checkFlowColons(n *yaml.Node) error {
 	if n.Style&yaml.FlowStyle == 0 {
 		return nil
@@ -214,7 +215,7 @@ func (t *yamlTree) pair(key, value *yaml.Node) (string, *node, error) {
 		return "", nil, fmt.Errorf("line %d: a name must be a text, not a list or map", name.line)
 	case name.null && key.Kind == yaml.AliasNode:
 		name.text = key.Alias.Value
-	case name.null: // null and ~ are normal names
+	case name.null: // as names of a map, null and ~ are ordinary texts
 		name.text = key.Value
 	}
 	convert := t.value
@@ -260,7 +261,7 @@ func (t *yamlTree) appendMerged(merged []mergedMap, key *yaml.Node, value *node)
 		if m.kind != mapNode {
 			return nil, fmt.Errorf("line %d: the value of << must be a map", value.line)
 		}
-		for _, name := range append([]string{"<<"}, m.names...) { // an empty map also costs time
+		for _, name := range append([]string{"<<"}, m.names...) { // also count "<<", so that an empty map has a cost too
 			if err := t.budget.spend(value.line, len(name)); err != nil {
 				return nil, err
 			}
@@ -294,7 +295,7 @@ func yamlScalar(n *yaml.Node) (*node, error) {
 	case "!!int", "!!float", "!!bool":
 		out.typed = true
 	default:
-		out.typed = n.Style == 0 && isNumber(n.Value) // for the library, a number such as 1e999 is a text
+		out.typed = n.Style == 0 && isNumber(n.Value) // the library treats a number such as 1e999 as text
 		return out, checkTag(n, "!!str", "!!timestamp", "!!merge")
 	}
 	return out, nil

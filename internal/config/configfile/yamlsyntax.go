@@ -17,7 +17,8 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	mask := yamlMask("Q" + rand.Text()[:12]) // \Q is not an escape
+	// The mask starts with Q, because \Q is not a YAML escape sequence.
+	mask := yamlMask("Q" + rand.Text()[:12])
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
 	if err != nil {
@@ -26,7 +27,8 @@ func yamlDocuments(text string) ([]*yaml.Node, error) {
 	source := newYAMLSource(masked)
 	complete := func(n *yaml.Node) error {
 		source.markText(n)
-		if isOmitted(n) { // the library attaches this comment to one of several nodes
+		// Read the comment after a missing value from the source, because the library can attach it to any of several nodes.
+		if isOmitted(n) {
 			n.LineComment = commentStart(source.at(n))
 		}
 		if n.Anchor != "" && anchorWithColon.MatchString(source.at(n)) { // the library ends the name at the colon
@@ -247,7 +249,8 @@ func yamlError(text, masked string, err error) error {
 		}
 	}
 	if strings.HasPrefix(message, "unknown anchor") {
-		message = "unknown anchor; write a text that starts with * in quotes" // its name can be a password
+		// Omit the name of the anchor from the message, because it can be a password that starts with *.
+		message = "unknown anchor; write a text that starts with * in quotes"
 	}
 	if strings.HasSuffix(message, "cannot start any token") {
 		message += "; write a text that starts with @, % or ` in quotes"

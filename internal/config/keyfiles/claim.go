@@ -31,7 +31,8 @@ func checkParents(path, dir string) error {
 		"if that command is no longer used, delete %s there", path, dir, ErrInUse, ownerFile)
 }
 
-// isOwned ignores a directory such as /tmp, in which every user can create a marker.
+// isOwned reports whether dir contains the marker file of [Files]. It returns false for a directory with the sticky bit, such
+// as /tmp, because every user can create a marker there.
 func isOwned(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && info.Mode()&fs.ModeSticky == 0 && exists(filepath.Join(dir, ownerFile))
@@ -79,7 +80,8 @@ const turnSuffix = "-turn"
 // AwaitTurn waits for an exclusive lock among the processes that write this file, or until ctx ends. The caller holds the lock
 // while it reads the keys and writes the file, so old values cannot overwrite newer ones. If c has no marker file, there is no lock.
 func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
-	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil { // the write reports the cause
+	// Continue without a lock. If the lock file cannot be created, the caller's write reports the cause.
+	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil {
 		return func() {}
 	}
 	f, err := os.OpenFile(c.marker.Name()+turnSuffix, os.O_RDWR, 0)
@@ -113,7 +115,7 @@ func holds(marker *os.File, path string) bool {
 // claim returns the file at path with a shared lock. The first process writes text to it. While it is locked, a process with
 // another text receives [ErrInUse].
 func claim(path, text string) (*os.File, error) {
-	for range 10 { // the last user of the file can delete it meanwhile
+	for range 10 { // retry, because another process can delete the file when it releases its claim
 		if err := touch(path); err != nil {
 			return nil, err
 		}

@@ -87,8 +87,9 @@ func (f *Files) hold(dir string) error {
 	return nil
 }
 
-// BeforeRead must be called before the keys for the next write are read. If another process writes a later revision after this
-// call, that write does nothing. The revisions alone cannot decide this, because a restore lowers them.
+// BeforeRead must be called before the keys for the next write are read. If another process writes a later revision to the
+// directory after this call, the next write of this process does nothing. A comparison of the revisions alone is not enough,
+// because a restore of the cluster lowers them.
 func (f *Files) BeforeRead() {
 	data, _ := os.ReadFile(filepath.Join(f.Dir, revisionFile)) // missing before the first write
 	f.seen = string(data)
@@ -97,8 +98,9 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the directory was last written with other entries.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether another process has written other entries to the directory since this process wrote these ones.
-// If not, it stores the revision in the directory, so that a slower process does not write files of an earlier revision.
+// Outdated reports whether another process has written different entries to the directory since this process wrote the given
+// entries. If not, it stores the revision in the directory, so that a slower process does not write files of an earlier
+// revision.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -132,7 +134,7 @@ func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write 
 	lockExclusive(lock)
 	current, err := io.ReadAll(lock)
 	currentRevision, currentHash, _ := strings.Cut(string(current), "\n")
-	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // mine sorts like the number
+	mine, hash := fmt.Sprintf("%020d", revision), hashOf(entries) // with leading zeros, revisions can be compared as text
 	switch {
 	case err != nil || string(current) != f.seen && currentRevision > mine:
 		return err
@@ -164,7 +166,7 @@ func (f *Files) CheckSpace(entries []configfile.Entry) error {
 	}
 	lock, err := os.OpenFile(filepath.Join(f.Dir, revisionFile), os.O_RDWR, 0)
 	if err != nil {
-		return nil // Replace creates a missing directory, and reports other causes
+		return nil // Replace creates a missing directory, and reports any other error
 	}
 	defer lock.Close()
 	lockExclusive(lock)
@@ -196,7 +198,7 @@ func (f *Files) canKeep(path string, value []byte) bool {
 func (f *Files) replace(dir string, names []string, entries []configfile.Entry) error {
 	defer os.RemoveAll(filepath.Join(dir, stagingDir))
 	staged, err := f.stage(dir, names, entries)
-	if err == nil { // before the move, because a new directory can have the name of an old file
+	if err == nil { // delete old files before the move, because a new directory can have the name of an old file
 		err = deleteOthers(dir, slices.Concat(names, staged))
 	}
 	if err == nil && len(staged) > 0 {
@@ -222,8 +224,10 @@ func moveInto(from, to string) error {
 
 // write creates missing files, atomically replaces outdated ones, and sets the mode and the owner of all.
 func (f *Files) write(dir string, names []string, entries []configfile.Entry) error {
-	access, prepared := f.Access, map[string]bool{stagingDir: true} // a new mode would clear its inherited setgid bit
-	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))      // also for a file that had another mode in an earlier run
+	// Do not set the mode of stagingDir, because that would clear the setgid bit that it has inherited.
+	access, prepared := f.Access, map[string]bool{stagingDir: true}
+	// Always set a mode, because an existing file can have another mode from an earlier run.
+	access.Mode = cmp.Or(access.Mode, new(fs.FileMode(0o600)))
 	for i, name := range names {
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
@@ -278,7 +282,8 @@ func createEmpty(dir string, access atomicfile.Access) error {
 		return err
 	}
 	existing, err := os.ReadDir(dir)
-	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) { // another process can start at the same time
+	// Accept a directory with the marker file, because another process that starts at the same time can have created it.
+	if err == nil && len(existing) > 0 && !exists(filepath.Join(dir, ownerFile)) {
 		err = fmt.Errorf("%s contains %q: %w", dir, existing[0].Name(), ErrNotEmpty)
 	}
 	return err

@@ -38,7 +38,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// A second switch to the same files would delete the previous ones too early. Only the access can differ.
+		// The files are already current, so only update their mode and owner. A new switch would delete the files of the
+		// previous configuration too early.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })
@@ -72,7 +73,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	return err
 }
 
-// deleteWhere frees space for a switch. The end of the switch reports the names that cannot be deleted.
+// deleteWhere deletes the names in dir for which unused returns true, to free space for a switch. It ignores errors, because
+// the last step of the switch reports the names that cannot be deleted.
 func deleteWhere(dir string, unused func(name string) bool) {
 	existing, _ := os.ReadDir(dir)
 	for _, e := range existing {

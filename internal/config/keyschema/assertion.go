@@ -36,7 +36,8 @@ func (t *visit) checkValue() {
 	}
 	for _, a := range t.n.assertions {
 		v := t.v
-		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil { // otherwise each number would pass as text
+		// If the schema names no type, check a text that contains a number as this number. Otherwise it would pass every numeric rule.
+		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil {
 			v = v.asNumber
 		}
 		if t.failed() || a.onlyFor != "" && a.onlyFor != v.jsonType() {
@@ -127,7 +128,8 @@ func listedTypes(keyword *value) (types map[string]bool) {
 	return types
 }
 
-// currentKeyword translates the exclusive bounds of draft 4, which are flags for "minimum" and "maximum".
+// currentKeyword returns the name that the keyword v has in current drafts of JSON Schema. In draft 4, "exclusiveMinimum" and
+// "exclusiveMaximum" are booleans that modify "minimum" and "maximum". For such a boolean, the result is "".
 func currentKeyword(v *value) string {
 	switch v.name {
 	case "minimum", "maximum":
@@ -153,7 +155,7 @@ func (c *compiler) library(keyword *value, schema *jsonschema.Schema) func(*budg
 	return func(b *budget, v *value) bool {
 		data := v.data
 		if n, ok := v.number(); ok && schema.Enum == nil {
-			data = n // rounded like the bound
+			data = n // round the number to a float64, like the bound in the schema
 		}
 		return b.spend(2*(cost+v.cost)) && resolved.Validate(data) == nil
 	}

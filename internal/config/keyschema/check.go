@@ -30,8 +30,10 @@ func (f *failure) violation(name string) *Violation {
 
 func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))) }
 
-// result has three states, because one key does not determine its file. With failures, no possible file is valid. If certain is
-// true, all are valid. Otherwise the result is open, and its negation is open too.
+// result is the outcome of a check. A check often knows only one key of a file, so there are three outcomes:
+//   - With failures, every file with this key is invalid.
+//   - If certain is true, every such file is valid.
+//   - Otherwise the result is open: it depends on the other keys. The negation of an open result is open too.
 type result struct {
 	failures []failure
 	certain  bool
@@ -46,7 +48,7 @@ type checker struct {
 	budget
 	schema               *Schema
 	nesting, emptyLevels int
-	// assumeEmptyMaps lets a missing name pass if the schema describes it as a map that may be empty.
+	// If assumeEmptyMaps is true, a missing name counts as present if the schema allows an empty map there. An empty map has no keys.
 	assumeEmptyMaps bool
 	selectors       map[string]*value // see selectorsOf
 }
@@ -61,7 +63,8 @@ type visit struct {
 	v *value
 }
 
-// check applies n to v; a nil node accepts all values. The result can be certain only if prove is true, which costs more steps.
+// check applies the subschema n to the value v; a nil n accepts all values. If prove is true, check also determines whether v
+// is certainly valid, which costs more steps. Otherwise result.certain is false.
 func (c *checker) check(n *node, v *value, prove bool) result {
 	if c.nesting == maxNesting || !c.spend(1) {
 		c.exhaust()
@@ -91,7 +94,7 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// test checks the subschema of "if" or "not". Only maps that the document contains count for it.
+// test checks the subschema of "if" or "not". During this check, a missing name never counts as an empty map.
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
 	t.assumeEmptyMaps = false
@@ -179,7 +182,8 @@ func (t *visit) checkAlternatives(keyword string, alternatives []*node) {
 	}
 }
 
-// failAlternatives combines the failures of all alternatives, and prefers those that expect the type of the value.
+// failAlternatives records one failure for a value that matches none of the alternatives of a keyword such as "anyOf". If some
+// alternatives accept the type of the value, it combines only their failures.
 func (t *visit) failAlternatives(keyword string, failures []failure) {
 	if near := slices.DeleteFunc(slices.Clone(failures), func(f failure) bool { return f.wrongType(t.v) }); len(near) > 0 {
 		failures = near

@@ -105,7 +105,7 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the size of the map in the file.
+// possibleNames returns an upper bound for the number of names in the visited map, including names that the check does not know.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	if t.v.kind == someKeys {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// RuleName is the rule of a violation if members would split a key into other names than its file has.
+// RuleName is the rule of a violation if members would split a key into a different path than the key has in its file.
 const RuleName = "name"
 
 // Type is the type of a value in its file.
@@ -30,7 +30,8 @@ type Key struct {
 	Type  Type
 	// Expires is true for a stored key with a lease or TTL.
 	Expires bool
-	// Path contains the names in the file, or is nil. It ends like Name, but can start above or below the prefix of the schema.
+	// Path contains the names from the top of the file to the value, or is nil. Path and Name end at the same value, but the
+	// top of the file can be above or below the prefix of the schema.
 	Path []string
 }
 
@@ -38,7 +39,8 @@ type Key struct {
 type Document struct {
 	Keys      map[string]Key // by name
 	EmptyMaps []Key
-	// Complete is false if an earlier file can have had more empty maps, which stored keys do not show.
+	// Complete is true if EmptyMaps contains all empty maps. It is false if some keys come from the store, because stored keys
+	// do not show the empty maps of the file that created them.
 	Complete bool
 }
 
@@ -69,7 +71,8 @@ func (s *Schema) CheckAll(d Document) []Violation {
 	return slices.Compact(out)
 }
 
-// assemble returns the tree of d, and the violations of single keys. Their values are unknown in the tree.
+// assemble builds a tree of values from the keys of d. It also returns the violations of single keys. In the tree, a key with a
+// violation has a value of the kind unknown.
 func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	root = &value{kind: allKeys}
 	selectors := c.selectorsOf(d)
@@ -129,7 +132,8 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the path in the file, relative to the schema. The levels above the file are those of located.
+// realPath returns the path that the key has in its file, relative to the prefix of the schema. located is the path into which
+// a member would split the key. It provides the levels between the prefix and the top of the file.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -157,19 +161,21 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules reports whether the schema has rules for the first name in located that is not in the file.
+// hasOtherRules finds the first name at which located, the path that a member would use, differs from the path in the file. It
+// reports whether the schema has rules for this name.
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
 	return v.declared || v.hasMapRules
 }
 
-// read returns the first reading of a key that the schema allows at path. Text is the last, unless the file contains text.
+// read tries the possible types of the value of a key, and returns the first value that the schema allows at path. It tries the
+// type string last, unless the file contains the value as a string.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules
 	if k.Type != Text {
-		parser := budget{maxSteps} // JSON above the limits is still text
+		parser := budget{maxSteps} // use a separate budget, because JSON that exceeds the limits can still be valid as text
 		all := slices.Collect(parser.readings(string(k.Value)))
 		c.spend(maxSteps - parser.steps)
 		if text := strings.TrimRight(string(k.Value), "\r\n"); c.schema.strict && len(all) > 1 && all[1].jsonType() == "number" {
@@ -188,7 +194,9 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	}
 	binding, tried := k.Type == Literal || c.schema.strict && k.Type != Text, false
 	for v := range readings {
-		if binding && tried && v.jsonType() == "string" { // a type that the schema allows must meet the rules for this type
+		// If the schema allows the type of the value, the value must meet the rules for this type. It must not pass as a string
+		// instead.
+		if binding && tried && v.jsonType() == "string" {
 			break
 		}
 		f := c.probe(path, v)
@@ -225,7 +233,8 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds a key. The keys below it must follow; they extend a JSON object, and replace any other value.
+// insert adds the value of a key to the tree. Insert a key before the keys below it. Those keys are then added to its value if
+// this is a JSON object, and replace its value otherwise.
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
 		if v.byName == nil {

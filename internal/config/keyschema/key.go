@@ -22,12 +22,13 @@ func (c *checker) probe(path []string, v *value) *failure {
 
 // put checks one key. The path is nil if the key is no part of the document.
 func (c *checker) put(name, text string) ([]string, *Violation) {
-	if name == "" && text == "" { // a folder of Consul
+	if name == "" && text == "" { // an empty key at the prefix itself is a folder of Consul
 		return nil, nil
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// With a mistyped name, the alternative path often ends at a map. The first failure is then the true cause.
+		// If a name is mistyped, locate can return another path, at which the schema expects a map. In this case, keep the
+		// failure f from locate, because it names the true cause.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -48,7 +49,8 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	}
 	for v := range c.readings(text) {
 		if len(path) == 0 && c.schema.root.types == nil && c.schema.root.describesMap && v.jsonType() != "object" {
-			best = &failure{v, "type", typeNames["object"], true} // many schemas omit the type of the file
+			// Many schemas omit "type": "object" at the top level, so assume it.
+			best = &failure{v, "type", typeNames["object"], true}
 			continue
 		}
 		f := c.probe(path, v)
@@ -62,9 +64,9 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate splits the name of a key into the names in the file, which can contain slashes. The path is nil if the schema allows
-// none. The failure belongs to the first path that was rejected. The value has no influence: otherwise a wrong value for db/port
-// would pass as the additional name "db/port".
+// locate splits the name of a key into a path of names, each of which can contain slashes. The path is nil if the schema allows
+// no split. The failure is that of the first path that the schema rejected. locate ignores the value of the key. Otherwise a
+// wrong value for port in the map db would be accepted as the value of an additional name "db/port".
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -81,8 +83,8 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow also reports whether it has found a declared name. That confirms parent, so that a mistake further down cannot
-// pass as a part of a longer name.
+// locateBelow splits parts into names below the path parent. confirmed is true if it has found a name that the schema declares.
+// The caller then tries no other split, so that a mistake further down is not accepted as a part of a longer name.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -106,11 +108,13 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
-	// isMap is true if the schema describes a map at path. A mistake in that map must not pass as a longer name.
+	// isMap is true if the schema describes a map at path. locateBelow then does not try longer names, which would hide a
+	// mistake inside this map.
 	isMap bool
 }
 
-// nextNames returns the declared names at the start of parts, longest first. Without any, it returns all, shortest first.
+// nextNames returns the candidates for the next name, each of which joins some of the first parts with slashes. If the schema
+// declares any candidates, it returns only these, longest first. Otherwise it returns all candidates, shortest first.
 func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared bool) {
 	var declared, others []nameChoice
 	for i := 1; i <= len(parts) && !c.exhausted(); i++ {
@@ -129,7 +133,7 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 	if len(declared) > 0 {
 		return declared, true
 	}
-	if parts[0] == "" && len(others) > 1 { // "/api" is more likely than a map without a name
+	if parts[0] == "" && len(others) > 1 { // try the empty name last: "/api" is more likely one name than "api" in a map named ""
 		return append(others[1:], others[0]), false
 	}
 	return others, false

@@ -32,7 +32,7 @@ const RuleLimit = "limit"
 type Schema struct {
 	root   *node
 	strict bool
-	// selectors contains the names of the subschemas with "const" or "enum".
+	// selectors contains the property names whose subschema has "const" or "enum". Such a property can select an alternative.
 	selectors map[string]bool
 	// slashNames is true if the schema declares a name with a slash.
 	slashNames bool
@@ -47,7 +47,8 @@ type Violation struct {
 	Name string
 	// Rule is a keyword such as "maximum", [RuleLimit] or [RuleName].
 	Rule string
-	// Expected continues the word "expected", as in "at most 65535". It can contain a path in a JSON value, but no value of a key.
+	// Expected is the text that follows the word "expected" in a message, such as "at most 65535". It can contain a path inside
+	// a JSON value, but never the value of a key.
 	Expected string
 }
 

@@ -21,7 +21,7 @@ type node struct {
 	// describesMap is true if this node or one of inPlace has a keyword for maps.
 	describesMap                                               bool
 	properties                                                 map[string]*node
-	names, required                                            []string // names orders properties
+	names, required                                            []string // names contains the keys of the map properties, in a fixed order
 	patternProperties                                          []patternProperty
 	additionalProperties, unevaluatedProperties, propertyNames *node
 	dependencies                                               []dependency

@@ -119,7 +119,8 @@ func follow(v *value, pointer string) *value {
 	return v
 }
 
-// finish completes describesMap. It returns false for a cycle.
+// finish sets n.describesMap if a subschema that applies to the same value describes a map. It returns false if these
+// subschemas form a cycle.
 func (c *compiler) finish(n *node, finished map[*node]bool, nesting int) bool {
 	if done, started := finished[n]; started {
 		return done

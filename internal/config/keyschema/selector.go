@@ -8,10 +8,12 @@ import (
 	"strings"
 )
 
-// The type of a key can depend on another key, as in a union with a discriminator. These functions only choose the types in a strict
-// schema. The check of the whole document follows.
+// The type of a key can depend on the value of another key in the same map, such as "kind". Such a key is called a selector.
+// The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
+// afterwards.
 
-// selectorsOf returns the texts in each map whose names have "const" or "enum" in the schema, by the prefix of the map.
+// selectorsOf returns the selectors of each map in d, by the prefix of the map. A selector is a key with a text value whose
+// name has "const" or "enum" in the schema.
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {
@@ -30,7 +32,7 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 	return selectors
 }
 
-// selector returns the selectors in the visited map, or nil.
+// selector returns the keys of the visited map that can select an alternative of the schema, or nil if there are none.
 func (t *visit) selector() *value {
 	if len(t.selectors) == 0 || t.v.kind != someKeys || t.v.selects {
 		return nil

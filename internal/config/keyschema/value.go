@@ -30,7 +30,7 @@ type value struct {
 	kind     kind
 	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
 	notInteger bool
-	// selects is set for a map of selectorsOf.
+	// selects is true for a map that selectorsOf has created. Such a map contains only the keys that can select an alternative.
 	selects bool
 	// declared is set by a check that finds the name in "properties" or "required".
 	declared bool
@@ -69,7 +69,8 @@ func (v *value) path() (names []string) {
 	return names
 }
 
-// key returns the whole JSON value of which v is a part, or else v.
+// key returns the value of the key that contains v. If v is nested in the JSON value of a key, this is the whole JSON value.
+// Otherwise it is v itself.
 func (v *value) key() *value {
 	for v.parent != nil && v.parent.kind == exact {
 		v = v.parent

@@ -25,7 +25,7 @@ const DefaultWait = 5 * time.Second
 // savePause is the time until a failed save is repeated.
 const savePause = 2 * time.Second
 
-// maxReloads limits how often a start takes later values from the file.
+// maxReloads limits how often [Cache.Fallback] switches to newer values that another process has saved in the meantime.
 const maxReloads = 3
 
 // Options are the options of [Open].
@@ -52,8 +52,8 @@ type Cache struct {
 	inUse     bool      // from a successful Fallback until the next Save
 	reported  string
 	savedWith string           // the credential of the last Save; the client replaces it only after a rejection
-	unsaved   *content         // of the last Save, while its write is repeated
-	followed  []keymirror.Read // of the last Review
+	unsaved   *content         // the content of the last Save, until it has been written successfully
+	followed  []keymirror.Read // the reads of the last snapshot that Review has received
 	recheck   *time.Timer
 	closed    bool
 }
@@ -66,7 +66,8 @@ func Open(s kv.KV, o Options) (*Cache, error) {
 	return &Cache{options: o, store: s}, nil
 }
 
-// Limit returns the context for the first read of the cluster. It has a time limit only if the file is an alternative.
+// Limit returns the context for the first read of the cluster. The context has a time limit only if the cache file contains
+// values that the program could use instead.
 func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c != nil && c.options.Wait > 0 {
 		if saved, err := readFile(c.options.Path); err == nil && c.mismatch(saved, 0) == nil {
@@ -113,7 +114,8 @@ func (c *Cache) Save(s *keymirror.Snapshot) {
 	}
 }
 
-// follows reports whether c was read after other. Revisions alone cannot decide this, because a restore lowers them.
+// follows reports whether c is newer than other, both by revision and by time. The revisions alone are not enough, because a
+// restore of the cluster lowers them.
 func (c *content) follows(other *content) bool {
 	return c.Revision > other.Revision && c.Time.After(other.Time)
 }
@@ -167,8 +169,9 @@ func sameReads(a, b []keymirror.Read) bool {
 	return maps.Equal(set(a), set(b))
 }
 
-// Fallback is for a start that has failed with cause. It passes the saved keys to use, which must check them like keys from
-// the cluster. The result is nil if use has succeeded, and otherwise the error of the start.
+// Fallback tries the saved keys after the start of a program has failed with the error cause. It passes these keys to the
+// function use, which must check them like keys from the cluster. Fallback returns nil if use succeeds. Otherwise it returns
+// cause, or the error with which the cluster has denied access.
 func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.Snapshot) error) error {
 	if c == nil || cause == nil || isDenial(cause) || ctx.Err() != nil {
 		return cause
@@ -198,8 +201,8 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	return nil
 }
 
-// load returns the content if it may be used. If the cluster is available, it must still permit all reads: the failed
-// start can have ended before some of them.
+// load returns the content of the cache file if the program may use it. If the cluster is available, load repeats the saved
+// reads to check that they are still permitted. The failed start may not have reached all of these reads.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()
@@ -216,7 +219,7 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 		if cluster, err = c.repeat(ctx, saved); err != nil && !retry.Temporary(c.Review(nil, err)) {
 			return nil, err
 		}
-		if cluster != saved.Cluster { // another cluster counts as an outage
+		if cluster != saved.Cluster { // treat a response from another cluster like no response
 			cluster = 0
 		}
 	}

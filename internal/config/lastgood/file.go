@@ -69,7 +69,8 @@ func locate(path string) (string, fs.FileInfo, error) {
 	defer f.Close()
 	start, err := io.ReadAll(io.LimitReader(f, int64(len(magic))))
 	if err == nil && !strings.HasPrefix(magic, string(start)) {
-		// A power failure can leave only zeros. A disk image also starts with zeros.
+		// Accept a file that contains only zeros, which a power failure can leave. Check the whole file, because other files,
+		// such as disk images, also start with zeros.
 		rest, _ := io.ReadAll(io.LimitReader(f, 16<<20))
 		if int64(bytes.Count(append(start, rest...), []byte{0})) != info.Size() {
 			err = errOtherFile
@@ -85,7 +86,7 @@ func readFile(path string) (*content, error) {
 	} else if info == nil || info.Size() == 0 {
 		return nil, errEmpty
 	}
-	// The author of the file controls variables such as PATH of the program.
+	// Reject a file that another user can write, because its values can set variables of the program, such as PATH.
 	if user, _, ok := vfs.Owner(info); ok && (user != os.Geteuid() && user != 0 || info.Mode()&0o002 != 0) {
 		return nil, errors.New("the file belongs to another user, or all users can write it")
 	}

@@ -19,7 +19,8 @@ type remote interface {
 	CredentialID() string
 }
 
-// unsavedDenial is a denial of keys that are not in the cache. It counts as a wrong configuration.
+// unsavedDenial is a permission error for keys that are not in the cache. It is treated like an invalid configuration, so it
+// does not erase the cache.
 type unsavedDenial struct{ error }
 
 func (e unsavedDenial) Unwrap() error { return e.error }
@@ -52,8 +53,9 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review must receive the result of each read and watch; s can be nil. It erases the values if their own cluster has rejected the
-// credential that has read them. If another cluster denies access or has none of the keys, it returns an outage instead.
+// Review must be called with the result of each read and watch; s can be nil. It erases the cache if the cluster of the saved
+// keys has rejected the credential that read them. If a different cluster denies access or has none of the keys, Review keeps
+// the cache and returns an error with the code [kv.Unavailable].
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -86,7 +88,8 @@ func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	c.denied, c.unsaved = time.Now(), nil
 	switch {
 	case errors.Is(err, errEmpty), errors.Is(err, errErased), errors.Is(err, errOtherFile):
-	case other, isRemote && cluster == 0: // without a response, the next read asks again
+	case other, isRemote && cluster == 0:
+		// Keep the cache if the denial is from another or an unknown cluster. The next read tries again to identify the cluster.
 	case err == nil && saved.Credential != "" && saved.Credential != c.savedWith && saved.Credential != c.credential():
 	default:
 		c.erase()
@@ -104,7 +107,8 @@ func (c *Cache) scheduleRecheck() {
 	}
 }
 
-// recheckSaved reads the saved keys that the last read has not reached, because no watch reports their revocation.
+// recheckSaved reads the saved keys that the last read of the program did not include. No watch follows these keys, so the
+// cache would otherwise not notice that the permission for them was revoked.
 func (c *Cache) recheckSaved() {
 	c.mu.Lock()
 	followed := c.followed
@@ -128,7 +132,7 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether one of the reads had keys when the cache was saved.
+// lacksSaved reports whether one of the reads in empty, which found no keys, did find keys when the cache was saved.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

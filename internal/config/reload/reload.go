@@ -1,5 +1,5 @@
-// Package reload is the loop of the commands that keep a program or a file up to date with keys. It decides when they read the
-// keys, when values count as good, and what the cluster learns of them.
+// Package reload contains the loop of the commands that keep a program or a file up to date with keys. The loop decides when to
+// read the keys and when new values count as good. It reports the accepted and rejected revisions to the cluster.
 package reload
 
 import (
@@ -23,10 +23,12 @@ type Result struct {
 	Reason string
 	// Problem is the message for the operator, or "".
 	Problem string
-	// Repeat requests another attempt after a growing pause. Refresh requests one after this time, unless it is 0.
+	// Repeat requests another attempt after a pause that grows with each repetition. Otherwise, if Refresh is not 0, the next
+	// attempt follows after the time Refresh.
 	Repeat  bool
 	Refresh time.Duration
-	// New means that the program receives other values, which must settle. Restart means that it needs a new process for them.
+	// New is true if the program receives different values. They count as good only after the time [Loop.Settle]. Restart is
+	// true if the program must be restarted to receive them.
 	New, Restart bool
 }
 
@@ -38,7 +40,8 @@ type Loop struct {
 	Print func(problem string)
 	// An attempt waits until there was no change for Quiet, but at most for MaxQuiet, and then for a random time up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is how long the program must run with new values. Then Ready must succeed, and Good receives the values, or nil for old ones.
+	// Settle is how long the program must run with new values before Ready is called. If Ready succeeds, the values count as
+	// good, and Good is called with them. Good receives nil if no new values were waiting for this confirmation.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
@@ -46,13 +49,15 @@ type Loop struct {
 	OneAtATime bool
 	Reporter   *report.Reporter
 
-	attemptAt, changedAt, settledAt time.Time // zero if nothing is due; changedAt is that of the first unread change
+	// attemptAt is the time of the next attempt, changedAt the time of the first change that is not read yet, and settledAt the
+	// end of the time Settle. Each is zero if it does not apply.
+	attemptAt, changedAt, settledAt time.Time
 	pause                           time.Duration
 	problem                         string
 	unproven                        *keymirror.Snapshot
-	denied                          kv.Revision // see deniedState
+	denied                          kv.Revision // the last result of deniedState
 	accepted                        []keymirror.Read
-	revision, unprovenRevision      kv.Revision  // for the report
+	revision, unprovenRevision      kv.Revision  // revisions of the last keys that were read, and of unproven
 	cluster                         kv.ClusterID // of these revisions
 }
 
@@ -73,7 +78,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			}
 		case <-attempt:
 			r := l.Update(ctx)
-			if ctx.Err() != nil && !r.New { // the attempt remains due
+			if ctx.Err() != nil && !r.New { // do not record an interrupted attempt, so that the next Run repeats it
 				return nil
 			}
 			l.Record(r)
@@ -121,7 +126,8 @@ func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) { // a repetition must not change the report
+	// An attempt that only repeats the previous one must not change the reported revision.
+	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
 			l.revision = r.Keys.Revision()
@@ -148,7 +154,8 @@ func (l *Loop) Record(r Result) {
 	reads := r.Keys.Record().Reads
 	if r.Reason == "" {
 		l.accepted = reads
-	} else { // a template stops reading at its first error
+	} else {
+		// A template stops reading at its first error, so also report the keys of the last accepted attempt.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.Reporter.Update(func(state *kv.ConfigReader) {
@@ -169,8 +176,8 @@ func (l *Loop) Record(r Result) {
 	}
 }
 
-// noteCluster forgets the revisions of a cluster that was restored or created again. In the new one, they would count as the
-// acceptance of values with which the program has never run.
+// noteCluster resets the reported revisions if the cluster was restored or created again. In the new cluster, the old revisions
+// would claim that the program has accepted values with which it has never run.
 func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	replaced := s.ClusterID() != l.cluster || s.Revision() < l.revision
 	l.cluster = s.ClusterID()
@@ -180,7 +187,8 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState identifies the keys of a snapshot with a denied read, which is repeated without a change. It is 0 for others.
+// deniedState returns a checksum of the keys in a snapshot that has a denied read, and 0 for other snapshots. A denied read is
+// repeated even if no key has changed, and Record uses the checksum to recognize such a repetition.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {
@@ -205,7 +213,7 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads lists the program as a reader of the keys in s too, until it accepts the next change.
+// AlsoReads adds the keys in s to the keys that the report lists for the program, until the program accepts the next change.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })

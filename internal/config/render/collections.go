@@ -46,7 +46,8 @@ func in(list, item any) bool {
 	return false
 }
 
-// countItems returns a function that passes the number of items that are in a list to decide.
+// countItems returns a template function that counts how many of the given items a list contains. The function decide receives
+// this count and the number of items, and computes the result.
 func countItems(decide func(found, all int) bool) func(items, list any) (bool, error) {
 	return func(items, list any) (bool, error) {
 		v, found := reflect.ValueOf(items), 0

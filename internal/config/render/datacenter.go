@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The parts of an argument with which consul-template selects a datacenter, and a namespace or the like.
+// These patterns match the parts of a consul-template argument that select a datacenter (@dc1) or a scope (such as ?ns=).
 var (
 	datacenterSuffix = regexp.MustCompile(`@([\w-]*)$`)
 	scopeQuery       = regexp.MustCompile(`\?(ns|partition|peer|sameness-group)=`)
@@ -15,8 +15,8 @@ var (
 
 var errNoScopes = errors.New("a cluster has no namespaces, partitions or distances; remove the part that starts with ? or ~")
 
-// cutDatacenter removes the datacenter of this cluster from an argument. If the argument selects other data, the
-// error says so. It is the result of a function unless a key has this very name.
+// cutDatacenter removes the suffix @DATACENTER from an argument if it names this cluster. It returns an error if the argument
+// selects another datacenter or a scope. The functions for keys ignore this error if a key has exactly this name.
 func (t *Template) cutDatacenter(argument string) (string, error) {
 	rest, match := argument, datacenterSuffix.FindStringSubmatch(argument)
 	switch i := strings.LastIndexByte(argument, '@'); {

@@ -18,7 +18,9 @@ const (
 
 // hostCache contains the addresses of host names.
 type hostCache struct {
-	used, earlier map[string]host // by the current execution, and since the last successful one
+	// used contains the hosts that the current execution has looked up. earlier contains the hosts of the last successful
+	// execution and of the failed executions after it.
+	used, earlier map[string]host
 	// resolve replaces the resolver of the system in tests.
 	resolve func(ctx context.Context, network, name string) ([]netip.Addr, error)
 }
@@ -29,7 +31,8 @@ type host struct {
 	problem   string // why the host has no addresses
 }
 
-// begin starts an execution. A failed one has not reached all names, so their addresses remain.
+// begin starts an execution of the template. If the previous execution has failed, it may not have looked up all host names, so
+// begin also keeps the addresses from the executions before it.
 func (c *hostCache) begin(afterFailure bool) {
 	if !afterFailure || c.earlier == nil {
 		c.earlier = map[string]host{}

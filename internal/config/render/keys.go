@@ -19,7 +19,8 @@ type pair struct {
 	consulPair               `yaml:",inline"`
 }
 
-// consulPair has the fields without an equivalent in Concord. Encoders write them, but the methods of [pair] hide them from templates.
+// consulPair contains the fields of consul-template that have no equivalent in Concord. Encoders such as toJSON write these
+// fields. A template that reads one gets an error, because the methods of [pair] with the same names hide the fields.
 type consulPair struct {
 	LockIndex, Flags uint64
 	Session          string
@@ -36,14 +37,15 @@ func (*pair) Flags() (any, error) { return nil, errNoSessions }
 // Session returns an error.
 func (*pair) Session() (any, error) { return nil, errNoSessions }
 
-// readPath reads the keys of a path, and returns the form of the path that they start with. Consul ignores a
-// slash at the start, but the keys of many etcd clients have one. So the slash is ignored only if it finds no keys.
+// readPath reads the keys of a path. If the path starts with a slash and has no keys, it tries again without the slash. It
+// returns the keys and the form of the path that it has used. Both forms are needed, because Consul ignores a leading slash,
+// but the keys of many etcd clients start with one.
 func (e *execution) readPath(path string, read func(context.Context, string) ([]kv.KeyValue, error)) ([]kv.KeyValue, string, error) {
 	denied := func(err error) bool { return err != nil && kv.CodeOf(err) == kv.PermissionDenied }
 	keys, err := read(e.ctx, path)
 	if short, ok := strings.CutPrefix(path, "/"); ok && len(keys) == 0 && (err == nil || denied(err)) {
 		other, otherErr := read(e.ctx, short)
-		if denied(err) && otherErr == nil && len(other) == 0 { // the unreadable keys can exist
+		if denied(err) && otherErr == nil && len(other) == 0 { // keys with the slash may exist, so do not return an empty result
 			return nil, path, fmt.Errorf("%w for %q; if you mean %q, remove the slash at the start", err, path, short)
 		}
 		if !denied(otherErr) {

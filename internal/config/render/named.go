@@ -16,7 +16,8 @@ var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 // maxNamed keeps the report of a template below its size limit.
 const maxNamed = 100
 
-// ReadNamed reads each constant as a key and as a folder, because Render does not reach the keys after an error.
+// ReadNamed reads each string constant of the template from s, both as a key and as a prefix. After a failed Render, this finds
+// the keys that the template would have read after the error.
 func (t *Template) ReadNamed(ctx context.Context, s *keymirror.Snapshot) {
 	var names []string
 	for _, part := range t.parsed.Templates() {

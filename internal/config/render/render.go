@@ -45,7 +45,7 @@ type Template struct {
 	parsed   *template.Template
 	usesName bool
 	hosts    hostCache
-	failed   bool // the last call of Render
+	failed   bool // true if the last call of Render has failed
 	warnings []string
 
 	// The last output, and the time for which it was rendered.
@@ -62,7 +62,8 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	// An editor gives all lines the same end. Different ends are content, such as the header of an HTTP response.
+	// If the file mixes CRLF and LF, keep its line ends unchanged. An editor gives all lines the same end, so mixed ends are
+	// intended, for example in the header of an HTTP response.
 	saved := textfile.DecodeCharacters(data)
 	if crlf := strings.Count(saved, "\r\n"); crlf > 0 && crlf < strings.Count(saved, "\n") {
 		text = saved
@@ -172,7 +173,7 @@ func (e *execution) executeTemplate(name string, data ...any) (string, error) {
 	out := output{ctx: e.ctx}
 	err := e.template.parsed.ExecuteTemplate(&out, name, append(data, nil)[0])
 	if errors.Is(err, errNesting) {
-		return "", errNesting // without the position of each call
+		return "", errNesting // drop the wrapping errors, which list the position of each nested call
 	}
 	return string(out.data), err
 }

@@ -83,7 +83,7 @@ var (
 // query is the argument of the function service: [TAG.]NAME[@DATACENTER][|STATE,STATE].
 type query struct {
 	name    string
-	written string // the name with its capitals
+	written string // the name as written in the template, not converted to lower case
 	tags    []string
 	states  []string
 }
@@ -98,7 +98,8 @@ func (t *Template) parseQuery(text string) (q query, err error) {
 	}
 	if dot := strings.LastIndexByte(text, '.'); dot >= 0 {
 		tag := text[:dot]
-		if tag == "" || tag != strings.TrimSpace(tag) || strings.Contains(tag, "@") { // no instance would match, as in "web@eu.west"
+		// Reject a tag that no instance would match, such as the tag "web@eu" in "web@eu.west".
+		if tag == "" || tag != strings.TrimSpace(tag) || strings.Contains(tag, "@") {
 			return q, fmt.Errorf("invalid tag %q: must not be empty, contain @, or start or end with white space", tag)
 		}
 		q.tags, text = []string{tag}, text[dot+1:]

@@ -146,7 +146,7 @@ const maxSeenNames, maxSeenName = 1000, 100
 type seenFields struct {
 	used    []bool // whether a value has the field of the filter with this index
 	objects int
-	names   map[string]bool // in the first objects
+	names   map[string]bool // the field names of the first 100 objects
 }
 
 func (s *seenFields) add(fields []string, object map[string]json.RawMessage) {

@@ -111,7 +111,7 @@ func (c *compiler) logical(n *ast.BinaryNode) (term, error) {
 		return term{}, err
 	}
 	b, err := c.condition(n.Right)
-	stop := n.Operator == "||" || n.Operator == "or" // the result of a that decides
+	stop := n.Operator == "||" || n.Operator == "or" // if a has this value, it is the result, and b is not evaluated
 	return term{kind: boolKind, cost: a.cost + b.cost + 1, eval: func(r *run) any {
 		if (a.eval(r) == true) == stop {
 			return stop

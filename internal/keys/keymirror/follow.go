@@ -28,8 +28,9 @@ type Copy interface {
 	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Equal
 	// revisions are no proof of that: another cluster uses the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply changes the copy. A listing arrives as batches with More, whose events are the differences and have a Match.
-	// A listing that fails is followed by a new one. An error ends the follower, unless it is worth another listing.
+	// Apply changes the copy. A listing arrives as batches in which More is set. Their events are the differences between the
+	// copy and the store, and have the field Match set. A listing that fails is followed by a new one. If Apply returns an
+	// error, the follower ends, unless the error is temporary or concerns an unavailable revision.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called after each complete listing: the copy now equals the store at rev.
 	Listed(rev kv.Revision) error
@@ -67,7 +68,8 @@ func Run(ctx context.Context, s Source, r Request, c Copy) error {
 		case f.Retrying != nil:
 			f.Retrying(err)
 		}
-		// A limit can refuse watches for a long time. Listings then keep the copy up to date.
+		// After any error other than an outage, list the keys again. If a limit refuses watches for a long time, these listings
+		// keep the copy up to date.
 		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
 		if !f.pause.Wait(ctx) {
 			return nil
@@ -142,7 +144,8 @@ func (f *follower) list(ctx context.Context) error {
 	return f.copy.Listed(rev)
 }
 
-// checkListing accepts a listing that is older than the copy only if the revisions of the cluster have decreased.
+// checkListing returns errLagging if a listing at the revision rev is older than the copy because the member lags. It accepts
+// an older listing if the cluster was restored or created again, which lowers its revisions.
 func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	if rev >= f.revision || f.Level != kv.Eventual {
 		return nil

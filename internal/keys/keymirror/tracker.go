@@ -15,9 +15,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Tracker is for a configuration that depends on several ranges of keys. The followers of two ranges are at different
-// revisions, so a Tracker uses them only to detect changes, and reads the keys again at one revision.
-// Its methods are not safe for concurrent use.
+// Tracker reads a configuration that depends on several ranges of keys, and detects its changes. The watches of different
+// ranges can be at different revisions. A Tracker therefore uses watches only to detect a change, and then reads all keys again
+// at one revision. Its methods are not safe for concurrent use.
 type Tracker struct {
 	// Review, if not nil, can replace the result of each [Tracker.Read]. It also receives the errors that end a watch, without
 	// a snapshot. Set it before the first read. It must be safe for concurrent use.
@@ -61,10 +61,10 @@ func NewTracker(s Source) *Tracker {
 	return &Tracker{source: s, changed: make(chan struct{}, 1), followers: map[span]context.CancelFunc{}}
 }
 
-// Changed has a value if a new call of [Tracker.Read] can have another result than the last one.
+// Changed returns a channel that receives a value when the result of [Tracker.Read] may have changed since its last call.
 func (t *Tracker) Changed() <-chan struct{} { return t.changed }
 
-// SetChanged gives [Tracker.Changed] a value. It is safe for concurrent use.
+// SetChanged sends a value to the channel of [Tracker.Changed], unless one is waiting there. It is safe for concurrent use.
 func (t *Tracker) SetChanged() {
 	select {
 	case t.changed <- struct{}{}:
@@ -103,11 +103,12 @@ func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	return err
 }
 
-// follow reports each listing as a change, so it misses no change between the read and the start of its watch.
+// follow watches the keys of sp until ctx ends, and signals each change. It also signals each listing of the keys, so that a
+// change between [Tracker.Read] and the start of the watch is not missed.
 func (t *Tracker) follow(ctx context.Context, sp span) {
 	r, keys := Prefix(sp.key, kv.Strong), sp.keys()
 	r.Watch.Key, r.Watch.End = keys.Key, keys.End
-	r.Watch.PrevKV = sp.prefix // only its lease shows that a deleted key was a lock
+	r.Watch.PrevKV = sp.prefix // concernsReader needs the previous lease to recognize a deleted lock
 	for t.review(nil, Run(ctx, t.source, r, notifier(t.SetChanged))) != nil {
 		t.SetChanged() // the next read reports the error
 		retry.Sleep(ctx, failurePause)
@@ -149,7 +150,8 @@ func (n notifier) Apply(_ context.Context, b kv.WatchBatch, listing bool) error 
 	return nil
 }
 
-// concernsReader is false for locks and jobs. Each of them would otherwise make all readers of their prefix read, save and report.
+// concernsReader reports whether an event can change a configuration. It returns false for the keys of locks and queues.
+// Otherwise each lock or job would make all programs that read the prefix read it again, save their cache and send a report.
 func concernsReader(ev kv.Event) bool {
 	after := &ev.KV
 	if ev.Type == kv.DeleteEvent && ev.Prev != nil {
@@ -176,7 +178,7 @@ type Snapshot struct {
 	first    []byte
 	spans    map[span][]kv.KeyValue
 	denied   map[span]error
-	prefixes []string // of the spans
+	prefixes []string // the keys of the spans that are prefixes
 	failed   bool     // a read has returned another error than a denial
 }
 

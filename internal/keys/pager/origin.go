@@ -18,7 +18,8 @@ func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
 
 type originKey struct{}
 
-// Bind returns a context for the reads of the sequence. If ctx belongs to a sequence already, the reads are part of that one.
+// Bind returns a context whose reads are checked against o, see [SameOrigin]. If ctx is already bound to an Origin, Bind
+// returns ctx unchanged.
 func (o *Origin) Bind(ctx context.Context) context.Context {
 	if ctx.Value(originKey{}) != nil {
 		return ctx
@@ -26,8 +27,9 @@ func (o *Origin) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, originKey{}, o)
 }
 
-// SameOrigin reports whether the response to a read continues the sequence of ctx, if there is one. A network client
-// calls it with the cluster ID and the current revision of each response. A restore can retain the ID.
+// SameOrigin reports whether a response comes from the same cluster as the earlier responses of the [Origin] in ctx. Without an
+// Origin, it returns true. A network client calls it with the cluster ID and the current revision of each response. A restored
+// cluster can keep its ID, so a lower revision in a linearizable read also counts as another cluster.
 func SameOrigin(ctx context.Context, level kv.ReadLevel, cluster kv.ClusterID, revision kv.Revision) bool {
 	o, _ := ctx.Value(originKey{}).(*Origin)
 	switch {

@@ -11,7 +11,8 @@ import (
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// first contains the revision of the first write, or 0. It is empty while a transaction that can be the first one runs.
+	// first contains one value: the revision of the first write, or 0 before this write. Until then, a running transaction
+	// holds the value, so that the other transactions wait.
 	first chan kv.Revision
 }
 
@@ -35,7 +36,7 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}
 	res, err := w.store.Txn(ctx, t)
-	// Without an effect, the revision in the result can be that of another client's change.
+	// Use the revision only if the transaction has changed a key. Otherwise it can be the revision of another client's change.
 	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
 		first = res.Revision
 	}

@@ -62,7 +62,7 @@ func (r *Reporter) run(ctx context.Context, warn func(error)) {
 		case <-r.changed:
 		case <-time.After(renewal):
 		case <-ctx.Done():
-			_ = r.send(context.WithoutCancel(ctx), closeLimit, true) // the report expires instead
+			_ = r.send(context.WithoutCancel(ctx), closeLimit, true) // if this request fails, the report expires
 			return
 		}
 		err := r.send(ctx, renewal, false)
@@ -88,7 +88,7 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close removes the report. If the program has failed, a rejection instead remains until it expires.
+// Close removes the report. If failed is true and the report contains a rejected revision, the report remains until it expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })

@@ -42,7 +42,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				optional = cmp.Or(optional, all[i].Prefix) // like the deletion of this range
+				// Without an optional map, the key may still be deleted if all keys of the schema are deleted.
+				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {
 				return nil, err
@@ -55,8 +56,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether a map replaces the required key, the optional prefix is empty, or a value
-// replaces a map around the key.
+// doesWithout reports whether the planned state no longer needs a required key. This is true in three cases: a map replaces the
+// key, no key with the prefix optional remains, or a value replaces a map that contained the key.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)
@@ -88,7 +89,7 @@ func (e Exempt) Apply(writes []kv.Op) {
 	}
 }
 
-// schemasOf returns nil if s is neither a client nor a member with schemas.
+// schemasOf returns the interface to the schemas of s, or nil if s is neither a client nor a member with schemas.
 func schemasOf(s kv.Store) kv.SchemaAdmin {
 	if schemas, ok := s.(kv.SchemaAdmin); ok {
 		return schemas

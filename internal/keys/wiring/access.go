@@ -10,11 +10,12 @@ import (
 // Access contains the functions for credentials and secret keys that package kv lacks. They check the rights of the caller.
 type Access interface {
 	Trust
-	// Offboard ends the credentials that somebody has or has created.
+	// Offboard ends the credentials that [Offboarding.Who] has or has created, and returns one step per credential.
 	Offboard(context.Context, Offboarding) ([]OffboardingStep, error)
 	// ExpiredTokens returns the access tokens that have expired in the last week.
 	ExpiredTokens(ctx context.Context) ([]ExpiredToken, error)
-	// SecretKeys returns the rules, and the prefixes that are secret because the history excludes them.
+	// SecretKeys returns the rules that select the keys with secret values. It also returns the prefixes whose values are
+	// secret because the history excludes them.
 	SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error)
 	ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error
 	// Audit records an action of the caller that changes no replicated state.
@@ -24,8 +25,8 @@ type Access interface {
 // Offboarding selects the credentials that Who has or has created.
 type Offboarding struct {
 	Who string
-	// The credentials in Keep remain, and those that are unchanged since KeepBefore, unless it is zero. So does all that
-	// was created with them.
+	// Keep lists credentials that remain valid. If KeepBefore is not zero, credentials that have not changed since this time
+	// also remain valid. So do all credentials that were created with one of these.
 	Keep       []string
 	KeepBefore time.Time
 	DryRun     bool

@@ -13,7 +13,7 @@ import (
 type Doctor interface {
 	// Diagnose needs the right [kv.ReadTelemetry].
 	Diagnose(context.Context, kv.DiagnosisRequest) (kv.Diagnosis, error)
-	// Attach adds what only the server of the member can measure.
+	// Attach registers the examinations that only the server of the member can perform.
 	Attach(Examinations)
 	// SlowAfter is the duration of a slow request, or 0. RecordSlow does not block.
 	SlowAfter() time.Duration
@@ -24,7 +24,7 @@ type Doctor interface {
 
 // Examinations are the functions of a server for a [Doctor].
 type Examinations struct {
-	// Own runs on each member, and the next two run on the leader. Data can be slow; no metric counts its reads.
+	// Own runs on each member. Cluster and Data run only on the leader. Data can be slow, and no metric counts its reads.
 	Own     func(member string) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)

@@ -40,8 +40,9 @@ func ProbeOf(ctx context.Context) *Probe {
 	return p
 }
 
-// Respond records the member, and returns the result of the read: the random key, with itself as the value. It returns false
-// for any other key, which the wrapper has changed or reads for itself. The member must then read that key as usual.
+// Respond records the member, and returns the result of the probing read: the random key, with the same text as its value. ok
+// is false if key is not the random key, because the wrapper has changed the key or makes a read of its own. The member must
+// then read key as usual.
 func (p *Probe) Respond(m Member, key []byte) (_ kv.RangeResult, ok bool) {
 	p.member.Store(&m)
 	echo := kv.KeyValue{Key: []byte(p.key), Value: []byte(p.key), Version: 1}

@@ -16,17 +16,18 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins maps the name of each rule to the number of current logins that have matched it.
 	CountLogins() map[string]int
-	// Offboarded reports whether a JWT with this [trust.Login.IssuedAt] can be older than the offboarding of its caller.
+	// Offboarded reports whether the caller with this name was offboarded at or after issuedAt, the time at which its JWT was
+	// issued (see [trust.Login.IssuedAt]).
 	Offboarded(name string, issuedAt int64) bool
-	// ExplainRules decides a query for a caller that matches the rules with these serials.
+	// ExplainRules answers an access query for a caller that matches the given rules, which are identified by [trust.Rule.Serial].
 	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
 
 	// SetIssuer calls discover only if the caller may change issuers.
 	SetIssuer(_ context.Context, discover func() (trust.Issuer, error)) error
-	// SetKeys fails unless the version of the issuer is current.
+	// SetKeys replaces the signing keys of an issuer. It fails if [trust.Issuer.Version] differs from the stored version.
 	SetKeys(context.Context, trust.Issuer) error
 	DeleteIssuer(_ context.Context, name string) error
-	// SetRule fails unless the issuer of the rule has this URL.
+	// SetRule creates or replaces a rule. It fails unless the issuer of the rule has the URL issuerURL.
 	SetRule(_ context.Context, _ trust.Rule, issuerURL string) error
 	DeleteRule(_ context.Context, name string) error
 	AddLogin(context.Context, trust.Login) (kv.Header, error)

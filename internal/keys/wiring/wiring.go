@@ -83,7 +83,8 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 	}
 	m := *all
 	m.Capabilities = declared
-	// These functions name keys, and do not pass through the store. A wrapper that states its capabilities decides itself.
+	// History, Quotas and Schemas take key names and bypass the wrapper, so remove them if the wrapper changes keys. Keep them
+	// if the wrapper declares its own capabilities.
 	if !unchanged && m.Owner != any(store) {
 		m.History = nil
 		m.Quotas = nil
@@ -104,7 +105,7 @@ func Find(store kv.Store, cluster kv.Cluster) Member {
 
 // hiddenFields returns the names of the fields that are set in all and nil in available.
 func hiddenFields(all, available kv.Capabilities) (names []string) {
-	// Clients do not notice the absence of these fields.
+	// Do not list these fields, because their absence makes no visible difference to clients.
 	all.Owner = nil
 	all.CallbackWatcher = nil
 	all.KeepAliveMany = nil

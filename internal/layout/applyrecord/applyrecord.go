@@ -12,8 +12,8 @@ import (
 // Prefix is the start of the keys of the records. The name of the configuration follows.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes of records that the owner of key may be able to read, the widest first. A team often has only
-// the records that are named after its prefix.
+// Scopes returns the prefixes in which to look for the apply record of key, the widest first. The narrower prefixes are needed
+// because a team often may read only the records that are named after its own key prefix.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {

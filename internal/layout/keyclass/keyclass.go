@@ -26,7 +26,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 		return kv.ClassInternal
 	case inQueue(key, k):
 		return kv.ClassQueue
-	case strings.HasSuffix(key, lockkey.LastRun): // the libraries cannot also test its TTL, which their watches do not show
+	case strings.HasSuffix(key, lockkey.LastRun):
+		// Test only the name and not the TTL. The client libraries use the same rule, and their watches do not show TTLs.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {

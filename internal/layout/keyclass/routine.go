@@ -18,10 +18,11 @@ type Condition uint8
 const (
 	Never Condition = iota
 	Always
-	// IfSameValue: a program registers its instance again.
+	// IfSameValue: the change is routine if the value stays the same, as when a program registers its instance again.
 	IfSameValue
-	// IfAfterClaim and IfBeforeClaim: the change follows or precedes that of the key [ClaimOf] in its transaction. Workers use
-	// these orders to claim and to end a job. The deletion of a prefix has the order of the keys, in which claims are first.
+	// IfAfterClaim and IfBeforeClaim: the change of a job is routine if its transaction changes the job after, or before, the
+	// claim key (see [ClaimOf]). Workers use these orders to claim and to end a job. The deletion of a whole prefix runs in key
+	// order, so it deletes the claims before the jobs.
 	IfAfterClaim
 	IfBeforeClaim
 )
@@ -43,7 +44,8 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	return Always
 }
 
-// People disable instances, and register them without a lease.
+// routineOfService is [Routine] for the keys of the service registry. A change of a key without a lease usually comes from a
+// person, who disables an instance or registers it permanently. The exceptions are health, retained and crash keys.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:

@@ -17,12 +17,13 @@ const (
 	Claims  = "/claims/"  // a worker claims a job with the leased key NAME/claims/ENTRY
 	Waiting = "/waiting"  // the lock for which idle workers wait
 	Dead    = "/dead/"    // a dead letter has the keys NAME/dead/ENTRY and NAME/dead/ENTRY/reason
-	Reason  = "/reason"   // NAME/dead/ENTRY/reason with a TTL is the last failure of the job NAME/jobs/ENTRY
+	Reason  = "/reason"   // with a TTL, NAME/dead/ENTRY/reason describes the last failure of the job NAME/jobs/ENTRY
 	IDs     = "/job-ids/" // NAME/job-ids/ID has a TTL, and remembers an ID that a caller has chosen
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
 
-// An entry cannot contain further dashes or a slash. Workers of version 0.2.0 report and retain the escaped ID.
+// Job IDs are escaped, because the ID in an ENTRY must not contain a dash or a slash. Workers of version 0.2.0 do not unescape
+// an ID: they report and store its escaped form.
 var (
 	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
 	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")

@@ -1,4 +1,5 @@
-// Package requestid defines the request IDs of clients that send only one request, such as those with an idempotency key.
+// Package requestid defines the request IDs that are used for a single request and its retries, such as an HTTP request with an
+// idempotency key.
 package requestid
 
 import (
@@ -13,8 +14,9 @@ var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different reques
 
 const mark = 0x7ffe << 48
 
-// Fingerprint returns a [kv.RequestID.Seq] that stands for 1, and identifies the content of the request. From feature level 4,
-// the store refuses a second fingerprint of the same client.
+// Fingerprint returns a [kv.RequestID.Seq] that contains a hash of the content of a request. A client that sends only one
+// request uses it instead of the sequence number 1. From feature level 4, the store rejects a different fingerprint from the
+// same client with [ErrReused].
 func Fingerprint(content []byte) uint64 {
 	sum := sha256.Sum256(content)
 	return mark | binary.BigEndian.Uint64(sum[:])>>16

@@ -12,10 +12,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix precedes the prefix of a schema. The value is a line with the [Mode], followed by the document.
+// Prefix starts the key of each schema. The rest of the key is the prefix to which the schema applies. The value is a line with
+// the [Mode], followed by the document.
 const Prefix = kv.ReservedPrefix + "schemas/"
 
-// AuditNote ends the details of an audit record whose change the history of the keys also contains.
+// AuditNote is appended to the details of an audit record if the same change is also recorded as a change of a key.
 const AuditNote = "(see the history)"
 
 // Is reports whether key has the Prefix.

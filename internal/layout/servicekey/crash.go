@@ -11,7 +11,7 @@ import (
 // CrashTTL is how long a crashed instance remains listed.
 const CrashTTL = time.Hour
 
-// LeaseExpired is the reason of an instance that nothing has renewed.
+// LeaseExpired is the crash reason of an instance whose lease or TTL has expired.
 const LeaseExpired = "the lease has expired"
 
 // The limits of the texts of a [CrashValue], in bytes.

@@ -36,7 +36,8 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// Clients of the first release take a key with one of these suffixes for the health state of a missing instance, and ignore it.
+	// These suffixes end with healthSuffix for clients of the first release. Such a client reads the key as the health state of
+	// an instance that does not exist, and therefore ignores it.
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.

@@ -63,7 +63,8 @@ func Selects(text, name string) bool {
 		(text == name || text == Account(name) || text == identity || strings.EqualFold(email, "<"+escape(text)+">"))
 }
 
-// IsExternal reports whether a caller has an external login. A user whose name has the same prefix has an auth revision.
+// IsExternal reports whether a caller has an external login. The name alone is not enough, because the name of a user can also
+// start with [NamePrefix]. Unlike an external login, a user has an auth revision.
 func IsExternal(c *kv.Caller) bool {
 	return c.AuthRevision == 0 && strings.HasPrefix(c.User, NamePrefix)
 }

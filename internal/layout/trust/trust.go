@@ -32,7 +32,7 @@ func DefaultTTL(browser bool) time.Duration {
 	return time.Hour
 }
 
-// IssuerSettings is what an administrator says about an issuer.
+// IssuerSettings contains the settings of an issuer that an administrator specifies.
 type IssuerSettings struct {
 	URL        string `json:"url,omitempty" doc:"The claim iss of its JWTs. Omit it only with kubernetes."`
 	Audience   string `json:"audience" doc:"The claim aud must contain it. With browser, it is the client ID."`
@@ -51,7 +51,7 @@ type Issuer struct {
 	AuthURL, TokenURL string
 	// Keys is a JSON Web Key Set.
 	Keys string
-	// Version changes with each other field.
+	// Version changes whenever any other field changes.
 	Version uint64
 }
 
@@ -67,7 +67,7 @@ type Rule struct {
 	// Claims contains conditions of the form CLAIM=PATTERN.
 	Claims, Roles []string
 	TTL           time.Duration
-	// Serial is the number by which logins refer to the rule. A new number ends them.
+	// Serial is the number by which logins refer to the rule. If the rule gets a new number, its existing logins end.
 	Serial uint64
 }
 
@@ -80,7 +80,7 @@ type Login struct {
 	Rules []uint64
 	// IssuedAt is the claim iat in milliseconds since 1970, or 0.
 	IssuedAt int64
-	// Renews is true if the token must already be valid, with the same name.
+	// Renews is true if the login renews an existing login. Token must then still be valid and belong to the same Name.
 	Renews bool
 }
 

@@ -26,7 +26,8 @@ func (s *scenario) saveProfiles(endpoints []string) (err error) {
 	for _, name := range names {
 		p := s.profile
 		p.Path, p.Endpoints = s.path(name+".json"), endpoints
-		endpoints, err = slices.Concat(endpoints[1:], endpoints[:1]), errors.Join(err, p.Save()) // each member has clients
+		// Rotate the endpoints, so that each member is the first endpoint of some client.
+		endpoints, err = slices.Concat(endpoints[1:], endpoints[:1]), errors.Join(err, p.Save())
 	}
 	return err
 }
@@ -97,7 +98,8 @@ func (s *scenario) waitEvents(ctx context.Context, check func(events) error) (al
 	return all, cmp.Or(ended, err)
 }
 
-// waitProgress waits for more events of each client than the requests in progress can explain, and for all instances.
+// waitProgress waits until each client has made progress and all service instances are registered. It requires several events
+// per client, because a single event can come from a request that was already in progress.
 func (s *scenario) waitProgress(ctx context.Context) error {
 	before, err := s.waitEvents(ctx, func(events) error { return nil })
 	if err != nil {

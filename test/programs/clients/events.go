@@ -57,8 +57,9 @@ func (all events) checkCounter(final string) error {
 	return all.atLeast(counted, "saw")
 }
 
-// checkLock checks that no holder has continued after the start of a later holder. One late line is possible, because a
-// process can be suspended between its check and its output. A second line proves that a later check has succeeded.
+// checkLock checks that no client has kept the lock after a later holder has acquired it. One late "holds" line is allowed,
+// because a process can be suspended between checking its lock and printing the line. A second late line is an error: it proves
+// that the old holder has checked its lock successfully after losing it.
 func (all events) checkLock() error {
 	newest, holder, late := 0, "", map[event]bool{}
 	for _, e := range all {

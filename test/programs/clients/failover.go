@@ -32,7 +32,7 @@ func withPort(hosts ...string) (all []string) {
 	return all
 }
 
-// enterNamespace replaces this process, unless that has happened.
+// enterNamespace executes this program again in new user, network and mount namespaces, unless it already runs there.
 func enterNamespace() error {
 	if os.Getenv(insideMark) != "" {
 		return nil
@@ -61,7 +61,8 @@ func (s *scenario) writeHosts(ips []string) error {
 	return os.WriteFile(s.path("hosts"), []byte("127.0.0.1 localhost\n"+strings.Join(ips, end)+end), 0o600)
 }
 
-// failOver runs one table for all clients. The first three rows each hit the member to which the clients have just moved.
+// failOver injects a series of faults, and checks that all clients continue after each. Each of the first three faults hits the
+// member that the clients use at that time.
 func (s *scenario) failOver(ctx context.Context) error {
 	for _, row := range []struct {
 		name   string

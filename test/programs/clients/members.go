@@ -99,7 +99,7 @@ func (s *scenario) connect(ctx context.Context, endpoints []string) error {
 		}
 		return strings.TrimSpace(string(output)), err
 	}
-	// checkFence needs all revisions at the end of the run.
+	// Retain old revisions for a day, because checkFence reads all of them at the end of the run.
 	for _, command := range []string{"user add root", "user grant root root", "cluster retention --time 1d", "auth enable"} {
 		if _, err := concord(strings.Fields(command)...); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (s *scenario) waitLeader(ctx context.Context) (*cluster.Member, error) {
 	return cluster.Leader(ctx, s.store, timeout, s.members)
 }
 
-// Each fault lasts until all clients have continued without the member.
+// Each of the following faults lasts until all clients have made progress without the affected member.
 
 func (s *scenario) kill(ctx context.Context, m *cluster.Member) error {
 	m.Kill()

@@ -68,7 +68,8 @@ func startLoad(ctx context.Context, c *testCluster, o options, round int) *load 
 			id := l.callers
 			l.callers++
 			l.group.Go(func() {
-				time.Sleep(interval * time.Duration(i) / time.Duration(o.clients)) // a pause of all clients would count as an outage
+				// Stagger the clients. If all of them paused between calls at the same time, the pause would count as an outage.
+				time.Sleep(interval * time.Duration(i) / time.Duration(o.clients))
 				l.runCaller(ctx, cl, id, rand.New(rand.NewPCG(o.seed, uint64(round*1000+id))), interval)
 			})
 		}

@@ -40,10 +40,10 @@ type badClients struct {
 
 func (b *badClients) close() {
 	for _, c := range b.conns {
-		_ = c.Close() // the member has closed many of them
+		_ = c.Close() // ignore the error: the member has already closed many of the connections
 	}
 	for _, c := range b.grpcConns {
-		_ = c.Close() // as above
+		_ = c.Close() // ignore the error: the member may have closed the connection
 	}
 	b.conns, b.grpcConns, b.watches = nil, nil, nil
 }

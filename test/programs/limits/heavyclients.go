@@ -43,7 +43,7 @@ func call(ctx context.Context, addr, method string, m proto.Message) (size int64
 	}
 	req.Header.Set("Content-Type", "application/grpc")
 	req.Header.Set("Te", "trailers")
-	req.Close = true // the response can arrive while the connection is not idle
+	req.Close = true // CloseIdleConnections is not enough: the connection may not be idle yet when the response has arrived
 	c := discardingClient()
 	defer c.CloseIdleConnections()
 	resp, err := c.Do(req)

@@ -80,7 +80,8 @@ func replaces(shown []string) bool { return *update && !slices.Contains(shown, o
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }
 
 func (r *reader) run(s step, shown []string) ([]string, error) {
-	if !server.MatchString(s.command) { // the members of a cluster become ready together
+	// Do not wait for earlier servers before starting another one, because the members of a cluster become ready only together.
+	if !server.MatchString(s.command) {
 		if err := r.awaitServers(); err != nil {
 			return nil, err
 		}
@@ -121,7 +122,7 @@ func (r *reader) runInNewTerminal(s step, shown []string) ([]string, error) {
 func awaitOutput(t *terminal, shown []string) ([]string, error) {
 	output, code := t.await(func(output string) bool { return matches(shown, display(output)) || replaces(shown) && output != "" })
 	if replaces(shown) {
-		time.Sleep(3 * time.Second) // the end of the new output is unknown
+		time.Sleep(3 * time.Second) // wait for more output, because there is no expected text that marks its end
 		output, code = t.result()
 	}
 	t.clear()

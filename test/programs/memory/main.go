@@ -48,7 +48,7 @@ func main() {
 
 func check(err error) {
 	if err != nil {
-		panic(err) // the deferred calls remove the members
+		panic(err) // unlike os.Exit, a panic runs the deferred calls that remove the members
 	}
 }
 
@@ -88,7 +88,7 @@ func (r *run) catchUp(m *member) {
 	}))
 }
 
-// peak panics if the process has ended.
+// peak returns the highest resident memory of the member in MiB. It panics if the process has ended.
 func (m *member) peak() int {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.process.Cmd.Process.Pid))
 	found := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)
@@ -184,7 +184,8 @@ func (r *run) list() {
 	}
 }
 
-// replace deletes every eighth key, which empties no page. It then writes so much that the log does not suffice for the learner.
+// replace deletes every eighth key, so that no memory page becomes completely free. It then writes so much data that the
+// learner cannot catch up from the log, and needs a snapshot.
 func (r *run) replace() {
 	for first := 0; first < r.keys; first += 8000 {
 		check(r.write(kv.OpDelete, first, 1000, 8))

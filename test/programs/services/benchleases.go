@@ -36,7 +36,7 @@ func (t *test) benchLeases(ctx context.Context) error {
 	began := time.Now()
 	clients, registrations := make([]*client.Client, leaseClients), make([]*service.Registration, leaseClients)
 	defer func() {
-		_ = forEachClient(func(i int) (err error) { // the part has its result, and its cluster is discarded
+		_ = forEachClient(func(i int) (err error) { // ignore errors: the benchmark is over, and its cluster is discarded
 			if registrations[i] != nil {
 				err = registrations[i].Close(ctx)
 			}
@@ -59,7 +59,7 @@ func (t *test) benchLeases(ctx context.Context) error {
 	}
 	fmt.Printf("%d clients registered %d instances with a TTL of %v in %v\n",
 		leaseClients, leaseClients*instancesPerClient, leaseTTL, time.Since(began).Round(100*time.Millisecond))
-	if err := cluster.Pause(ctx, leaseTTL/3); err != nil { // all clients start their renewals
+	if err := cluster.Pause(ctx, leaseTTL/3); err != nil { // wait until all clients have started to renew their leases
 		return err
 	}
 	return t.measureRenewals(ctx)

@@ -119,7 +119,8 @@ func awaitClients(ctx context.Context, event string, running []*instance) error 
 	for i, c := range realClients {
 		group.Go(func() {
 			errs[i] = cluster.Retry(ctx, patience, func(context.Context) error {
-				ctx, cancel := context.WithTimeout(ctx, patience) // the end of Retry must not replace the last error
+				// Use a separate timeout instead of the context of Retry, so that its deadline does not replace the last real error.
+				ctx, cancel := context.WithTimeout(ctx, patience)
 				defer cancel()
 				text, err := c.find(ctx)
 				if got := addrsIn(text); err != nil || !slices.Equal(got, want) {

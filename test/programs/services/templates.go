@@ -36,7 +36,7 @@ func (t *test) followExample(name, template string) error {
 		}
 	}
 	last, start := len(commands)-1, "cd "+filepath.Dir(template)+" && "+commands[0]+" && "
-	// The daemon would keep a pipe for the output open.
+	// Redirect the output to a file, because the daemon would otherwise keep the output pipe open.
 	setup, err := t.start(name+"-start", "sh", "-c", "exec >>"+filepath.Join(t.dir, name+"-daemon.log")+" 2>&1; "+start+strings.Join(commands[1:last], " && "))
 	if err != nil {
 		return err
@@ -93,7 +93,8 @@ func (t *test) templates(ctx context.Context) error {
 	return runSteps(step{"HAProxy loads a file that changes during a reload", func() error { return changeDuringReload(ctx) }})
 }
 
-// changeDuringReload runs the reload command of the example twice, with a growing pause, and changes the file in between.
+// changeDuringReload checks that HAProxy loads a change that is made shortly after a reload. Each round runs the reload command
+// of the example, pauses, changes the file, and reloads again. The pause grows with each round.
 func changeDuringReload(ctx context.Context) error {
 	const file = "/etc/haproxy/haproxy.cfg"
 	example, err := os.ReadFile("deploy/haproxy/haproxy.cfg.tmpl")

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// The planned shape has one voter in each of voterZones.
+// voterZones contains the zones that must each have one voter when the cluster is healthy. This is called the planned shape.
 var (
 	voterZones  = []string{"a", "b", "c"}
 	memberNames = []string{"a1", "a2", "b1", "b2", "c1", "c2", distantZone}
@@ -46,7 +46,9 @@ type testCluster struct {
 	root    client.Config // credentials of the first member
 	writes  cluster.Writes
 
-	claims, claimsAtRisk int // checked status responses: all, and those while the true tolerance was 0
+	// claims counts the checked status responses. claimsAtRisk counts those that arrived while the cluster could not survive
+	// another failure.
+	claims, claimsAtRisk int
 }
 
 // start creates the network and the cluster. The caller must call close, also after an error.
@@ -92,7 +94,7 @@ func (c *testCluster) start(ctx context.Context) error {
 	return nil
 }
 
-// configure runs the only commands of an operator, on the first member, and returns a join token.
+// configure sets up the autopilot on the first member, and returns a join token. These are the only operator commands of the run.
 func (c *testCluster) configure(first *member) (token string, err error) {
 	profile := filepath.Join(first.dir, "profile.json")
 	if c.root, err = client.LoadProfile(profile); err != nil {

@@ -26,7 +26,7 @@ const (
 	oneZone
 	distantSite
 	theLeader
-	twoVoters // both work, but only one of them counts for the tolerance
+	twoVoters // the link between two voters fails; both run, but one of them counts as failed
 )
 
 // length selects the end of a fault.
@@ -48,7 +48,7 @@ type kind struct {
 	scope      scope
 	length     length
 	begin, end action // end is nil if nothing ends the fault
-	// mayRecover means that the member can work again at any time with its old ID, so it does not count as failed.
+	// mayRecover is true if the affected member can work again at any time with its old ID. The checks then do not count it as failed.
 	mayRecover bool
 }
 

@@ -34,11 +34,11 @@ import (
 
 const (
 	electionTimeout = 1500 * time.Millisecond
-	// claimDelay is the time after a failure from which the status must be true.
+	// claimDelay is how long after a failure the cluster status may still be outdated.
 	claimDelay = 3 * electionTimeout
 	// progressLimit is the time after a failure in which writes must resume.
 	progressLimit = 10 * electionTimeout
-	// deadAfter leaves time to check the status before a learner restores the tolerance.
+	// deadAfter is long enough to check the status before the autopilot replaces a failed voter by a learner.
 	deadAfter   = 8 * time.Second
 	removeAfter = 16 * time.Second
 	// timeout limits each wait for the cluster, such as a recovery.

@@ -55,7 +55,8 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether the voter of the leader zone has failed so often that the run cannot wait for its next leadership.
+// isLongPause reports whether the autopilot will not move the leadership back to the leader zone in time for this run. This
+// happens if the voter of that zone has failed often. judgement is the autopilot's explanation in the status.
 func isLongPause(judgement string) bool {
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)

@@ -23,8 +23,9 @@ func (r role) String() string {
 
 // checkClaims requests the status from all running members, and compares it with the true state, which it returns.
 //
-// The failed members do not change during the call, but the autopilot can replace a failed voter. That never lowers
-// the tolerance. The member list is therefore read after the responses: it permits every claim that was true when it was made.
+// The set of failed members does not change during the call, but the autopilot can replace a failed voter, which can only raise
+// the failure tolerance. checkClaims therefore reads the member list after the responses. A status that was true when it was
+// sent is then never rejected.
 func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error) {
 	claims := make([]*client.ClusterStatus, len(c.members))
 	var requests sync.WaitGroup
@@ -35,7 +36,7 @@ func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error)
 		requests.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
 			defer cancel()
-			if s, err := m.client.Load().ClusterStatus(ctx); err == nil { // an error claims nothing
+			if s, err := m.client.Load().ClusterStatus(ctx); err == nil { // a failed request has no status to check
 				claims[i] = &s
 			}
 		})
@@ -74,7 +75,8 @@ func (c *testCluster) trueState(ctx context.Context, f *fault) (members []role, 
 	return members, err
 }
 
-// checkClaim returns an error if a status promises to survive more failures than the members do, or the loss of any zone.
+// checkClaim returns an error if a status overstates how many failures the cluster survives. It also returns an error if the
+// status wrongly claims that the cluster survives the loss of any one zone.
 func checkClaim(s *client.ClusterStatus, members []role) error {
 	if have := tolerance(members, ""); s.Health.Survives > have {
 		return fmt.Errorf("claims %q, but the tolerance is %d", s.Health.Summary, have)

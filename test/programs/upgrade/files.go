@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/test/harness/loopback"
 )
 
-// openFiles lets the released program write a data directory and a backup, and reads a key from each with the new program.
-// With history, the release also has 'init --start', profiles and scheduled backups, whose files the new program must accept too.
+// openFiles lets the released program write a data directory and a backup, and reads a key from each with the new program. A
+// release that supports the history also has 'init --start', profiles and scheduled backups. The new program must accept the
+// files of these features too.
 func (t *upgradeTest) openFiles(ctx context.Context) error {
 	addr, release, err := loopback.Reserve()
 	if err != nil {

@@ -68,9 +68,10 @@ type Plan struct {
 	// SchemaLacksKey is true if the plan replaces a schema that has no key; see package schemakey.
 	SchemaLacksKey bool
 
-	adopt    bool
-	now      kv.Time                      // of revision
-	before   map[string]*kv.KeyValue      // the keys of the configuration and the pruned ones; nil for a new key
+	adopt bool
+	now   kv.Time // the cluster time at which New read the keys
+	// before contains the stored state of the keys of the configuration and of the pruned keys. The state is nil for a new key.
+	before   map[string]*kv.KeyValue
 	owned    map[string]applyrecord.Entry // the record before the plan
 	record   *record
 	others   otherRecords
@@ -161,13 +162,14 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	if listed.Released { // the key returns, as if from another configuration
+	// The configuration had dropped this key and now contains it again. Treat it like a key of another configuration.
+	if listed.Released {
 		delete(p.record.keys, key)
 	}
 	owned, adopted := current == nil || p.record.claim(key, current), false
 	wroteLast := listed.Version == applyrecord.VersionOf(current)
 	untouched := current == nil || owned && wroteLast
-	corrected := false // by hand, after this configuration has created the key
+	corrected := false // true if someone has changed the key by hand after this configuration created it
 	if !untouched && !p.NoRecord {
 		others, err := p.others.entries(ctx, key)
 		if err != nil {
@@ -187,7 +189,8 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Changes = append(p.Changes, change)
 	} else {
 		p.Unchanged++
-		if takenOver || corrected { // without a write, which would restart the programs that watch the key
+		// Take ownership without writing the key, because a write would restart the programs that watch the key.
+		if takenOver || corrected {
 			p.record.adopt(current)
 			p.compare = append(p.compare, unchanged(key, current.ModRevision))
 		}
@@ -212,7 +215,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		if found == nil || own.Released && !wroteLast { // the entry has no further use
+		// Drop the entry if the key is gone, or if the key was released and has been written again since.
+		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
 		}
@@ -241,8 +245,9 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	return nil
 }
 
-// DeleteAsRanges turns the deletions below prefix into deletions of ranges with one key, which schemas exempt. The
-// caller must have checked the result: a valid file can drop an optional map together with its required names.
+// DeleteAsRanges turns each deletion below prefix into the deletion of a range with only this key. Members do not check range
+// deletions against schemas, so the caller must have validated the resulting configuration. This allows a valid file to drop an
+// optional map together with the required keys in it.
 func (p *Plan) DeleteAsRanges(prefix string) {
 	for i := range p.ops {
 		if op := &p.ops[i]; op.Kind == kv.OpDelete && bytes.HasPrefix(op.Key, []byte(prefix)) {
@@ -265,7 +270,8 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 		compared[string(c.Key)] = true
 	}
 	for name := range names {
-		if key := prefix + name; !compared[key] { // the comparison of a range cannot detect a deletion
+		// The comparison of the range above cannot detect a deletion, so also require that each key exists.
+		if key := prefix + name; !compared[key] {
 			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
 		}
 	}
@@ -296,7 +302,7 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// onlyDeletes reports whether the plan deletes keys, and writes the record only to remove them from it.
+// onlyDeletes reports whether the plan only deletes keys. Its one put then removes these keys from the record of owned keys.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
@@ -316,7 +322,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
-		// A full cluster accepts deletions, but not the record. A later plan ignores listed keys that are gone.
+		// A full cluster accepts deletions, but rejects the put of the record, so retry without this put. The record then still
+		// lists the deleted keys, which a later plan ignores.
 		txn.Success = p.ops[:len(p.ops)-1]
 		res, err = s.Txn(ctx, txn)
 	}
@@ -342,11 +349,13 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	return 0, ErrConflict
 }
 
-// AwaitsJudgement reports whether a reader has yet to judge the stored values of the configuration.
+// AwaitsJudgement reports whether the program r reads a key of the configuration, and has neither accepted nor rejected the
+// stored value of this key yet.
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		if changed == 0 && r.Rejected != 0 { // an undo may have deleted the key
+		// An undo may have deleted the key. A missing key has no revision, so use the revision of the record.
+		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}
 		if r.Reads(key) && int64(changed) > max(r.Revision, r.Rejected) {

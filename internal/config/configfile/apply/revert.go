@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The methods in this file are for a plan that was committed at the revision written. They do not need the history.
+// The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
+// They work without the history.
 
 // Versions returns the revision at which each key got its planned state.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
@@ -31,7 +32,8 @@ func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.R
 	return changed, unchanged
 }
 
-// StillCurrent returns an error if another client has written a key of the configuration since. Before the commit, written is 0.
+// StillCurrent returns an error if another client has changed a key of the configuration since the plan was made or committed.
+// written is the revision of the commit, or 0 before the commit.
 func (p *Plan) StillCurrent(ctx context.Context, s kv.KV, written kv.Revision) error {
 	others := maps.Clone(p.before)
 	if written != 0 {
@@ -98,7 +100,7 @@ func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Rev
 	if !p.NoRecord {
 		back.compare, back.ops = append(back.compare, unchanged(record.key, record.revision)), append(back.ops, record.op())
 	}
-	record.moved = true // Commit must not omit the last write
+	record.moved = true // on a full cluster, Commit must not retry without the last write
 	author := *cmp.Or(kv.AuthorOf(ctx), new(kv.Author))
 	author.Reverts = written
 	return back.Commit(kv.WithAuthor(ctx, author), s)

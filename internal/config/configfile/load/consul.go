@@ -35,7 +35,8 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 		return op, false, errors.New("the object is not in UTF-8")
 	case err != nil:
 		return op, false, lineError(data, err)
-	case e.Flags == nil: // in another list, a text such as "true" would be decoded as base64
+	case e.Flags == nil:
+		// An export of Consul always has flags. Reject other lists, because a value such as "true" would be decoded as base64.
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
 		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --add-prefix")

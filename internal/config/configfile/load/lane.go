@@ -62,13 +62,14 @@ func (l *lane) run(ctx context.Context, input <-chan item) error {
 // earlierImport is the progress of an interrupted import of the same input.
 type earlierImport struct {
 	done     int
-	revision kv.Revision // of its last write
-	items    []item      // that it has written, and whose keys are not checked yet
+	revision kv.Revision // the revision of its last write
+	items    []item      // items that it has written, and whose keys repair has not checked yet
 	bytes    int
 }
 
-// repair writes the items of e again whose keys were deleted or changed after the interruption. Such a write is
-// itself a change, so the later lines with the same key are also written again.
+// repair checks the items that the earlier import has written. If the key of an item was deleted or changed after the
+// interruption, repair writes the item again. This write also counts as a change, so later lines with the same key are written
+// again too.
 func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	if len(e.items) == 0 {
 		return nil
@@ -167,7 +168,8 @@ func (l *lane) commit(ctx context.Context, t kv.Txn) error {
 			l.revision = res.Revision
 			return nil
 		}
-		if err == nil { // an earlier attempt was successful, or another process writes the same lines
+		// The progress key has changed: an earlier attempt has succeeded, or another process imports the same lines.
+		if err == nil {
 			if err = l.readRecord(ctx); err == nil && l.done != l.last {
 				return errOtherImport
 			}

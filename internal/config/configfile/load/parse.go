@@ -36,7 +36,7 @@ type line struct {
 	Lease       string          `json:"lease,omitempty"`
 	TTLMillis   int64           `json:"ttl_ms,omitempty"`
 
-	// A store determines these values itself.
+	// The import ignores these fields, because the store sets them itself.
 	CreateRevision int64 `json:"create_revision"`
 	ModRevision    int64 `json:"mod_revision"`
 	Version        int64 `json:"version"`
@@ -150,7 +150,7 @@ func newScanner(r io.Reader) *scanner {
 	start, _ := in.Peek(2)
 	utf16 := slices.Contains([]string{"{\x00", "[\x00", "\xff\xfe", "\xfe\xff"}, string(start))
 	fallback := encoding.Nop.NewDecoder()
-	if utf16 { // for an input without a byte-order mark
+	if utf16 { // the fallback decoder applies only to an input without a byte-order mark
 		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
 	}
 	return &scanner{in: bufio.NewReaderSize(transform.NewReader(in, unicode.BOMOverride(fallback)), 256<<10), utf16: utf16}
@@ -179,7 +179,7 @@ func (s *scanner) next() (it item, err error) {
 	case s.utf16 && bytes.Contains(data, []byte(string(utf8.RuneError))): // the decoder's result for an incomplete character
 		err = errors.New("the line contains an incomplete UTF-16 character or U+FFFD; save the file with the encoding UTF-8")
 	case s.export:
-		it.number = s.items // a line can contain several
+		it.number = s.items // count items instead of lines, because one line can contain several items
 		it.op, it.flagged, err = parseExportEntry(data)
 	default:
 		it.op, err = parseLine(data)
