@@ -63,7 +63,8 @@ func (d *detector) hasJustClosed(p *peerHealth) bool {
 
 // messageReceived records a message of any kind.
 func (d *detector) messageReceived(from uint64) {
-	if len(d.contacts) < maxPeers {
+	_, known := d.contacts[from]
+	if known || len(d.contacts) < maxPeers {
 		d.contacts[from] = contact{at: d.now, realAt: d.realNow}
 	}
 }

@@ -222,3 +222,15 @@ func TestDetectorAfterPauseOfProcess(t *testing.T) {
 		t.Errorf("after a message, the fault is %q, want none", got)
 	}
 }
+
+func TestManyStrangersDoNotSilenceMembers(t *testing.T) {
+	n := newDetectorNetwork(3)
+	leader := n.member(1)
+	for stranger := range uint64(maxPeers) {
+		leader.messageReceived(100 + stranger)
+	}
+	n.run(5 * time.Second)
+	if fault := leader.faultOf(2); fault != NoFault {
+		t.Errorf("member 2 %v, want no fault", fault)
+	}
+}
