@@ -238,9 +238,8 @@ func TestRestartsWithWAL(t *testing.T) {
 	}
 	c.checkCommands(commands)
 	for _, n := range c.nodes {
-		if got := len(n.snaps.List()); got != 2 {
-			t.Errorf("member %d has %d snapshots, want 2", n.id, got)
-		}
+		// While a member writes a snapshot, it has only one.
+		c.waitFor(fmt.Sprint("two snapshots on member ", n.id), func() bool { return len(n.snaps.List()) == 2 })
 	}
 }
 
