@@ -43,7 +43,7 @@ type packet struct {
 	arrival time.Time
 }
 
-// newLink needs n.mu.
+// newLink returns a connection that the address from has opened to the address to. n.mu must be held.
 func newLink(n *Network, from, to string) *link {
 	l := &link{net: n}
 	l.changed.L = &l.mu
@@ -138,6 +138,9 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 	l := e.link
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.route.MaxWrite > 0 && len(b) > l.route.MaxWrite {
+		l.route.Cut = true
+	}
 	for {
 		room := e.peer.room()
 		switch {
@@ -152,7 +155,8 @@ func (e *conn) Write(b []byte) (sent int, err error) {
 		case room > 0:
 			n := min(room, len(b))
 			e.peer.receive(b[:n])
-			sent, b = sent+n, b[n:]
+			sent += n
+			b = b[n:]
 			continue
 		}
 		l.changed.Wait()
@@ -167,7 +171,8 @@ func (e *conn) Close() error {
 		l.mu.Unlock()
 		return e.fail("close", net.ErrClosed)
 	}
-	e.closed, e.inbox = true, nil
+	e.closed = true
+	e.inbox = nil
 	e.read.set(time.Time{}, nil)
 	e.write.set(time.Time{}, nil)
 	l.changed.Broadcast()

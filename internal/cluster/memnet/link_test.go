@@ -238,6 +238,22 @@ func TestRouteDelaysDataInOrder(t *testing.T) {
 	})
 }
 
+func TestRouteStallsAtLargeWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, a, b := connected(t)
+		n.SetRoute("a", "b", Route{MaxWrite: 5})
+		send(t, a, "small")
+		receive(t, b, "small")
+		start := time.Now()
+		time.AfterFunc(time.Minute, func() { n.SetRoute("a", "b", Route{}) })
+		send(t, a, "too large")
+		receive(t, b, "too large")
+		if waited := time.Since(start); waited != time.Minute {
+			t.Errorf("the large write has arrived after %v, want a minute", waited)
+		}
+	})
+}
+
 func TestRouteIsCutInOneDirection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _, _ := connected(t)

@@ -30,6 +30,9 @@ type Route struct {
 	Cut bool
 	// Delay is the latency in each direction.
 	Delay time.Duration
+	// MaxWrite is the size of the largest write that arrives, or 0. A larger write cuts its connection until the routes
+	// change, as TCP stalls on a path that drops large packets.
+	MaxWrite int
 }
 
 // New returns a network without faults.
@@ -174,10 +177,12 @@ func (n *Network) SetRoute(from, to string, r Route) {
 	n.updateLinks()
 }
 
-// route includes the effect of a partition.
+// route returns the route from one address to another, which is cut if a partition separates them. n.mu must be held.
 func (n *Network) route(from, to string) Route {
 	r := n.routes[[2]string{from, to}]
-	r.Cut = r.Cut || n.group[from] != n.group[to]
+	if n.group[from] != n.group[to] {
+		r.Cut = true
+	}
 	return r
 }
 
@@ -218,7 +223,7 @@ func (n *Network) forget(l *link) {
 	delete(n.links, l)
 }
 
-// Describe returns the end of a sentence about the place of addr in a partition, or "" if there is no partition.
+// Describe returns a text for a test failure, such as ", in group 1 of a partition". It returns "" if there is no partition.
 func (n *Network) Describe(addr string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

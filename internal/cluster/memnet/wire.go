@@ -9,11 +9,11 @@ import (
 type wire struct {
 	mu   sync.Mutex
 	rate int64     // in bytes per second; 0 means no limit
-	idle time.Time // when the wire has sent all data so far
-	sent int64
+	idle time.Time // when the wire will have transmitted all data that was passed to send
+	sent int64     // in bytes
 }
 
-// wire needs n.mu.
+// wire returns the wire from one address to another, and creates it if needed. n.mu must be held.
 func (n *Network) wire(from, to string) *wire {
 	key := [2]string{from, to}
 	if n.wires[key] == nil {
@@ -56,7 +56,7 @@ func (w *wire) window(latency time.Duration) int {
 	return packetBytes + int(float64(w.rate)*(latency+queueTime).Seconds())
 }
 
-// send returns the time until the last of the bytes has left the sender.
+// send adds bytes to the wire, and returns the time until the last of them has left the sender.
 func (w *wire) send(bytes int) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
