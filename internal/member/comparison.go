@@ -28,6 +28,11 @@ func (c comparedCluster) LastApplied() kv.Index {
 	return kv.Index(index)
 }
 
+func (c comparedCluster) LastCommitted(ctx context.Context) (kv.Index, error) {
+	err := c.replica.ReadIndex(ctx)
+	return c.LastApplied(), err
+}
+
 func (c comparedCluster) Quarantine(ctx context.Context, m kv.Member, at kv.Index) {
 	if m.ID == c.id {
 		c.differsAt(at)

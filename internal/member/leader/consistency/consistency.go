@@ -33,6 +33,8 @@ type Cluster interface {
 	Hashes(ctx context.Context, m kv.Member, at []kv.Index) (Hashes, error)
 	// LastApplied returns the index of the last log entry that this member has applied.
 	LastApplied() kv.Index
+	// LastCommitted returns an index that includes all entries that were committed before the call. It asks a majority.
+	LastCommitted(context.Context) (kv.Index, error)
 	// Quarantine tells the member m that its state differs at an index. Unlike an alarm, this needs no commit.
 	Quarantine(ctx context.Context, m kv.Member, at kv.Index)
 	// Alarms returns the active alarms.
@@ -158,6 +160,7 @@ func (c *Checker) check(ctx context.Context) {
 		c.disputedAt.Store(0)
 		return
 	}
+	c.checkMembersAhead(ctx, members, responses)
 	noMajority, compared := false, false
 	for _, index := range indexes {
 		result := c.compareAt(ctx, members, responses, index)
@@ -175,6 +178,36 @@ func (c *Checker) check(ctx context.Context) {
 	}
 	if len(indexes) > 0 {
 		c.checkSlowMember(ctx, members, responses, slices.Max(indexes))
+	}
+}
+
+// checkMembersAhead quarantines each member that has applied entries that this cluster has never committed. Such a member has
+// kept writes that a majority has lost. The hashes cannot show this until the cluster reaches the member's index, and the terms
+// of the entries cannot if the majority has elected a leader in the same term again.
+func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
+	applied := c.cfg.Cluster.LastApplied()
+	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
+	if len(ahead) == 0 {
+		return
+	}
+	// A follower can apply faster than the leader, and this leader may have been replaced. Only a majority knows the commit index.
+	readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	committed, err := c.cfg.Cluster.LastCommitted(readCtx)
+	if err != nil {
+		return // the next round asks again
+	}
+	for _, m := range ahead {
+		index := responses[m.ID].LastApplied
+		if index <= committed {
+			continue
+		}
+		if !slices.Contains(c.cfg.Cluster.Alarms(), MismatchAlarm(m.ID)) {
+			c.cfg.Logger.Error("acknowledged writes were lost: a member has applied entries that the leader lacks; keep its data directory",
+				"name", m.Name, "index", index, "committed", committed)
+		}
+		c.quarantine(ctx, m, index)
+		c.raiseAlarm(ctx, MismatchAlarm(m.ID))
 	}
 }
 

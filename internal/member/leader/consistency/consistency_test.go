@@ -83,6 +83,9 @@ func TestNextIndexes(t *testing.T) {
 // fakeCluster is a Cluster, as member 1 sees it. A member without a hash does not respond.
 type fakeCluster struct {
 	members []kv.Member
+	// The results of LastCommitted; 0 means fakeLastApplied.
+	committed    kv.Index
+	committedErr error
 
 	mu       sync.Mutex
 	isLeader bool
@@ -100,6 +103,10 @@ type fakeCluster struct {
 const fakeLastApplied = 1000
 
 func (c *fakeCluster) LastApplied() kv.Index { return fakeLastApplied }
+
+func (c *fakeCluster) LastCommitted(context.Context) (kv.Index, error) {
+	return cmp.Or(c.committed, fakeLastApplied), c.committedErr
+}
 
 func (c *fakeCluster) Quarantine(_ context.Context, m kv.Member, _ kv.Index) {
 	c.mu.Lock()
@@ -306,6 +313,34 @@ func TestEarlierMatchEndsNoDispute(t *testing.T) {
 		c.check(t.Context())
 		if !c.FoundNoMajority() {
 			t.Fatalf("round %d has ended the dispute", round)
+		}
+	}
+}
+
+// After a majority has returned to old copies, its leader can have the term of an earlier leader. Raft then sees no conflict
+// on the member that has kept the lost entries, and that member has no hash for the old indexes.
+func TestMemberWithEntriesThatWereNeverCommitted(t *testing.T) {
+	const ahead = fakeLastApplied + 20
+	for name, test := range map[string]struct {
+		committed kv.Index
+		err       error
+		want      []kv.MemberID
+	}{
+		"lost entries":              {want: []kv.MemberID{3}},
+		"the leader applies slowly": {committed: ahead},
+		"the leader was replaced":   {err: kv.ErrUnavailable},
+	} {
+		c := &fakeCluster{
+			members: []kv.Member{voter(1), voter(2), voter(3)}, committed: test.committed, committedErr: test.err,
+			hashes: map[kv.MemberID]uint64{1: 7, 2: 7, 3: 8},
+			behind: map[kv.MemberID]kv.Index{3: ahead}, firstKnown: map[kv.MemberID]kv.Index{3: ahead},
+		}
+		checker := New(Config{Cluster: c})
+		for range 3 {
+			checker.check(t.Context())
+		}
+		if !slices.Equal(c.quarantined, test.want) || len(c.alarms) != len(test.want) {
+			t.Errorf("%s: quarantined %v with the alarms %v, want %v", name, c.quarantined, c.alarms, test.want)
 		}
 	}
 }
