@@ -52,7 +52,7 @@ type File struct {
 	Last  uint64 `json:"last"`
 }
 
-// List implements [Peer].
+// List returns the files of this journal that contain requested records, newest first. It implements [Peer].
 func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	j.Flush()
 	j.mu.Lock()
@@ -70,7 +70,7 @@ func (j *Journal) List(_ context.Context, r ListRequest) (Listing, error) {
 	return l, nil
 }
 
-// ReadFile implements [Peer].
+// ReadFile returns a part of a file that [Journal.List] has named, from offset on. It implements [Peer].
 func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte, error) {
 	if _, _, _, ok := parseSegmentName(name); !ok || offset < 0 {
 		return nil, kv.Errorf(kv.InvalidArgument, "invalid position %d in the journal file %q", offset, name)
