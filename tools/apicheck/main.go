@@ -55,7 +55,8 @@ func main() {
 func publicPaths() (paths []string, err error) {
 	all, err := packages.Load(&packages.Config{Mode: packages.NeedName}, "./...")
 	for _, p := range all {
-		if p.Name != "main" && !strings.Contains(p.PkgPath, "/internal/") && !strings.HasPrefix(p.PkgPath, module+"/test/") {
+		isPrivate := strings.Contains(p.PkgPath, "/internal/") || strings.HasPrefix(p.PkgPath, module+"/test/") || p.PkgPath == module+"/docs"
+		if p.Name != "main" && !isPrivate {
 			paths = append(paths, p.PkgPath)
 		}
 	}
