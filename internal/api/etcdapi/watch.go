@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,7 +42,7 @@ type watchStream struct {
 
 	// mu is held during each send. It guards the fields below, and the fields of the
 	// watches.
-	mu      sync.Mutex
+	mu      sendLock
 	watches map[int64]*watch
 	nextID  int64
 	closed  bool
@@ -91,9 +90,9 @@ func (s *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{
 		api: s.API, stream: stream, ctx: ctx, cancel: cancel, callerCtx: ctx,
-		createDone: make(chan struct{}, 1), watches: map[int64]*watch{},
+		createDone: make(chan struct{}, 1), mu: newSendLock(), watches: map[int64]*watch{},
 	}
-	ws.progress.wake.L = &ws.mu
+	ws.progress.wake.L = ws.mu
 	ws.combined.allowed = s.opts.AcceptsBatches(ctx)
 	ws.memory.init(s.callerLimits.StreamMemory(OriginOf(ctx)))
 	go ws.receive()
