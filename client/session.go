@@ -214,7 +214,8 @@ func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[str
 // authEnabledSinceLogin reports whether the server demands a user, although the last login has found authentication
 // disabled. The parameter old is the metadata from that login.
 func authEnabledSinceLogin(err error, old *map[string]string) bool {
-	return errors.Is(err, kv.ErrUserEmpty) && len(*old) == 0
+	sentNoToken := old == nil || len(*old) == 0 // old is nil if a watch has made the first login
+	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)
 }
 
 // CredentialID returns a text that is equal for clients with the same credentials. It is a slow hash, because a password can be weak.
