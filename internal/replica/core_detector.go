@@ -35,7 +35,8 @@ import (
 //  3. It is linked to the leader.
 //  4. It has stored all entries that were committed two election timeouts ago.
 //
-// For the leader itself, only the second rule applies.
+// For the leader itself, only the second rule applies. A program before version 0.4.0 sends no probes, so the third rule does
+// not apply to it. After a pause of the leader's process, a member works only from its next message on.
 //
 // # Users of the result
 //

@@ -12,7 +12,7 @@ import (
 // These times are in election timeouts.
 const (
 	commitLimit   = 3 // for a leader to commit an entry
-	stallLimit    = 2 // for a leader to finish a log write or to transfer the leadership
+	stallLimit    = 2 // for a log write of a leader: one until it counts as stalled, and one for the transfer that follows
 	retryInterval = 3 // between two transfers to a higher grade, because each attempt delays the writes
 )
 
@@ -38,9 +38,11 @@ func (c *Core) startTenure() {
 //
 //  1. A log write has taken two election timeouts: step down, because the transfer of rule 4 has not succeeded.
 //  2. The leader is cut off: it has had no links to a majority for an election timeout, and another voter has them. Step
-//     down. Its heartbeats can still pass, so the others would never campaign.
+//     down. Its heartbeats can still pass, so the others would never campaign. If rule 5 applies too, its transfer gets
+//     one more election timeout.
 //  3. The leader has committed none of its waiting entries for three election timeouts: step down. This covers the
-//     failures that no probe shows, such as a link that loses only the entries.
+//     failures that no probe shows, such as a link that loses only the entries. The time starts again while the leader
+//     has a reason to wait: its own log write (see [Core.updateTenure]), or a voter that catches up.
 //  4. A log write has taken one election timeout: transfer. A leader applies only entries that are on its own disk.
 //  5. The leader is outranked: its successor has a higher [grade]. Transfer, because the leader has a fault, or lacks a
 //     link to a working voter, whose clients cannot write.

@@ -31,8 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is the time since the last message from the member. Pauses of this
-	// process and the time before this member became leader do not count.
+	// SilentFor is the time since the last message from the member. Pauses of this process do not count, and
+	// the time before this member became leader counts only up to a total of one election timeout.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64

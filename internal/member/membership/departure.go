@@ -21,7 +21,7 @@ type (
 )
 
 // Depart announces that this member stops or leaves. If a learner can take its vote, Depart waits until the autopilot has moved
-// the vote. It reports whether the time ran out first.
+// the vote. It reports whether the time ran out first. Without the autopilot, Depart does nothing.
 func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinished bool) {
 	h := &ms.host
 	if h.Transport == nil || h.OperatorManaged || !h.Machine.Settings().Autopilot {

@@ -83,7 +83,7 @@ type Action uint8
 
 // The actions of a starting member.
 const (
-	// Refuse ends the start with an error, and changes nothing.
+	// Refuse ends the start with an error, and leaves the log and the snapshots in place.
 	Refuse Action = iota
 	// Run continues with the stored ID and data. A new member forms or joins a cluster.
 	Run
@@ -121,8 +121,9 @@ const (
 type Decision struct {
 	Action Action
 	State  State
-	// Automatic is true for a Discard that no operator has requested, if the cluster has all the discarded data. The member
-	// may delete such a copy after the next automatic Discard. All other copies stay until an operator deletes them.
+	// Automatic is true for a Discard that no operator has requested, unless the directory records a mismatch or a conflict,
+	// after which it can have writes that the cluster lacks. The member may delete such a copy after the next automatic Discard.
+	// All other copies stay until an operator deletes them.
 	Automatic bool
 }
 

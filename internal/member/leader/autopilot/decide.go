@@ -163,7 +163,8 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member is in contact, and the replica knows no [replica.Fault] of it.
+// works reports whether the member is in contact, and the replica knows no [replica.Fault] of it. This is stricter than the
+// replica, which permits twice the silence.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
 // downFor returns the time that counts towards DeadAfter. For a voter, this includes the time with a fault. For a learner, only

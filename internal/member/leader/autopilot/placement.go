@@ -199,7 +199,7 @@ func (v *View) Rank(id kv.MemberID) int {
 	return v.misplacement(m)*(maxDistance+1) + min(distance(m), maxDistance)
 }
 
-// steadyAfter is how long a member must be in contact before it gets a vote or the leadership from a running member.
+// steadyAfter is how long a member must work without a break before it gets a vote or the leadership from a running member.
 func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
 
 // Contacts records since when each member has worked for this leader, and derives [Member.Steady] from that. Without it, a member

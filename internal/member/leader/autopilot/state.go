@@ -51,7 +51,7 @@ type View struct {
 type Member struct {
 	kv.Member
 	// SilentFor is the time since the leader last received a message from the member.
-	// It does not include time before the leader's term. It is 0 for the leader itself.
+	// See [replica.Peer.SilentFor] for a new leader. It is 0 for the leader itself.
 	SilentFor time.Duration
 	// These fields are the same as in [replica.Peer].
 	Fault                replica.Fault
