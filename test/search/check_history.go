@@ -91,6 +91,16 @@ func (h *history) update(add func()) {
 	add()
 }
 
+// highestRevision returns the revision of the newest change that a client has seen.
+func (h *history) highestRevision() (highest kv.Revision) {
+	h.update(func() {
+		for _, c := range slices.Concat(h.seen, provenChanges(h.operations.Operations())) {
+			highest = max(highest, c.revision)
+		}
+	})
+	return highest
+}
+
 func (h *history) reject(t kv.Txn, err error) {
 	for _, op := range t.Success {
 		if value := string(op.Value); strings.HasPrefix(value, valuePrefix) {
@@ -105,7 +115,7 @@ func (h *history) check() error {
 	changes, err := checkWatches(h.watches)
 	proven := slices.Concat(h.seen, provenChanges(h.operations.Operations()))
 	errs := []error{
-		err, checkDelivered(changes, proven), checkExpiries(h.expiries),
+		err, checkDelivered(changes, proven), checkExpiries(h.expiries), checkOnce(changes),
 		checkRejected(h.rejected, slices.Concat(proven, slices.Concat(slices.Collect(maps.Values(changes))...))),
 		h.operations.Check(lincheck.Options{Timeout: 5 * time.Minute}),
 	}
@@ -118,6 +128,23 @@ func (h *history) check() error {
 		errs = append(errs, use.check())
 	}
 	return errors.Join(errs...)
+}
+
+// checkOnce checks that no repeated request was executed twice.
+func checkOnce(delivered map[kv.Revision][]change) error {
+	written := map[string]kv.Revision{}
+	for _, revision := range slices.Sorted(maps.Keys(delivered)) {
+		for _, c := range delivered[revision] {
+			first, known := written[c.value]
+			if known && first != revision {
+				return fmt.Errorf("the write %v was already executed at revision %d", c, first)
+			}
+			if strings.HasPrefix(c.value, valuePrefix) {
+				written[c.value] = revision
+			}
+		}
+	}
+	return nil
 }
 
 // checkRejected checks that a final error means no effect.

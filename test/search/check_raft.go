@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -18,9 +19,12 @@ import (
 type raftChecker struct {
 	report *report
 
-	mu      sync.Mutex
-	entries map[uint64]appliedEntry // by index
-	votes   map[ballot]kv.MemberID
+	mu         sync.Mutex
+	entries    map[uint64]appliedEntry // by index
+	times      map[uint64]time.Time    // when the first member has applied an index
+	hashes     map[uint64]uint64       // of the state, by index
+	lastChange uint64                  // the highest index of a membership change
+	votes      map[ballot]kv.MemberID
 	// forbidden contains the members that have lost a vote or an entry and can know it, with the cause.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
@@ -58,6 +62,9 @@ func (r *raftChecker) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.entries = map[uint64]appliedEntry{}
+	r.times = map[uint64]time.Time{}
+	r.hashes = map[uint64]uint64{}
+	r.lastChange = 0
 	r.votes = map[ballot]kv.MemberID{}
 	r.forbidden = map[kv.MemberID]string{}
 	r.appends = map[[2]kv.MemberID]repeatedAppend{}
@@ -71,6 +78,12 @@ func (r *raftChecker) suspend() {
 	r.suspended = true
 }
 
+func (r *raftChecker) isSuspended() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.suspended
+}
+
 func (r *raftChecker) forbid(id kv.MemberID, cause string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,11 +94,40 @@ func (r *raftChecker) forbid(id kv.MemberID, cause string) {
 func (r *raftChecker) applied(name string, index uint64, e appliedEntry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if e.changesMembers {
+		r.lastChange = max(r.lastChange, index)
+	}
 	first, known := r.entries[index]
 	if !known {
 		r.entries[index] = e
+		r.times[index] = time.Now()
 	} else if e != first && !r.suspended {
 		r.report.fail("two entries are committed at index %d: %s applies %+v, but the first was %+v", index, name, e, first)
+	}
+}
+
+// appliedAt returns the zero time if no member has applied the entry since the last reset.
+func (r *raftChecker) appliedAt(index uint64) time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.times[index]
+}
+
+func (r *raftChecker) hasChangeAfter(index uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lastChange > index
+}
+
+// hashed checks that all members and backups have the same state at an index.
+func (r *raftChecker) hashed(name string, index, hash uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	first, known := r.hashes[index]
+	if !known {
+		r.hashes[index] = hash
+	} else if hash != first && !r.suspended {
+		r.report.fail("the state of %s at index %d has the hash %x, but the first was %x", name, index, hash, first)
 	}
 }
 
@@ -178,6 +220,10 @@ func (o observedMachine) Apply(at replica.Position, commands [][]byte, results [
 		return
 	}
 	o.Machine.Apply(at, commands, results)
+	if o.process.isTrusted() {
+		index, hash := o.Hash()
+		o.raft.hashed(o.process.machine.name, index, hash)
+	}
 }
 
 func (o observedMachine) applyWithout(skipped int, at replica.Position, commands [][]byte, results []any) {
@@ -199,6 +245,9 @@ func (o observedMachine) ApplyMembers(at replica.Position, change []byte) any {
 	if isNew {
 		m.notify(membershipChange, 0)
 	}
+	if isNew && o.raft.hasChangeAfter(at.Index) {
+		m.notify(lateChange, 0)
+	}
 	return result
 }
 
@@ -217,6 +266,10 @@ func (o observedMachine) Restore(r io.Reader) error {
 func (o observedMachine) record(index uint64, e appliedEntry) {
 	o.process.applied.Store(index)
 	o.raft.applied(o.process.machine.name, index, e)
+	isOpen := o.process.node.Load() != nil
+	if o.process.appliedTerm.Swap(e.term) != e.term && isOpen {
+		o.process.machine.notify(newTerm, 0)
+	}
 }
 
 // observedTransport reports the Raft messages of a member, except heartbeats.

@@ -37,6 +37,7 @@ type cluster struct {
 	values      atomic.Int64 // makes each written value unique
 	supervisors sync.WaitGroup
 	triggers    triggers
+	backupDisk  backupDisk
 	rebuild     atomic.Pointer[rebuild] // set by a disaster
 
 	mu       sync.Mutex
@@ -80,11 +81,29 @@ type machineState struct {
 	refusals int
 	exit     error // with which the member has last ended by itself
 
+	// id is that of the last process that has opened its member, and faultyID its value at the last damage.
+	id, faultyID kv.MemberID
+
 	// These fields excuse failures.
 	damaged  bool // a fault has changed the files
 	oldCopy  bool // a fault has put an old copy back
 	diverged bool // the member has skipped a command
 	removing bool // the operator has requested its removal
+}
+
+func (s *machineState) markDamaged() {
+	s.damaged = true
+	s.faultyID = s.id
+}
+
+// endExcuses is called when the cluster has its shape. Damage can remain unnoticed until the member has a new ID.
+func (s *machineState) endExcuses() {
+	s.diverged = false
+	s.removing = false
+	if s.id != s.faultyID {
+		s.damaged = false
+		s.oldCopy = false
+	}
 }
 
 func newCluster(s scenario, log *slog.Logger, r *report) *cluster {

@@ -1,6 +1,7 @@
 package search
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -18,6 +19,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/concord-kv/concord/internal/backup/series"
 	"github.com/concord-kv/concord/internal/member"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
@@ -123,6 +125,10 @@ func TestRaftControls(t *testing.T) {
 			r.applied("n1", 7, appliedEntry{term: 2, checksum: 1})
 			r.applied("n2", 7, appliedEntry{term: 2, checksum: 2})
 		},
+		"the state of n2 at index 7": func(r *raftChecker) {
+			r.hashed("n1", 7, 1)
+			r.hashed("n2", 7, 2)
+		},
 		"votes twice in term 5": func(r *raftChecker) {
 			r.sent("n1", 0, message(raftpb.MsgVote, 2))
 			r.sent("n1", 0, message(raftpb.MsgVoteResp, 3))
@@ -162,14 +168,15 @@ func TestHistoryControls(t *testing.T) {
 		watches    []watchRecord
 		expiries   []expiry
 	}{
-		"not linearizable":            {operations: []lincheck.Operation{write, emptyRead}},
-		"revision 4 instead of 3":     {watches: []watchRecord{watch(put(2, "a"), put(4, "b"))}},
-		"revision 2 instead of 3":     {watches: []watchRecord{watch(put(2, "a"), put(2, "a"))}},
-		"progress to revision 3":      {watches: []watchRecord{watch(put(2, "a"), watchBatch{revision: 3})}},
-		"ended by the compaction":     {watches: []watchRecord{{start: 5, compacted: 4}}},
-		"watches differ":              {watches: []watchRecord{watch(put(2, "a")), watch(put(2, "b"))}},
-		"the watches have delivered":  {operations: []lincheck.Operation{write}, watches: []watchRecord{watch(put(2, "b"))}},
-		"but has expired within 1.9s": {expiries: []expiry{{ttl: 2 * time.Second, age: 1900 * time.Millisecond}}},
+		"not linearizable":               {operations: []lincheck.Operation{write, emptyRead}},
+		"revision 4 instead of 3":        {watches: []watchRecord{watch(put(2, "a"), put(4, "b"))}},
+		"revision 2 instead of 3":        {watches: []watchRecord{watch(put(2, "a"), put(2, "a"))}},
+		"progress to revision 3":         {watches: []watchRecord{watch(put(2, "a"), watchBatch{revision: 3})}},
+		"ended by the compaction":        {watches: []watchRecord{{start: 5, compacted: 4}}},
+		"already executed at revision 2": {watches: []watchRecord{watch(put(2, valuePrefix), put(3, valuePrefix))}},
+		"watches differ":                 {watches: []watchRecord{watch(put(2, "a")), watch(put(2, "b"))}},
+		"the watches have delivered":     {operations: []lincheck.Operation{write}, watches: []watchRecord{watch(put(2, "b"))}},
+		"but has expired within 1.9s":    {expiries: []expiry{{ttl: 2 * time.Second, age: 1900 * time.Millisecond}}},
 	} {
 		h := newHistory()
 		h.watches, h.expiries = control.watches, control.expiries
@@ -240,6 +247,16 @@ func TestWorkingRevokedTokenIsFound(t *testing.T) {
 func TestDisasterControls(t *testing.T) {
 	wantFinding(t, checkRecovery(kv.Status{Keys: 11, Applied: 18}, kv.Status{Keys: 1, Applied: 9}), "but its preview has shown")
 	wantFinding(t, checkBackup(kv.Status{Revision: 4}, 5), "was acknowledged before its start")
+
+	r, _ := runControl(t, func(a *action) {
+		a.command("control", a.target, func(ctx context.Context, n *member.Node) error {
+			var intact bytes.Buffer
+			err := n.Backup(ctx, &intact)
+			a.report.fail("%v", checkRefusal(intact.Bytes()))
+			return err
+		})
+	})
+	wantFinding(t, r.err(), "a backup with a changed bit was loaded")
 }
 
 func TestBoundsControls(t *testing.T) {
@@ -266,11 +283,14 @@ func TestBoundsControls(t *testing.T) {
 	})
 }
 
-func TestEndedQuarantineControl(t *testing.T) {
+func TestLogControls(t *testing.T) {
 	r, p := newReport(slog.New(slog.DiscardHandler)), &process{machine: &machine{name: "n1"}}
 	p.differs.Store(true)
-	slog.New(observedLog{Handler: slog.NewTextHandler(io.Discard, nil), process: p, report: r}).Warn(quarantineEnded)
+	log := slog.New(observedLog{Handler: slog.NewTextHandler(io.Discard, nil), process: p, report: r, raft: newRaftChecker(r)})
+	log.Warn(quarantineEnded)
 	wantFinding(t, r.err(), "serves again")
+	log.Error(lostWrites)
+	wantFinding(t, r.err(), "reports a loss that has not happened")
 }
 
 func TestReachControl(t *testing.T) {
@@ -297,7 +317,7 @@ func TestEvidenceIsInTheProduct(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, m := range append(slices.Clone(mechanisms), mechanism{"end of a quarantine", quarantineEnded}) {
+	for _, m := range append(slices.Clone(mechanisms), mechanism{"end of a quarantine", quarantineEnded}, mechanism{"loss", lostWrites}) {
 		if !strings.Contains(product.String(), m.evidence) {
 			t.Errorf("no member logs %q any more; change the evidence for %q in reach.go", m.evidence, m.name)
 		}
@@ -325,4 +345,88 @@ func TestWatchdogControl(t *testing.T) {
 			t.Error("the watchdog has not fired")
 		}
 	})
+}
+
+func TestMissingProgressIsFound(t *testing.T) {
+	r, _ := runControl(t, func(a *action) {
+		a.lasts = 2 * progressLimit
+		for _, m := range a.planned()[:2] {
+			own := *a
+			own.target = m
+			hangDisk(&own)
+		}
+		a.later(a.checkWhileFailed)
+	})
+	wantFinding(t, r.err(), "writes have not resumed 10s after the failure")
+}
+
+func TestWrongToleranceIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) {
+		a.later(func() {
+			overview, err := a.target.running().node.Load().Capabilities().ClusterAdmin.Overview(context.Background())
+			if err != nil {
+				t.Error(err)
+			}
+			a.lasts = 2 * progressLimit
+			kill(a) // the status is now out of date
+			a.checkTolerance(&overview)
+		})
+	})
+	wantFinding(t, r.err(), "survives 1 failure\", but writes have not resumed")
+	wantFinding(t, checkStatusOfWriter(kv.Health{Survives: -1, Up: 1, Voters: 3}), "can write, but reports")
+}
+
+func TestRecordControls(t *testing.T) {
+	page := func(gaps []kv.HistoryGap, revisions ...kv.Revision) (p kv.HistoryPage) {
+		for _, revision := range revisions {
+			p.Records = append(p.Records, kv.HistoryRecord{Revision: revision})
+		}
+		p.Gaps = gaps
+		return p
+	}
+	wantFinding(t, checkRecords(page(nil, 9, 9)), "has revision 9 after 9")
+	wantFinding(t, checkRecords(page([]kv.HistoryGap{{From: 8, To: 8}}, 9, 6)), "lacks revision 7")
+}
+
+func TestMissingBackupsAreFound(t *testing.T) {
+	need.Long(t)
+	hang := &fault{name: "control", begin: func(a *action) { a.backupDisk.hangs.Add(1) }}
+	r := run(t, scenario{
+		settings: settings{founders: 1, level: 4, backups: true},
+		rounds:   []round{{pause: time.Second, steps: []step{{faults: []plannedFault{{fault: hang}}}}}},
+	}, t.TempDir())
+	wantFinding(t, r.err(), "scheduled backups, 2m0s after the recovery")
+}
+
+func TestRestoreControls(t *testing.T) {
+	at, rebuilt := time.Unix(100, 0), new(series.Rebuilt)
+	wantFinding(t, checkRestoredTime(at, rebuilt, time.Unix(102, 0), time.Time{}), "contains a change")
+	wantFinding(t, checkRestoredTime(at, rebuilt, time.Unix(90, 0), time.Unix(94, 0)), "lacks a change")
+	wantFinding(t, checkFirstRevision(kv.Status{Revision: 7}, 7), "a client has seen revision 7")
+}
+
+func TestKeyThatNeverExpiresIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) {
+		a.command("control", a.target, func(ctx context.Context, n *member.Node) error {
+			_, err := n.Put(ctx, expiringPrefix+"forever", "held")
+			return err
+		})
+		a.undo(func() {})
+	})
+	wantFinding(t, r.err(), "has not expired")
+}
+
+func TestEndOfWorkingMemberIsFound(t *testing.T) {
+	need.Long(t)
+	r, _ := runControl(t, func(a *action) {
+		a.later(a.checkWhileFailed)
+		time.AfterFunc(time.Second, func() { a.crash(a.others()[0], false) })
+	})
+	wantFinding(t, r.err(), "n2 has worked, but was ended or removed")
+}
+
+func TestLeaderZoneControl(t *testing.T) {
+	wantFinding(t, checkRolesInLeaderZone([]kv.Role{kv.LearnerRole, kv.Follower}), "not in the leader zone")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/concord-kv/concord/internal/storage/datadir"
+	"github.com/concord-kv/concord/internal/storage/memberfile"
 	"github.com/concord-kv/concord/internal/storage/vfs"
 	"github.com/concord-kv/concord/kv"
 )
@@ -19,7 +20,7 @@ func (a *action) whileDown(change func(*machineState)) {
 	pick(a.rng, kill, failPower, stop)(a)
 	a.target.update(func(s *machineState) {
 		s.beforeStart = append(s.beforeStart, func() {
-			s.damaged = true
+			s.markDamaged()
 			change(s)
 		})
 	})
@@ -29,12 +30,14 @@ func (a *action) whileDown(change func(*machineState)) {
 func (a *action) damageFile(damage func(name string, used, size int64) error) {
 	disk := a.target.disk
 	apply := func(s *machineState) {
-		s.damaged = true
+		s.markDamaged()
 		files, _ := walk(disk, dataDir)
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
-		if pick(a.rng, false, true) { // the segments are few, but have the acknowledged data
-			files = append(slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" }), files...)
-		}
+		// The segments are few, but have the acknowledged data. The end of the newest one also resembles an interrupted write.
+		segments := slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" })
+		newest := newestWritten(disk, segments)
+		identity := []string{path.Join(dataDir, memberfile.Name)}
+		files = slices.Concat(pick(a.rng, nil, nil, segments, newest, newest, identity), files)
 		for _, name := range files {
 			if used, size := usedLength(disk, name); used > 0 {
 				a.log.Info("DAMAGE", "member", a.target.name, "file", name, "used", used, "size", size, "error", damage(name, used, size))
@@ -49,6 +52,16 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 	a.target.update(apply)
 	// The next round may damage another member, so this one must find its damage first.
 	a.undo(func() { <-a.target.terminate() })
+}
+
+// newestWritten returns the segments that have more than their header, newest first.
+func newestWritten(disk *vfs.Mem, segments []string) []string {
+	written := slices.DeleteFunc(slices.Sorted(slices.Values(segments)), func(name string) bool {
+		used, _ := usedLength(disk, name)
+		return used <= vfs.SectorSize
+	})
+	slices.Reverse(written)
+	return written
 }
 
 func flipBit(a *action) {
@@ -109,7 +122,10 @@ func restoreOldCopy(a *action) {
 		whileStopped(func() error { return copyData(m.disk, old) })
 		time.Sleep(a.lasts)
 		whileStopped(func() error {
-			m.update(func(s *machineState) { s.damaged, s.oldCopy = true, true })
+			m.update(func(s *machineState) {
+				s.markDamaged()
+				s.oldCopy = true
+			})
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
 		// A member that has noticed its loss must be safe without the help of the others.

@@ -111,6 +111,9 @@ func recoverFromOne(a *action) {
 			if m.state().retired || !m.hasData() {
 				continue
 			}
+			if pick(a.rng, false, false, false, true) {
+				a.flipBitInLog(m)
+			}
 			err = onRealDisk(m, func(dir string) (err error) {
 				status, err = a.recoverDirectory(m, dir)
 				return err
@@ -124,6 +127,18 @@ func recoverFromOne(a *action) {
 		}
 		return m, status, err
 	})
+}
+
+// flipBitInLog damages the only remaining disk, so that the recovery must salvage the log.
+func (a *action) flipBitInLog(m *machine) {
+	files, _ := walk(m.disk, path.Join(dataDir, "wal"))
+	for _, name := range files {
+		if used, _ := usedLength(m.disk, name); path.Ext(name) == ".wal" && used > 0 {
+			m.update(func(s *machineState) { s.damaged = true })
+			a.log.Info("DAMAGE", "member", m.name, "file", name, "error", m.disk.Flip(name, a.rng.Int64N(used), 1))
+			return
+		}
+	}
 }
 
 func (m *machine) hasData() bool {
@@ -186,6 +201,11 @@ func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status,
 	if err := wipe(m.disk); err != nil {
 		return nil, kv.Status{}, err
 	}
+	damaged := slices.Clone(file)
+	damaged[a.rng.IntN(len(damaged))] ^= 1 << a.rng.IntN(8)
+	if err := checkRefusal(damaged); err != nil {
+		a.report.fail("%v", err)
+	}
 	var restored backup.Restored
 	err := onRealDisk(m, func(dir string) error {
 		state, err := backup.Load(bytes.NewReader(file))
@@ -199,9 +219,29 @@ func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status,
 		restored, err = backup.RestoreState(dir, func() (*backup.State, error) { return state, nil }, plan)
 		return err
 	})
+	if err == nil {
+		err = checkFirstRevision(restored.Status, a.histories[len(a.histories)-1].highestRevision())
+	}
 	a.report.count("restore")
 	a.initialSize = 1
 	return m, restored.Status, err
+}
+
+func checkFirstRevision(restored kv.Status, highest kv.Revision) error {
+	if restored.Revision <= highest {
+		return fmt.Errorf("a restored cluster begins at revision %d, but a client has seen revision %d", restored.Revision, highest)
+	}
+	return nil
+}
+
+// checkRefusal checks that a backup with a changed bit cannot be loaded.
+func checkRefusal(damaged []byte) error {
+	state, err := backup.Load(bytes.NewReader(damaged))
+	if err != nil {
+		return nil
+	}
+	state.Close()
+	return errors.New("a backup with a changed bit was loaded")
 }
 
 func checkBackup(s kv.Status, written kv.Revision) error {
@@ -279,24 +319,25 @@ func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	if p == nil {
 		return nil
 	}
-	a.report.count("a member has met a leader that lacks its writes")
+	a.report.count(historiesMet)
 	ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
 	defer cancel()
-	if k, err := p.node.Load().Get(ctx, key, kv.Eventual); err == nil && string(k.Value) == "lost" {
+	if k, err := p.node.Load().Get(ctx, key, pick(a.rng, kv.Eventual, kv.Eventual, kv.Strong)); err == nil && string(k.Value) == "lost" {
 		a.report.fail("%s still serves writes that the other members have lost, after %v", a.target.name, detectionLimit)
 	}
 	return nil
 }
 
 func (c *cluster) putOnAll(machines []*machine, key, value string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
 	for _, m := range machines {
 		p := m.running()
 		if p == nil {
 			return fmt.Errorf("%s does not run; its last exit was: %v", m.name, m.state().exit)
 		}
-		if _, err := kv.Put(ctx, p.node.Load(), key, value); err != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		_, err := kv.Put(ctx, p.node.Load(), key, value)
+		cancel()
+		if err != nil {
 			return fmt.Errorf("write through %s: %w", m.name, err)
 		}
 	}

@@ -24,8 +24,10 @@ const (
 	passing class = iota
 	// harmless operations reduce neither the data nor the members.
 	harmless
-	// shrinking operations remove a member.
+	// shrinking operations remove a member or its vote.
 	shrinking
+	// lasting faults are checked while they last, so all other members must work.
+	lasting
 	// destroying faults damage the data of one member. They need three voters.
 	destroying
 	// undetectable faults destroy data in a way that only the other members reveal, so these members must work.
@@ -36,12 +38,15 @@ const (
 	undetectableDisaster
 )
 
-func (c class) needsThreeVoters() bool { return c >= destroying && c != disaster }
+func (c class) needsThreeVoters() bool { return c >= lasting && c != disaster }
+
+// needsOwnRound reports whether faults of this class are never the companions of another fault.
+func (c class) needsOwnRound() bool { return c >= lasting }
 
 // permits reports whether a round whose main fault has the class c can also have faults of the class other.
 func (c class) permits(other class) bool {
 	switch c {
-	case undetectable, undetectableDisaster:
+	case lasting, undetectable, undetectableDisaster:
 		return false
 	case disaster:
 		return other == passing
@@ -56,6 +61,7 @@ var allFaults = []*fault{
 	{name: "power-failure", class: passing, begin: failPower},
 	{name: "blackout", class: passing, begin: blackout},
 	{name: "stop", class: passing, begin: stop},
+	{name: "isolated-start", class: passing, begin: restartIsolated},
 	{name: "pause", class: passing, begin: pause},
 	{name: "isolation", class: passing, begin: isolate},
 	{name: "partition", class: passing, begin: partition},
@@ -63,12 +69,15 @@ var allFaults = []*fault{
 	{name: "one-way-links", class: passing, begin: cutOneWay},
 	{name: "slow-links", class: passing, begin: slowLinks},
 	{name: "narrow-links", class: passing, begin: narrowLinks},
+	{name: "small-packets", class: passing, begin: dropLargePackets},
 	{name: "client-links", class: passing, begin: disturbClients},
 	{name: "slow-disk", class: passing, begin: slowDisk},
 	{name: "hung-disk", class: passing, begin: hangDisk},
 	{name: "full-disk", class: passing, begin: fillDisk},
 	{name: "full-memory", class: passing, begin: fillMemory},
 	{name: "snapshot", class: passing, begin: cutLog},
+	{name: "lag", class: passing, begin: lag},
+	{name: "hung-backups", class: passing, begin: hangBackups},
 
 	{name: "join", class: harmless, begin: join},
 	{name: "move-leader", class: harmless, begin: moveLeader},
@@ -76,8 +85,15 @@ var allFaults = []*fault{
 	{name: "raise-level", class: harmless, begin: raiseLevel},
 	{name: "change-voters", class: harmless, begin: changeVoters},
 	{name: "revoke-lease", class: harmless, begin: revokeLease},
+	{name: "quota", class: harmless, begin: setQuota},
+	{name: "schema", class: harmless, begin: setSchema},
+	{name: "missed-changes", class: harmless, begin: missChanges},
+	{name: "purge", class: harmless, begin: purge},
+	{name: "demote", class: shrinking, begin: demote},
 	{name: "leave", class: shrinking, begin: leave},
 	{name: "remove", class: shrinking, begin: remove},
+
+	{name: "lasting-failure", class: lasting, begin: failForLong},
 
 	{name: "flipped-bit", class: destroying, begin: flipBit},
 	{name: "shortened-file", class: destroying, begin: shortenFile},
@@ -175,6 +191,38 @@ func stop(a *action) {
 	a.target.terminate()
 }
 
+// restartIsolated crashes a member and starts it again. It has to act on its own disk, because no member can correct it.
+func restartIsolated(a *action) {
+	crash := *a
+	crash.lasts = time.Millisecond
+	pick(a.rng, kill, failPower)(&crash)
+	a.lasts = max(a.lasts, 7*time.Second) // an unfit voter campaigns late
+	isolate(a)
+}
+
+// lag isolates a member while the others cut their logs, so that it needs a snapshot afterwards.
+func lag(a *action) {
+	a.lasts = 2*time.Second + min(a.lasts, 4*time.Second)
+	isolate(a)
+	var at moment
+	if p := a.target.running(); p != nil && p.leaderTerm.Load() != 0 && pick(a.rng, false, true, true) {
+		at = moment{event: newTerm, n: 1} // the snapshot can then overlap the uncommitted entries of the target
+	}
+	for _, m := range a.others() {
+		own := *a
+		own.target = m
+		own.rng = newRand(a.rng.Uint64())
+		a.later(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), a.lasts)
+			defer cancel()
+			if at.event == "" {
+				time.Sleep(upTo(own.rng, a.lasts))
+			}
+			a.triggers.await(ctx, m, at, func(*machine) { cutLog(&own) })
+		})
+	}
+}
+
 // pause suspends a process like SIGSTOP: its replica stands still at its next look at the clock, and no data moves.
 func pause(a *action) {
 	isolate(a)
@@ -200,7 +248,10 @@ func fillMemory(a *action) {
 }
 
 func slowDisk(a *action) {
-	delay := upTo(a.rng, pick(a.rng, 20*time.Millisecond, 300*time.Millisecond, 5*time.Second))
+	a.delaySyncs(upTo(a.rng, pick(a.rng, 20*time.Millisecond, 300*time.Millisecond, 5*time.Second)))
+}
+
+func (a *action) delaySyncs(delay time.Duration) {
 	a.target.update(func(s *machineState) { s.syncDelay += delay })
 	a.undo(func() { a.target.update(func(s *machineState) { s.syncDelay -= delay }) })
 }

@@ -20,8 +20,10 @@ const (
 	diskChange       event = "change of the disk"
 	startupChange    event = "change of the disk since a start"
 	membershipChange event = "membership change"
+	lateChange       event = "membership change that is already replaced"
 	lostEntries      event = "exit because of lost entries"
 	receivedSnapshot event = "stored snapshot of the leader"
+	newTerm          event = "first applied entry of a term"
 	wonElection      event = "won election"
 )
 

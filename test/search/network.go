@@ -105,7 +105,11 @@ type route struct{ from, to string }
 type routeFaults struct {
 	cuts  int
 	delay time.Duration
+	// smallPackets is the number of faults that drop packets above maxPacket bytes.
+	smallPackets int
 }
+
+const maxPacket = 600
 
 func (c *cluster) addRouteFaults(r route, f routeFaults) {
 	c.routesMu.Lock()
@@ -113,14 +117,21 @@ func (c *cluster) addRouteFaults(r route, f routeFaults) {
 	sum := c.routes[r]
 	sum.cuts += f.cuts
 	sum.delay += f.delay
+	sum.smallPackets += f.smallPackets
 	c.routes[r] = sum
-	c.net.SetRoute(r.from, r.to, memnet.Route{Cut: sum.cuts > 0, Delay: c.latency + sum.delay})
+	effect := memnet.Route{Cut: sum.cuts > 0, Delay: c.latency + sum.delay}
+	if sum.smallPackets > 0 {
+		effect.MaxWrite = maxPacket
+	}
+	c.net.SetRoute(r.from, r.to, effect)
 }
 
 // disturbRoute changes a route until the fault ends.
 func (a *action) disturbRoute(r route, f routeFaults) {
 	a.addRouteFaults(r, f)
-	a.undo(func() { a.addRouteFaults(r, routeFaults{cuts: -f.cuts, delay: -f.delay}) })
+	a.undo(func() {
+		a.addRouteFaults(r, routeFaults{cuts: -f.cuts, delay: -f.delay, smallPackets: -f.smallPackets})
+	})
 }
 
 // disturb changes the connections that one machine opens to another.
@@ -170,6 +181,14 @@ func cutOneWay(a *action) {
 		} else {
 			a.disturb(other, a.target, routeFaults{cuts: 1})
 		}
+	}
+}
+
+// dropLargePackets is a wrong MTU on the target: heartbeats pass, but many entries do not.
+func dropLargePackets(a *action) {
+	for _, other := range a.others() {
+		a.disturb(a.target, other, routeFaults{smallPackets: 1})
+		a.disturb(other, a.target, routeFaults{smallPackets: 1})
 	}
 }
 

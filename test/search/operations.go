@@ -2,6 +2,7 @@ package search
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
@@ -70,11 +71,76 @@ func changeVoters(a *action) {
 	})
 }
 
+// missChanges isolates a member while the operator adds a learner that never starts, and removes it again.
+func missChanges(a *action) {
+	others := a.others()
+	if len(others) == 0 {
+		return
+	}
+	a.lasts = 3*time.Second + min(a.lasts, 2*time.Second)
+	isolate(a)
+	name := fmt.Sprintf("abandoned%d", a.values.Add(1))
+	a.command("missed-changes", pick(a.rng, others...), func(ctx context.Context, n *member.Node) error {
+		added, err := n.AddMember(ctx, kv.Member{PeerAddrs: []string{name + ":2380"}, Learner: true})
+		if err != nil {
+			return err
+		}
+		return n.RemoveMember(ctx, added.ID)
+	})
+}
+
+// demote takes the vote of a member. The operator permits it again after the faults.
+func demote(a *action) {
+	p := a.target.running()
+	if p == nil {
+		return
+	}
+	a.command("demote", pick(a.rng, a.planned()...), func(ctx context.Context, n *member.Node) error {
+		return n.Capabilities().DemoteMember(ctx, p.id())
+	})
+}
+
+// setSchema rejects the padded values of the pair of keys for a time.
+func setSchema(a *action) {
+	rules := kv.Schema{Prefix: "pair/", Document: `{"additionalProperties": {"type": "string", "maxLength": 20}}`}
+	rules.Warn = pick(a.rng, false, false, true)
+	rules.Strict = !rules.Warn && pick(a.rng, false, true)
+	a.command("schema", a.target, func(ctx context.Context, n *member.Node) error {
+		schemas := n.Capabilities().Schemas
+		if err := schemas.SetSchema(ctx, rules); err != nil {
+			return err
+		}
+		sleep(ctx, min(a.lasts, commandTimeout/2))
+		return schemas.RemoveSchema(ctx, rules.Prefix)
+	})
+}
+
+// setQuota limits the pair of keys for a time, so that some of its writes fail because of the state.
+func setQuota(a *action) {
+	a.command("quota", a.target, func(ctx context.Context, n *member.Node) error {
+		quotas := n.Capabilities().Quotas
+		if _, err := quotas.SetQuota(ctx, kv.QuotaChange{Prefix: "pair/", MaxBytes: new(int64(100))}); err != nil {
+			return err
+		}
+		sleep(ctx, min(a.lasts, commandTimeout/2))
+		return quotas.RemoveQuota(ctx, "pair/")
+	})
+}
+
+// purge makes all members rewrite files of their journals.
+func purge(a *action) {
+	a.command("purge", a.target, func(ctx context.Context, n *member.Node) error {
+		prefix := []byte("created/")
+		_, err := n.History().Purge(ctx, prefix, kv.Prefix(prefix))
+		return err
+	})
+}
+
 // cutLog makes a member send a snapshot to each follower that is behind.
 func cutLog(a *action) {
 	p := a.target.running()
 	a.command("snapshot", a.target, func(ctx context.Context, _ *member.Node) error {
-		if p == nil || !sleep(ctx, upTo(a.rng, 100*time.Millisecond)) {
+		if p == nil || !sleep(ctx, pick(a.rng, 0, 0, upTo(a.rng, 100*time.Millisecond))) {
 			return context.Canceled
 		}
 		return p.hooks.CutLog(ctx)

@@ -43,18 +43,30 @@ var mechanisms = []mechanism{
 	{"rejection of writes on a full disk", "the disk of the data directory is full"},
 	{"rejection of writes at the memory limit", "memory limit reached"},
 	{"quarantine", "the data of this member differs from the data of a majority"},
-	{"quarantine after lost writes", "acknowledged writes were lost"},
+	{"quarantine after lost writes", "this member has committed entries that the leader lacks"},
+	{"quarantine of a member that is ahead", "a member has applied entries that the leader lacks"},
 }
 
 func (m mechanism) counter() string { return "mechanism: " + m.name }
 
-const pausedReplica = "a replica was paused"
+const (
+	pausedReplica   = "a replica was paused"
+	toleranceTested = "voters were killed to test the status"
+	journalRead     = "the journal was read"
+	backupRebuilt   = "a scheduled backup was restored"
+	historiesMet    = "a member has met a leader that lacks its writes"
+	tokenRevoked    = "a revoked token was rejected"
+	tokenExpired    = "an expired token was rejected"
+)
 
 // states must also occur in a campaign. Otherwise a client or a fault has silently stopped working.
 var states = []string{
-	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", "a token was revoked",
+	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", tokenRevoked,
 	"a lease has expired", "a progress request was answered", "a compaction has ended a watch", "successful recovery", "restore",
 	"fault at a " + string(receivedSnapshot), "fault at a " + string(wonElection), "fault at a " + string(membershipChange),
+	"fault at a " + string(lateChange), "fault at a " + string(newTerm), toleranceTested, journalRead, backupRebuilt, tokenExpired, historiesMet,
+	"successful leave", "successful remove", "successful demote", "successful move-leader", "successful change-voters",
+	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
 }
 
 // checkReach returns an error unless each mechanism has run, and each state has occurred.
@@ -80,11 +92,15 @@ func checkReach(counts map[string]int) error {
 // client to notice.
 const quarantineEnded = "the data mismatch has ended"
 
+// lostWrites is in the log of a member that finds committed entries which the leader lacks.
+const lostWrites = "acknowledged writes were lost"
+
 // observedLog reads the log of a process.
 type observedLog struct {
 	slog.Handler
 	process *process
 	report  *report
+	raft    *raftChecker
 }
 
 func (o observedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
@@ -105,6 +121,9 @@ func (o observedLog) Handle(ctx context.Context, r slog.Record) error {
 		if strings.Contains(text, m.evidence) {
 			o.report.count(m.counter())
 		}
+	}
+	if strings.Contains(text, lostWrites) && !o.raft.isSuspended() {
+		o.report.fail("%s reports a loss that has not happened: %s", o.process.machine.name, text)
 	}
 	if strings.Contains(text, quarantineEnded) && o.process.differs.Load() {
 		o.report.fail("%s serves again, although its data still differs", o.process.machine.name)

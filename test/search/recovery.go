@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
@@ -30,7 +31,7 @@ func (c *cluster) recover() (voters int, err error) {
 		return 0, fmt.Errorf("the cluster has not regained its shape %v after the last fault: %w", recoveryLimit, err)
 	}
 	for _, m := range c.planned() {
-		m.update(func(s *machineState) { s.diverged = false })
+		m.update((*machineState).endExcuses)
 	}
 	return voters, nil
 }
@@ -64,6 +65,7 @@ func isQuarantined(p *process) bool {
 }
 
 // checkShape returns nil if each planned machine has a member that writes, and if the member list is as it should be.
+// It promotes the members that the operator has demoted.
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -86,7 +88,34 @@ func (c *cluster) checkShape() (voters int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	for _, m := range members {
+		if m.Demoted && running[m.ID] {
+			return 0, errors.Join(fmt.Errorf("%s was demoted", m.Name), last.PromoteMember(ctx, m.ID))
+		}
+	}
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
+}
+
+// leaderZoneLimit is the longest pause of a voter that has failed repeatedly, and some time for the transfer.
+const leaderZoneLimit = 11 * time.Minute
+
+// checkLeaderZone returns an error if a voter is in the leader zone, but the leader is not.
+func (c *cluster) checkLeaderZone() error {
+	var inZone []kv.Role
+	for _, p := range c.running() {
+		if c.leaderZone != "" && c.zoneOf(p.machine) == c.leaderZone {
+			inZone = append(inZone, p.node.Load().Status().Role)
+		}
+	}
+	return checkRolesInLeaderZone(inZone)
+}
+
+func checkRolesInLeaderZone(roles []kv.Role) error {
+	hasVoter := slices.ContainsFunc(roles, func(r kv.Role) bool { return r != kv.LearnerRole })
+	if hasVoter && !slices.Contains(roles, kv.LeaderRole) {
+		return errors.New("the leader is not in the leader zone")
+	}
+	return nil
 }
 
 // checkMembers returns the number of voters. An absent learner is no fault, because it stays in the list for days.

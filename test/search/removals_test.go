@@ -29,11 +29,14 @@ type edit struct{ file, old, replacement string }
 // forgetDifference leaves the quarantine of a member to the alarm in the log.
 var forgetDifference = edit{"internal/member/quarantine.go", "func (n *Node) differsAt(index kv.Index) {", "OLD\nif REMOVED { return }"}
 
+// omitted names a fault that the search for a removal leaves out. With forgetDifference, it shows another known fault first.
+var omitted = map[string]string{"old-hash-clears-alarm": "old-copies"}
+
 var removals = []removal{
 	{"old-configuration", "campaigns without the membership changes|two entries are committed", []edit{
 		{"internal/replica/raft_storage.go", "commit = max(commit, lastChange)", "if !REMOVED { OLD }"},
 	}},
-	{"early-end-of-removal", "has not regained its shape", []edit{
+	{"early-end-of-removal", "has not regained its shape.*(no leader|removed)", []edit{
 		{"internal/replica/members.go", "r.state.Load().Complete < index", "!REMOVED && OLD"},
 		{"internal/replica/members.go", "!necessary", "REMOVED || OLD"},
 		{"internal/replica/core_writes.go", "w.savedCommit < c.conf.index", "!REMOVED && OLD"},
@@ -44,14 +47,15 @@ var removals = []removal{
 	{"empty-log", "again, although its log was deleted", []edit{
 		{"internal/storage/start/start.go", "file.ClusterID != 0 && !f.HasLog", "!REMOVED && OLD"},
 	}},
-	{"snapshot-over-conflict", "has not regained its shape|ended without a cause|two entries are committed", []edit{
+	{"snapshot-over-conflict", "reports a loss that has not happened|two entries are committed", []edit{
 		{"internal/replica/choice.go", "term == m.Term", "OLD || REMOVED"},
 	}},
 	{"serving-after-lost-writes", "still serves writes", []edit{
 		{"internal/member/quarantine.go", "n.replica.Status().LostIndex != 0", "!REMOVED && OLD"},
+		{"internal/member/leader/consistency/consistency.go", "len(ahead) == 0", "REMOVED || OLD"},
 		forgetDifference,
 	}},
-	{"shortened-log", "ended without a cause|not linearizable", []edit{
+	{"shortened-log", "ended without a cause: log has lost|not linearizable", []edit{
 		{"internal/storage/wal/end.go", "func (f *recovery) checkEnd(record *endRecord) error {", "OLD\nif REMOVED { return nil }"},
 		{"internal/member/open_state.go", "func (n *Node) checkJournal() error {", "OLD\nif REMOVED { return nil }"},
 	}},
@@ -153,7 +157,8 @@ func TestRemovals(t *testing.T) {
 
 func (r removal) search(t *testing.T, program string) {
 	search := exec.CommandContext(t.Context(), program, "-test.run=^TestSearch$", "-test.timeout=0",
-		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit))
+		fmt.Sprint("-search.start=", *start), fmt.Sprint("-search.seeds=", *seeds), fmt.Sprint("-search.time=", *timeLimit),
+		"-search.without="+omitted[r.name])
 	search.Env = append(os.Environ(), r.variable()+"=1", "TMPDIR="+t.TempDir())
 	output, err := search.CombinedOutput()
 	scenarios := strings.Count(string(output), " runs in ")

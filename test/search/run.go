@@ -74,12 +74,13 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 
 	var ticks atomic.Int64
 	stopWatchdog := startWatchdog(&ticks, freezeLimit, func() { abortFrozen(dir) })
+	defer stopWatchdog() // a failure in the bubble ends this goroutine
 	bubble(func() {
 		defer tick(&ticks)()
 		c := newCluster(s, log, r)
 		defer dialhook.Replace(c.dialServer)()
 		defer c.shutDown()
-		if err := runRounds(c, s.rounds); err != nil {
+		if err := runRounds(c, s.formation, s.rounds); err != nil {
 			r.fail("%w", err)
 		}
 		histories = c.histories
@@ -111,8 +112,8 @@ func newLogger(w io.Writer) *slog.Logger {
 	}}))
 }
 
-func runRounds(c *cluster, rounds []round) error {
-	voters, err := c.form()
+func runRounds(c *cluster, formation round, rounds []round) error {
+	voters, err := c.form(formation)
 	if err != nil {
 		return fmt.Errorf("form the cluster: %w", err)
 	}
@@ -135,11 +136,14 @@ func runRounds(c *cluster, rounds []round) error {
 			err = w.finishRound()
 		}
 		stopClients()
+		if err == nil {
+			err = c.checkBackups()
+		}
 		if err != nil || c.report.err() != nil {
 			return err
 		}
 	}
-	return c.checkBounds()
+	return errors.Join(c.checkBounds(), await(expiryLimit, c.checkExpired))
 }
 
 func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
@@ -150,17 +154,25 @@ func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
 	if _, err := c.recover(); err != nil {
 		return nil, err
 	}
+	if c.auth { // a salvage can end before the entries of the first history that have enabled it
+		ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+		defer cancel()
+		if err := c.enableAuth(ctx, c.running()[0].node.Load()); err != nil {
+			return nil, err
+		}
+	}
 	return newWorkload(c, first), nil
 }
 
-// form starts the cluster without faults, and returns the number of its voters.
-func (c *cluster) form() (voters int, err error) {
+// form starts the cluster, and returns the number of its voters. Two clusters would never have the planned shape.
+func (c *cluster) form(faults round) (voters int, err error) {
 	for range c.founders {
 		c.addMachine()
 	}
 	for _, m := range c.planned() {
 		c.supervise(m)
 	}
+	c.runSteps(faults, 0)
 	if _, err := c.recover(); err != nil {
 		return 0, err
 	}
@@ -182,6 +194,12 @@ func (c *cluster) form() (voters int, err error) {
 	for range c.latecomers {
 		c.addLatecomer()
 	}
+	if _, err := c.recover(); err != nil {
+		return 0, err
+	}
+	if err := await(leaderZoneLimit, c.checkLeaderZone); err != nil {
+		return 0, err
+	}
 	return c.recover()
 }
 
@@ -200,12 +218,19 @@ func tick(ticks *atomic.Int64) (stop func()) {
 	return cancel
 }
 
-// startWatchdog calls frozen if ticks does not change for the time limit. It must be called outside the bubble.
+// startWatchdog calls frozen if ticks does not change for the time limit. It must be called outside the bubble. It waits
+// in many short steps, so that the limit grows on a machine that gives this process no CPU time.
 func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
+	const step = 50 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
-		for last := ticks.Load(); sleep(ctx, limit); last = ticks.Load() {
-			if ticks.Load() == last {
+		last := ticks.Load()
+		for still := step; sleep(ctx, step); still += step {
+			if now := ticks.Load(); now != last {
+				last = now
+				still = 0
+			}
+			if still >= limit {
 				frozen()
 				return
 			}

@@ -14,7 +14,9 @@ import (
 type scenario struct {
 	seed uint64
 	settings
-	rounds []round
+	// formation contains the faults while the founders start for the first time.
+	formation round
+	rounds    []round
 }
 
 // settings describe the cluster at its start.
@@ -30,7 +32,8 @@ type settings struct {
 	latency              time.Duration
 	// servers is true if the members serve clients over the network, and auth if these clients need tokens.
 	servers, auth bool
-	zones         int // 0: the members have no zones
+	backups       bool // the members have a schedule for backups
+	zones         int  // 0: the members have no zones
 	leaderZone    string
 	lockTTL       time.Duration
 }
@@ -41,7 +44,9 @@ type round struct {
 	pause time.Duration
 	// locks and jobs enable the clients of package coord.
 	locks, jobs bool
-	steps       []step
+	// inspection enables the clients that read the status and the journal.
+	inspection bool
+	steps      []step
 }
 
 // step applies faults to one member at the same moment.
@@ -100,6 +105,7 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 		canExchange:   pick(rng, false, true, true),
 		latency:       pick(rng, 100*time.Microsecond, time.Millisecond, 10*time.Millisecond),
 		servers:       pick(rng, false, true),
+		backups:       pick(rng, false, false, true),
 		lockTTL:       pick(rng, 2*time.Second, 5*time.Second, 10*time.Second),
 	}}
 	s.auth = s.servers && pick(rng, false, true)
@@ -115,39 +121,94 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 		share := pick(rng, 0.2, 0.4, 0.8)
 		enabled = slices.DeleteFunc(slices.Clone(faults), func(*fault) bool { return rng.Float64() >= share })
 	}
+	d := drawer{rng: rng, all: faults, enabled: enabled, trapShare: pick(rng, 0.1, 0.4, 0.9)}
+	if pick(rng, false, false, true) {
+		s.formation.steps = d.companions(func(f *fault) bool { return f.class == passing })
+	}
 	for range 3 {
-		s.rounds = append(s.rounds, drawRound(rng, enabled, faults))
+		s.rounds = append(s.rounds, d.round())
 	}
 	return s
 }
 
-func drawRound(rng *rand.Rand, enabled, all []*fault) round {
-	r := round{pause: pick(rng, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)}
-	r.locks = pick(rng, false, false, true)
-	r.jobs = pick(rng, false, false, true)
-	// A round has one main fault, and only companions with which the cluster must keep its data and its majority.
-	main := pick(rng, enabled...)
-	companions := slices.DeleteFunc(slices.Clone(enabled), func(f *fault) bool { return !main.class.permits(f.class) })
-	r.steps = append(r.steps, drawStep(rng, main))
+// drawer draws the steps of one scenario.
+type drawer struct {
+	rng *rand.Rand
+	// enabled is the part of all from which the main faults and their companions come.
+	all, enabled []*fault
+	trapShare    float64
+}
+
+// round draws one main fault, and only companions with which the cluster must keep its data and its majority.
+func (d drawer) round() round {
+	r := round{pause: pick(d.rng, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)}
+	r.locks = pick(d.rng, false, false, true)
+	r.jobs = pick(d.rng, false, false, true)
+	r.inspection = pick(d.rng, false, true)
+	main := d.mainFault()
+	permitted := func(f *fault) bool { return main.class.permits(f.class) }
+	r.steps = append(r.steps, drawStep(d.rng, main))
+	if main.class == destroying && pick(d.rng, false, false, true) {
+		return r // a change of the leader often hides that a member has lost entries
+	}
 	if main.class.permits(passing) {
-		r.steps = append(drawTraps(rng, all), r.steps...)
+		r.steps = append(d.traps(), r.steps...)
 	}
-	revocation := slices.IndexFunc(all, func(f *fault) bool { return f.name == "revoke-lease" })
-	if r.jobs && revocation >= 0 && main.class.permits(harmless) { // it matters only in these rounds
-		r.steps = append(r.steps, drawStep(rng, all[revocation]))
-	}
-	if len(companions) == 0 {
-		return r
-	}
-	for range 1 + rng.IntN(8) {
-		s := drawStep(rng, pick(rng, companions...))
-		for rng.IntN(3) == 0 {
-			s.faults = append(s.faults, planFault(rng, pick(rng, companions...)))
+	var causes []string
+	for _, s := range r.steps {
+		if pick(d.rng, false, true) {
+			causes = append(causes, causesOf[s.moment.event]...)
 		}
-		r.steps = append(r.steps, s)
 	}
+	if r.jobs {
+		causes = append(causes, "revoke-lease") // it matters only in these rounds
+	}
+	for _, name := range causes {
+		if f := named(d.all, name); f != nil && permitted(f) {
+			s := drawStep(d.rng, f)
+			s.target = pick(d.rng, s.target, theLeader)
+			r.steps = append(r.steps, s)
+		}
+	}
+	r.steps = append(r.steps, d.companions(permitted)...)
 	slices.SortStableFunc(r.steps, func(a, b step) int { return int(a.at - b.at) })
 	return r
+}
+
+// mainFault favours the faults that have no other way into a round.
+func (d drawer) mainFault() *fault {
+	rare := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !f.class.needsOwnRound() })
+	return pick(d.rng, slices.Concat(d.enabled, rare, rare)...)
+}
+
+func (d drawer) companions(permitted func(*fault) bool) (steps []step) {
+	faults := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !permitted(f) })
+	if len(faults) == 0 {
+		return nil
+	}
+	for range 1 + d.rng.IntN(8) {
+		s := drawStep(d.rng, pick(d.rng, faults...))
+		for d.rng.IntN(3) == 0 {
+			s.faults = append(s.faults, planFault(d.rng, pick(d.rng, faults...)))
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+// named returns nil if no fault has the name.
+func named(faults []*fault, name string) *fault {
+	if i := slices.IndexFunc(faults, func(f *fault) bool { return f.name == name }); i >= 0 {
+		return faults[i]
+	}
+	return nil
+}
+
+// causesOf contains faults that make a rare event likely. A step that waits for the event would otherwise often wait in vain.
+var causesOf = map[event][]string{
+	membershipChange: {"join"},
+	lateChange:       {"missed-changes"},
+	receivedSnapshot: {"lag"},
 }
 
 // traps are faults that strike any member, again and again, in moments that are too short for a fault at a random time.
@@ -156,21 +217,22 @@ var traps = []struct {
 	event  event
 	faults []string // one of them
 }{
-	{membershipChange, []string{"kill", "power-failure", "blackout", "stop"}},
-	{receivedSnapshot, []string{"kill", "power-failure", "blackout"}},
-	{wonElection, []string{"snapshot", "snapshot", "isolation", "power-failure"}},
+	{membershipChange, []string{"kill", "power-failure", "blackout", "stop", "isolated-start"}},
+	{lateChange, []string{"isolated-start", "isolated-start", "blackout"}},
+	{receivedSnapshot, []string{"kill", "power-failure", "blackout", "isolated-start"}},
+	{wonElection, []string{"isolation", "power-failure"}},
+	{newTerm, []string{"snapshot", "snapshot", "power-failure"}},
 }
 
-func drawTraps(rng *rand.Rand, all []*fault) (steps []step) {
+func (d drawer) traps() (steps []step) {
 	for _, trap := range traps {
-		names := []string{pick(rng, trap.faults...), pick(rng, "", "", "isolation")}
-		s := step{target: anyMember, moment: moment{event: trap.event, n: pick(rng, 1, 1, 2, 3)}, repeats: rng.IntN(4)}
-		for _, f := range all {
-			if slices.Contains(names, f.name) {
-				s.faults = append(s.faults, planFault(rng, f))
+		s := step{target: anyMember, moment: moment{event: trap.event, n: pick(d.rng, 1, 1, 1, 1, 2, 3)}, repeats: d.rng.IntN(4)}
+		for _, name := range []string{pick(d.rng, trap.faults...), pick(d.rng, "", "", "isolation")} {
+			if f := named(d.all, name); f != nil {
+				s.faults = append(s.faults, planFault(d.rng, f))
 			}
 		}
-		if len(s.faults) > 0 && rng.IntN(3) == 0 {
+		if len(s.faults) > 0 && d.rng.Float64() < d.trapShare {
 			steps = append(steps, s)
 		}
 	}
@@ -184,6 +246,9 @@ func drawStep(rng *rand.Rand, f *fault) step {
 			moment{event: diskChange, n: 1 + rng.IntN(20)},
 			moment{event: startupChange, n: 1 + rng.IntN(80)},
 			moment{event: membershipChange, n: 1 + rng.IntN(2)})
+	}
+	if f.class == lasting {
+		s.target = pick(rng, s.target, theLeader)
 	}
 	if f.name == "recovery" && pick(rng, false, true, true) {
 		s.target = anyMember
@@ -205,10 +270,13 @@ func (s scenario) String() string {
 	fmt.Fprintf(&b, "seed %d: %d founders, %d latecomers, level %d, latency %v\n", s.seed, s.founders, s.latecomers, s.level, s.latency)
 	fmt.Fprintf(&b, "snapshot bytes %d, dead after %v, remove after %v, leader reads %v, exchange of files %v\n",
 		s.snapshotBytes, s.deadAfter, s.removeAfter, s.leaderReads, s.canExchange)
-	fmt.Fprintf(&b, "servers %v, authentication %v, TTL of locks %v, %d zones, leader zone %q\n",
-		s.servers, s.auth, s.lockTTL, s.zones, s.leaderZone)
+	fmt.Fprintf(&b, "servers %v, authentication %v, backups %v, TTL of locks %v, %d zones, leader zone %q\n",
+		s.servers, s.auth, s.backups, s.lockTTL, s.zones, s.leaderZone)
+	for _, step := range s.formation.steps {
+		fmt.Fprintf(&b, "formation: %v\n", step)
+	}
 	for i, r := range s.rounds {
-		fmt.Fprintf(&b, "round %d: clients pause for up to %v, locks %v, jobs %v\n", i+1, r.pause, r.locks, r.jobs)
+		fmt.Fprintf(&b, "round %d: clients pause for up to %v, locks %v, jobs %v, inspection %v\n", i+1, r.pause, r.locks, r.jobs, r.inspection)
 		for _, step := range r.steps {
 			fmt.Fprintf(&b, "  %v\n", step)
 		}

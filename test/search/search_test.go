@@ -28,7 +28,7 @@ var (
 )
 
 // campaignScenarios is the number of scenarios in which each mechanism must run.
-const campaignScenarios = 500
+const campaignScenarios = 1000
 
 func defaultSeeds() int {
 	if need.IsLong {
@@ -126,6 +126,8 @@ func TestSearch(t *testing.T) {
 	isCampaign := scenarios >= campaignScenarios && *without == "" && !*repeat
 	if err := checkReach(counts); err != nil && isCampaign {
 		t.Error(err)
+	} else if err != nil {
+		t.Logf("%v; this fails a run of at least %d scenarios with all faults", err, campaignScenarios)
 	}
 	if counts["vote"] == 0 {
 		t.Error("the checker has seen no vote")

@@ -16,6 +16,7 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 	state "github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
+	"github.com/concord-kv/concord/schema"
 )
 
 const (
@@ -42,6 +43,7 @@ type process struct {
 	sawFullDisk        atomic.Bool
 	diskChanges        atomic.Int64
 	applied            atomic.Uint64
+	appliedTerm        atomic.Uint64
 	pausedUntil        atomic.Int64  // on the clock of the member
 	leaderTerm         atomic.Uint64 // the last term in which the member has led
 	differs            atomic.Bool   // the member has skipped a command, and has loaded no snapshot since then
@@ -92,27 +94,37 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
-	awaitServer := func() {}
+	awaitServer, awaitBackups := func() {}, func() {}
 	if err == nil {
 		p.hooks = env.Member
 		p.node.Store(node)
 		awaitServer = c.serve(p, node)
-		m.update(func(s *machineState) { s.rejoin, s.refusals = false, 0 })
+		awaitBackups = c.scheduleBackups(p, node)
+		m.update(func(s *machineState) {
+			s.rejoin = false
+			s.refusals = 0
+			s.id = p.id()
+		})
 		select {
 		case <-p.ctx.Done():
 		case <-node.Done():
 		}
 		err = node.Err()
 	}
-	interrupted = p.ctx.Err() != nil && err == nil || errors.Is(err, context.Canceled)
+	interrupted = p.ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled))
 	p.stop()
 	awaitServer()
+	awaitBackups()
 	switch {
 	case node == nil:
 	case p.crashed.Load():
 		_ = env.Member.Kill() // its disk returns errors
 	default:
-		err = errors.Join(err, node.Close())
+		closeErr := node.Close()
+		if interrupted && closeErr != nil && !p.crashed.Load() && !c.isExcused(p, closeErr) {
+			c.report.fail("%s has not stopped cleanly: %v", m.name, closeErr)
+		}
+		err = errors.Join(err, closeErr)
 	}
 
 	m.mu.Lock()
@@ -157,8 +169,8 @@ func (c *cluster) config(p *process, listener net.Listener) member.Config {
 	}
 	return member.Config{
 		Dir: dataDir, Name: m.name, Peers: peers, PeerAddr: m.addr, PeerListener: listener,
-		Logger: slog.New(observedLog{Handler: c.log.With("member", m.name).Handler(), process: p, report: c.report}),
-		Zone:   c.zoneOf(m), MemoryLimit: memoryLimit,
+		Logger: slog.New(observedLog{Handler: c.log.With("member", m.name).Handler(), process: p, report: c.report, raft: c.raft}),
+		Zone:   c.zoneOf(m), MemoryLimit: memoryLimit, CompileSchema: schema.Compile,
 		Heal: true, ServeConflict: true, Rejoin: m.state().rejoin,
 		InitialLevel: c.level, History: c.level >= state.HistoryLevel, SnapshotBytes: c.snapshotBytes,
 		Hooks: member.Hooks{
@@ -204,7 +216,7 @@ func (c *cluster) isExcused(p *process, err error) bool {
 	s := p.machine.state()
 	switch {
 	case errors.Is(err, member.ErrRemovedWhileAbsent):
-		return true
+		return c.deadAfter != 0 || s.damaged // no fault lasts as long as the default time
 	case err == nil:
 		return s.removing
 	case errors.Is(err, member.ErrLostEntries) && p.node.Load() != nil:

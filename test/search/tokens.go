@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/concord-kv/concord/internal/member"
+	state "github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 )
 
@@ -25,10 +25,10 @@ func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	return err
 }
 
-// tokenUse is what a client has achieved with a token after the acknowledgement of its revocation.
+// tokenUse is what a client has achieved with a token after its expiry, or after the acknowledgement of its revocation.
 type tokenUse struct {
 	read, wrote bool
-	// watched is true if a watch with the token has delivered a later write.
+	// watched is true if a watch with the token has delivered a later write, or has not ended.
 	watched bool
 }
 
@@ -39,7 +39,7 @@ func (u tokenUse) check() error {
 	return nil
 }
 
-// useToken creates a token, uses it, revokes it, and tries it again.
+// useToken creates a token, uses it, revokes it or lets it expire, and tries it again.
 func (c *client) useToken(ctx context.Context, _ connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -49,31 +49,64 @@ func (c *client) useToken(ctx context.Context, _ connection) error {
 		return err
 	}
 	token := kv.NewAccessToken{ID: id, Permissions: []kv.Permission{{Access: kv.ReadWriteAccess, Key: []byte(key)}}}
+	ending := tokenRevoked
+	if c.level >= state.Level4 && pick(c.rng, false, false, true) { // lower levels do not count downtime
+		token.TTL = time.Second + upTo(c.rng, 5*time.Second)
+		ending = tokenExpired
+	}
 	if _, _, err := c.remote.CreateToken(ctx, token); err != nil {
 		return err
 	}
 	owner := c.newNetworkClient(secret)
 	defer owner.Close()
-	var use tokenUse
-	var watcher sync.WaitGroup
-	watcher.Go(func() { use.watched = watchesValue(ctx, owner, key, "secret") })
-	defer watcher.Wait()
-	defer cancel()
-
-	_, _ = kv.Put(ctx, owner, key, "permitted") // a member may not know the token yet
-	sleep(ctx, upTo(c.rng, 6*time.Second))
-	if _, err := c.remote.RevokeAccessToken(ctx, id); err != nil {
+	if _, err := kv.Put(ctx, owner, key, "permitted"); err != nil {
 		return err
 	}
-	c.report.count("a token was revoked")
+	watchCtx, endWatch := context.WithCancel(context.Background())
+	defer endWatch()
+	watched := make(chan bool, 1)
+	go func() { watched <- watchesValue(watchCtx, owner, key, "secret") }()
+
+	if err := c.endToken(ctx, token); err != nil {
+		return err
+	}
 	_, _ = kv.Put(ctx, c.remote, key, "secret") // without this write, the watch has nothing to reveal
+	var use tokenUse
 	_, err = kv.Get(ctx, owner, key, pick(c.rng, kv.Strong, kv.Leader))
 	use.read = err == nil || errors.Is(err, kv.ErrKeyNotFound)
 	_, err = kv.Put(ctx, owner, key, "forbidden")
 	use.wrote = err == nil
-	watcher.Wait()
+	if kv.CodeOf(err) == kv.Unauthenticated {
+		c.report.count(ending)
+	}
+	if use.wrote || kv.CodeOf(err) == kv.Unauthenticated {
+		use.watched = outlivesToken(watched, owner, key)
+	}
 	c.history.update(func() { c.history.tokens = append(c.history.tokens, use) })
 	return nil
+}
+
+func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
+	if token.TTL > 0 {
+		time.Sleep(token.TTL + time.Second)
+		return nil
+	}
+	sleep(ctx, upTo(c.rng, 6*time.Second))
+	_, err := c.remote.RevokeAccessToken(ctx, token.ID)
+	return err
+}
+
+// outlivesToken returns the result of the watch, or true if it is still open long after all faults of a round have ended.
+func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
+	select {
+	case result := <-watched:
+		return result
+	case <-time.After(90 * time.Second):
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	_, err := kv.Get(ctx, owner, key, kv.Strong)
+	return kv.CodeOf(err) == kv.Unauthenticated // otherwise a disaster has ended all members
 }
 
 // watchesValue reports whether a watch delivers the value before it ends.

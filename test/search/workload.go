@@ -12,6 +12,7 @@ import (
 	"time"
 
 	netclient "github.com/concord-kv/concord/client"
+	state "github.com/concord-kv/concord/internal/state/machine"
 	"github.com/concord-kv/concord/kv"
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
 )
@@ -30,6 +31,7 @@ const (
 type workload struct {
 	*cluster
 	history *history
+	first   kv.Revision // of the history
 	// keys contains the keys of all rounds so far.
 	keys []string
 	// nextRevisions contains the first revision that each watcher has not received.
@@ -45,7 +47,7 @@ type workload struct {
 
 // newWorkload returns the clients of a history that begins with the given revision.
 func newWorkload(c *cluster, first kv.Revision) *workload {
-	w := &workload{cluster: c, history: newHistory()}
+	w := &workload{cluster: c, history: newHistory(), first: first}
 	c.histories = append(c.histories, w.history)
 	for i := range w.nextRevisions {
 		w.nextRevisions[i].Store(int64(first) + 1)
@@ -89,8 +91,20 @@ func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if err != nil && c.process != nil && c.process.crashed.Load() {
 		err = kv.ErrUnavailable
 	}
+	if !c.isTrusted() {
+		return kv.TxnResult{}, kv.ErrUnavailable
+	}
 	if err != nil && !lincheck.MayHaveHappened(err) {
 		c.history.reject(t, err)
+	}
+	return result, err
+}
+
+// Range discards the result of a member that has begun to skip commands during the call, as Txn does.
+func (c connection) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
+	result, err := c.Store.Range(ctx, r)
+	if !c.isTrusted() {
+		return kv.RangeResult{}, kv.ErrUnavailable
 	}
 	return result, err
 }
@@ -110,6 +124,15 @@ type client struct {
 // request is what a client does again and again.
 type request func(*client, context.Context, connection) error
 
+// access is the way in which a client reaches the members.
+type access int
+
+const (
+	anyAccess access = iota
+	directAccess
+	networkAccess
+)
+
 // start runs the clients of a round until stop is called. Each round has its own keys.
 func (w *workload) start(number int, r round) (stop func()) {
 	w.prefix = fmt.Sprintf("round%d.%d/", number, len(w.histories))
@@ -123,20 +146,27 @@ func (w *workload) start(number int, r round) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	clients := 0
-	repeat := func(do request, needsNetwork bool) {
+	repeat := func(do request, way access) {
 		rng := rand.New(rand.NewPCG(w.seed, uint64(100*number+clients)))
 		c := &client{workload: w, number: clients, rng: rng, keys: keys, revisions: map[*process]kv.Revision{}}
 		clients++
-		if needsNetwork || w.servers && pick(rng, false, true, true) {
+		if way == anyAccess && w.servers {
+			way = pick(rng, directAccess, networkAccess, networkAccess)
+		}
+		if way == networkAccess {
 			c.remote = c.newNetworkClient(w.rootToken)
 		}
 		group.Go(func() { c.run(ctx, r.pause, do) })
 	}
 	for _, do := range w.requests(r) {
-		repeat(do, false)
+		repeat(do, anyAccess)
+	}
+	if r.inspection {
+		repeat((*client).monitor, directAccess)
+		repeat((*client).readJournal, directAccess)
 	}
 	if w.auth {
-		repeat((*client).useToken, true)
+		repeat((*client).useToken, networkAccess)
 	}
 	return func() {
 		cancel()
@@ -196,7 +226,8 @@ func (p *process) isTrusted() bool { return !p.machine.state().diverged }
 func (c *client) newValue() string {
 	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)
 	if c.rng.IntN(300) == 0 {
-		padding = c.rng.IntN(300 << 10) // servers treat requests above 64 and above 256 KiB differently
+		// Servers treat requests above 64 and above 256 KiB differently, and members upload the largest values in pieces.
+		padding = pick(c.rng, c.rng.IntN(300<<10), c.rng.IntN(300<<10), state.DirectBytes+c.rng.IntN(100<<10))
 	}
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
 }
@@ -290,20 +321,48 @@ func (c *client) see(changes ...change) {
 	c.history.update(func() { c.history.seen = append(c.history.seen, changes...) })
 }
 
-// holdLease attaches a key to a lease, renews the lease a few times, and waits for the expiry.
+// expiringPrefix contains the keys of holdLease, whose TTL is at most four seconds.
+const expiringPrefix = "lease/"
+
+// expiryLimit is the time after the last request in which these keys must expire.
+const expiryLimit = 6 * time.Second
+
+func (c *cluster) checkExpired() error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	prefix := []byte(expiringPrefix)
+	for _, p := range c.running() {
+		result, err := p.node.Load().Range(ctx, kv.Range{Key: prefix, End: kv.Prefix(prefix)})
+		if err != nil {
+			return err
+		}
+		if len(result.KVs) > 0 {
+			return fmt.Errorf("the key %s has not expired %v after the last request", result.KVs[0].Key, expiryLimit)
+		}
+	}
+	return nil
+}
+
+// holdLease writes a key with a TTL, or with a lease that it renews a few times. It then waits for the expiry.
 func (c *client) holdLease(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	ttl, renewed := time.Second+upTo(c.rng, 3*time.Second), time.Now()
-	lease, err := conn.Grant(ctx, kv.Grant{TTL: ttl})
-	if err != nil {
+	lifetime, renewals := kv.WithTTL(ttl), 0
+	var lease kv.LeaseResult
+	if pick(c.rng, false, true, true) {
+		var err error
+		if lease, err = conn.Grant(ctx, kv.Grant{TTL: ttl}); err != nil {
+			return err
+		}
+		lifetime = kv.WithLease(lease.ID)
+		renewals = c.rng.IntN(4)
+	}
+	key := fmt.Sprint(expiringPrefix, c.values.Add(1))
+	if _, err := kv.Put(ctx, conn, key, "held", lifetime); err != nil {
 		return err
 	}
-	key := fmt.Sprintf("lease/%d", c.values.Add(1))
-	if _, err := kv.Put(ctx, conn, key, "held", kv.WithLease(lease.ID)); err != nil {
-		return err
-	}
-	for renewals := c.rng.IntN(4); sleep(ctx, upTo(c.rng, ttl/2)); renewals-- {
+	for ; sleep(ctx, upTo(c.rng, ttl/2)); renewals-- {
 		if renewals > 0 {
 			start := time.Now()
 			if _, err := conn.KeepAlive(ctx, lease.ID); err == nil {

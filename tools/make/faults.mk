@@ -20,12 +20,12 @@ sim: ## simulate SEEDS (1000) clusters for one minute of simulated time each, fr
 	$(SIM) -sim.seeds=$(SEEDS) -sim.time=24h
 
 SEARCH = go test ./test/search -run '^TestSearch$$' -count=1 -v -timeout 0 -search.seeds=$(SEEDS) -search.time=$(TIME) -search.without=$(WITHOUT)
-TIME ?= 10m
+TIME ?= 1h
 search: START = 0
-search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (10m), from seed START (a new one), except the faults in WITHOUT
+search: ## run whole members under random faults: SEEDS (1000) scenarios or TIME (1h), from seed START (a new one), except the faults in WITHOUT
 	$(SEARCH) -search.start=$(START)
 
-search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (10m)
+search-repeat: ## repeat the scenario SEED of 'make search' until it fails, at most SEEDS (1000) times or for TIME (1h)
 	$(SEARCH) -search.start=$(SEED) -search.repeat
 
 search-coverage: START = 1

@@ -1,0 +1,100 @@
+package search
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/concord-kv/concord/kv"
+)
+
+// This file checks the progress, the status and the automatic changes while the failure of one member lasts.
+
+// progressLimit is ten election timeouts.
+const progressLimit = 10 * time.Second
+
+// lastingFailures concern only their target. All other members work, and are fully connected.
+var lastingFailures = []*fault{
+	{name: "kill", begin: kill}, {name: "stop", begin: stop}, {name: "pause", begin: pause}, {name: "isolation", begin: isolate},
+	{name: "one-way-links", begin: cutOneWay}, {name: "small-packets", begin: dropLargePackets},
+	{name: "hung-backups", begin: hangBackups},
+	{name: "hung-disk", begin: hangDisk}, {name: "slow-disk", begin: slowDisk}, {name: "full-disk", begin: fillDisk},
+	{name: "slow-disk", begin: slowDiskThatWorks}, {name: "slow-disk", begin: slowDiskThatWorks},
+}
+
+// slowDiskThatWorks is too fast to count as stalled.
+func slowDiskThatWorks(a *action) {
+	a.delaySyncs(100*time.Millisecond + upTo(a.rng, 300*time.Millisecond))
+}
+
+// failForLong lets one member fail until the checks have ended.
+func failForLong(a *action) {
+	failure := pick(a.rng, lastingFailures...)
+	a.log.Info("FAULT "+failure.name, "member", a.target.name)
+	a.lasts = 3 * progressLimit
+	failure.begin(a)
+	a.later(a.checkWhileFailed)
+}
+
+func (a *action) checkWhileFailed() {
+	others, before := a.others(), map[*machine]*process{}
+	for _, m := range others {
+		before[m] = m.running()
+	}
+	time.Sleep(progressLimit)
+	if err := a.putOnAll(others, "progress", "made"); err != nil {
+		a.report.fail("writes have not resumed %v after the failure of %s: %v", progressLimit, a.target.name, err)
+		return
+	}
+	for _, m := range others {
+		if m.running() != before[m] {
+			a.report.fail("%s has worked, but was ended or removed during the failure of %s", m.name, a.target.name)
+			return
+		}
+	}
+	asked := before[pick(a.rng, others...)]
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	overview, err := asked.node.Load().Capabilities().ClusterAdmin.Overview(ctx)
+	if err != nil {
+		a.report.fail("%s has no status: %v", asked.machine.name, err)
+		return
+	}
+	if err := checkStatusOfWriter(overview.Health()); err != nil {
+		a.report.fail("%s %v", asked.machine.name, err)
+	}
+	a.checkTolerance(&overview)
+}
+
+// checkStatusOfWriter checks the status of a member that can write. A change of the leader is no lost majority.
+func checkStatusOfWriter(h kv.Health) error {
+	if !h.Serving() && h.Up <= h.Voters/2 {
+		return fmt.Errorf("can write, but reports %q", h.Summary)
+	}
+	return nil
+}
+
+// checkTolerance kills as many voters as the status permits. It avoids the member that has failed already.
+func (a *action) checkTolerance(o *kv.Overview) {
+	health := o.Health()
+	if health.Survives < 1 {
+		return
+	}
+	isVoter := func(m *machine) bool {
+		return slices.ContainsFunc(o.Members, func(listed kv.MemberOverview) bool { return listed.Name == m.name && !listed.Learner })
+	}
+	voters := slices.DeleteFunc(a.others(), func(m *machine) bool { return !isVoter(m) })
+	a.rng.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
+	victims, survivors := voters[:health.Survives], voters[health.Survives:]
+	for _, m := range victims {
+		a.log.Info("FAULT kill", "member", m.name, "status", health.Summary)
+		defer m.hold()()
+		a.crash(m, false)
+	}
+	a.report.count(toleranceTested)
+	time.Sleep(progressLimit)
+	if err := a.putOnAll(survivors, "progress", "made"); err != nil {
+		a.report.fail("the status was %q, but writes have not resumed after the end of %d voters: %v", health.Summary, len(victims), err)
+	}
+}
