@@ -18,6 +18,7 @@ jobs:
           - fmt workflows vet api staticcheck sim
           - tests
           - race
+          - search
           - compat chaos upgrade services
           - manual packages
           - kubernetes alerts console sdk
