@@ -64,8 +64,7 @@ func (t *keeperTable) add(s kv.Leaser, l *Lease) {
 	k.wakeAt(l.nextRenewal)
 }
 
-// maxTried is the maximum number of existing leases that a new lock tries to share. It also limits how often [Acquire]
-// starts again because its shared lease was already revoked.
+// maxTried is the maximum number of existing leases that a new lock tries to share.
 const maxTried = 16
 
 // borrow finds an existing lease with this TTL that several locks can share. It reserves the lock
@@ -82,11 +81,8 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	defer k.mu.Unlock()
 	tried := 0
 	for l := range k.leases { // any lease is suitable
-		if l.acceptsLock(ttl) {
-			reserved := l.reserve(keyOf(l.id))
-			if reserved {
-				return l
-			}
+		if l.shared && !l.retired && l.requested == ttl && l.ctx.Err() == nil && leaseNow().Before(l.deadline) && l.reserve(keyOf(l.id)) {
+			return l
 		}
 		tried++
 		if tried == maxTried {
@@ -94,15 +90,6 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 		}
 	}
 	return nil
-}
-
-// acceptsLock reports whether a new lock with this TTL may share l. The caller holds l.keeper.mu.
-func (l *Lease) acceptsLock(ttl time.Duration) bool {
-	if !l.shared || l.retired || l.requested != ttl {
-		return false
-	}
-	// After a suspension of the machine, the deadline can have passed before the keeper has ended the context.
-	return l.ctx.Err() == nil && leaseNow().Before(l.deadline)
 }
 
 // CloseIdleLeases revokes the leases that this process keeps in s for its next locks and jobs. Call it before a program
@@ -204,7 +191,7 @@ func (k *keeper) renewDue() bool {
 	defer k.mu.Unlock()
 	k.timer = nil
 	now := leaseNow()
-	if len(k.leases) > 0 && now.Before(k.next) { // the timer has fired early; see resumeCheck
+	if len(k.leases) > 0 && now.Before(k.next) {
 		k.wakeAt(k.next)
 		return true
 	}
@@ -215,8 +202,7 @@ func (k *keeper) renewDue() bool {
 			delete(k.leases, l)
 			continue
 		}
-		earliestRenewal := l.nextRenewal.Add(-l.ttl / 6)
-		due := !now.Before(earliestRenewal)
+		due := !now.Before(l.nextRenewal.Add(-l.ttl / 6))
 		if due && k.dropIfIdle(l) {
 			l.renewals.Go(func() { revokeIdle(l.ctx, l) })
 			continue

@@ -39,9 +39,9 @@ type Lease struct {
 	shared    bool          // several locks can use the lease
 	requested time.Duration // the TTL that the caller has asked for
 
-	renewals  sync.WaitGroup
-	closeOnce sync.Once
-	closeErr  error // the result of Close
+	renewals sync.WaitGroup
+	close    sync.Once
+	closed   error // the result of Close
 
 	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
 
@@ -116,8 +116,8 @@ func (l *Lease) reserve(key string) bool {
 	return true
 }
 
-// lockAndReserve calls reserve with the keeper's mutex held.
-func (l *Lease) lockAndReserve(key string) bool {
+// use calls reserve with the keeper's mutex held.
+func (l *Lease) use(key string) bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
 	return l.reserve(key)
@@ -148,11 +148,9 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()
-	if !l.shared || len(l.keys) != 1 {
-		return false
-	}
-	l.retired = true
-	return true
+	once := l.shared && len(l.keys) == 1
+	l.retired = l.retired || once
+	return once
 }
 
 // isUsed reports whether a lock that was not released uses the lease. The caller holds the mutex of the
@@ -170,29 +168,21 @@ func (l *Lease) isUsed() bool {
 // lost response. The result sent is the time at which the successful request was sent; the TTL in
 // the store starts after this time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
-	started := time.Now()
-	id := randomLeaseID()
-	mayBeGranted := false // an earlier attempt has failed, but may have created the lease
+	started, id, mine := time.Now(), randomLeaseID(), false
 	for {
 		sent = leaseNow()
 		res, err = s.Grant(ctx, kv.Grant{ID: id, TTL: ttl})
 		if errors.Is(err, kv.ErrLeaseExists) {
-			if !mayBeGranted { // the ID belongs to another client
+			if !mine {
 				id = randomLeaseID()
 				continue
 			}
 			sent = leaseNow()
 			res, err = s.KeepAlive(ctx, id)
 		}
-		res.ID = id
-		if err == nil {
-			return sent, res, nil
-		}
-		mayBeGranted = true
-		if !retry.Temporary(err) || time.Since(started) >= ttl {
-			return sent, res, err
-		}
-		if !retry.Sleep(ctx, retryPause) {
+		mine = mine || err != nil
+		if err == nil || !retry.Temporary(err) || time.Since(started) >= ttl || !retry.Sleep(ctx, retryPause) {
+			res.ID = id
 			return sent, res, err
 		}
 	}
@@ -231,16 +221,11 @@ func (l *Lease) Expires() time.Time {
 // extend updates the expiry time after a renewal. The caller holds l.keeper.mu, unless no other
 // goroutine can access the lease yet.
 func (l *Lease) extend(sent time.Time, ttl time.Duration) {
-	// The TTL counts from the request, not from the response. Otherwise a slow response would let the holder continue
-	// after the store has deleted the lease.
-	expires := sent.Add(ttl)
-	if !expires.After(l.expires) { // the response to a later renewal has arrived first
-		return
+	if expires := sent.Add(ttl); expires.After(l.expires) {
+		l.ttl, l.expires = ttl, expires
+		l.deadline = expires.Add(-ttl / 5)
+		l.nextRenewal = sent.Add(ttl / 3)
 	}
-	l.ttl = ttl
-	l.expires = expires
-	l.deadline = expires.Add(-ttl / 5)
-	l.nextRenewal = sent.Add(ttl / 3)
 }
 
 // renew sends one keep-alive request. The next renewal starts on time, even if this request is
@@ -258,11 +243,7 @@ func (l *Lease) renew(sent time.Time) {
 	if err == nil {
 		l.extend(sent, res.TTL)
 		l.deleteAbandoned()
-		return
-	}
-	// The renewal has failed, so the next one starts early.
-	soon := leaseNow().Add(min(retryPause, l.ttl/20))
-	if l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
+	} else if soon := leaseNow().Add(min(retryPause, l.ttl/20)); l.ctx.Err() == nil && soon.Before(l.nextRenewal) {
 		l.nextRenewal = soon
 		l.keeper.wakeAt(soon)
 	}
@@ -288,13 +269,13 @@ func (l *Lease) deleteAbandoned() {
 // already ended, Close has its own time limit of five seconds. If Close returns an error, the
 // lease expires at the time that [Lease.Expires] returns.
 func (l *Lease) Close(ctx context.Context) error {
-	l.closeOnce.Do(func() {
+	l.close.Do(func() {
 		l.cancel(ErrReleased)
 		keepers.remove(l)
 		l.renewals.Wait()
-		l.closeErr = l.revoke(ctx)
+		l.closed = l.revoke(ctx)
 	})
-	return l.closeErr
+	return l.closed
 }
 
 // revoke revokes the lease. It retries until the lease has expired.
@@ -306,10 +287,7 @@ func (l *Lease) revoke(ctx context.Context) error {
 		if err == nil || errors.Is(err, kv.ErrLeaseNotFound) {
 			return nil
 		}
-		if !retry.Temporary(err) || time.Now().After(l.Expires()) {
-			return err
-		}
-		if !retry.Sleep(ctx, retryPause) {
+		if !retry.Temporary(err) || time.Now().After(l.Expires()) || !retry.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

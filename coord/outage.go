@@ -11,12 +11,7 @@ import (
 // throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is full from the start is an error.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
-	keepsWaiting := o.keepWaiting && !o.try && o.lease == nil
-	if !keepsWaiting {
-		return result, err
-	}
-	isOutage := errors.Is(err, ErrLost) || retry.Temporary(err)
-	if !isOutage || ctx.Err() != nil {
+	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {
 		return result, err
 	}
 	if kv.CodeOf(err) == kv.ResourceExhausted || errors.Is(err, kv.ErrTokenSuspended) {
@@ -24,15 +19,13 @@ func throughOutages[T any](ctx context.Context, o *options, name string, wait fu
 	} else if !errors.Is(err, ErrLost) {
 		o.log.WarnContext(ctx, "the cluster is unavailable; this client keeps waiting", "name", name, "err", err)
 	}
-	pause := backoff()
-	for errors.Is(err, ErrLost) || retry.TemporaryOrFull(err) {
+	for pause := backoff(); errors.Is(err, ErrLost) || retry.TemporaryOrFull(err); result, err = wait() {
 		if errors.Is(err, ErrLost) {
 			o.log.WarnContext(ctx, "this client has lost its place in the queue; waiting again", "name", name)
 		}
 		if !pause.Wait(ctx) {
 			return result, context.Cause(ctx)
 		}
-		result, err = wait()
 	}
 	return result, err
 }

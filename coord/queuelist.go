@@ -47,8 +47,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter counts the jobs of queues. It needs the keys in ascending order. In this order, each claim precedes its job,
-// older entries precede newer ones, and the idle workers are last.
+// jobCounter needs the keys in ascending order, in which each claim precedes its job, older entries precede newer ones,
+// and the idle workers are last.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key
@@ -60,7 +60,6 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		return
 	}
 	key := string(k.Key)
-	// The key of a queue has the form NAME/KIND/ENTRY. start and end are the positions of the slashes around KIND.
 	end := strings.LastIndexByte(key, '/')
 	start := strings.LastIndexByte(key[:max(end, 0)], '/')
 	if start < 1 || !queuekey.IsEntry(key[end+1:]) {
@@ -70,8 +69,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 	q := c.queues[name]
 	_, deliveries := queuekey.ParseEntry(entry)
 	attempts := deliveries + k.Version - 1
-	lease, claimed := c.claims[name+queuekey.Claims+entry]
-	switch {
+	switch lease, claimed := c.claims[name+queuekey.Claims+entry]; {
 	case kind == queuekey.Claims:
 		c.claims[key] = k.Lease
 		return
@@ -85,7 +83,7 @@ func (c *jobCounter) add(k *kv.KeyValue) {
 		q.WaitingSince = cmp.Or(q.WaitingSince, queuekey.TimeOf(entry))
 	case lease != 0:
 		q.Running++
-		attempts-- // the current attempt has not failed
+		attempts-- // the current one has not failed
 	default:
 		q.Delayed++
 	}

@@ -19,10 +19,7 @@ type retryPolicy struct {
 }
 
 // The delays of [Queue.Work] without the option [RetryDelay].
-const (
-	defaultFirstDelay = 100 * time.Millisecond
-	defaultMaxDelay   = time.Minute
-)
+const defaultFirstDelay, defaultMaxDelay = 100 * time.Millisecond, time.Minute
 
 // RetryDelay makes a failed job wait before a worker receives it again. The delay is first after the first attempt, and
 // doubles with each further attempt up to limit. Other jobs do not wait. If first is 0, there is no delay.
@@ -30,11 +27,7 @@ const (
 // Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return] has no delay. A server of
 // etcd does not support delays.
 func RetryDelay(first, limit time.Duration) Option {
-	return func(o *options) {
-		o.retries.hasDelay = true
-		o.retries.first = first
-		o.retries.maxDelay = limit
-	}
+	return func(o *options) { o.retries.hasDelay, o.retries.first, o.retries.maxDelay = true, first, limit }
 }
 
 // MaxAttempts moves a job to the dead letters of its queue after n attempts have failed. The crash of a worker counts as
@@ -56,7 +49,7 @@ func (p *retryPolicy) check() error {
 func (p *retryPolicy) delay(attempt int64) time.Duration {
 	d := p.first
 	for ; attempt > 1 && d > 0 && d < p.maxDelay; attempt-- {
-		d += min(d, p.maxDelay-d) // doubles d up to the limit, without an overflow
+		d += min(d, p.maxDelay-d)
 	}
 	return d
 }
@@ -75,8 +68,7 @@ func (j *Job) Interrupt(ctx context.Context) error { return j.requeue(ctx, j.Att
 
 // Fail is like [Job.Return], and stores the first 500 bytes of a reason; see [JobInfo.Reason].
 func (j *Job) Fail(ctx context.Context, reason string) error {
-	p := &j.queue.opts.retries
-	switch {
+	switch p := &j.queue.opts.retries; {
 	case p.isLast(j.Attempt):
 		return j.moveToDead(ctx, j.Attempt, reason)
 	case p.hasDelay:
@@ -89,9 +81,8 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 // should pause. stopped is true if the context of Work has ended.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
-	hasRetryOptions := p.hasDelay || p.maxAttempts > 0
 	switch {
-	case stopped && hasRetryOptions: // the stop of a worker must not use up an attempt; see Job.Attempt
+	case stopped && (p.hasDelay || p.maxAttempts > 0): // see Job.Attempt
 		return errors.Join(cause, j.Interrupt(ctx))
 	case stopped:
 		return errors.Join(cause, j.requeue(ctx, j.Attempt, 0, ""))
@@ -116,9 +107,8 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 // requeue replaces the job with a new entry. During the delay, the entry has a claim with a TTL instead of a lease. The delay
 // therefore depends on no worker's clock, and workers of the first release also wait.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
-	name := j.queue.name
-	entry := queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
-	if entry == j.entry { // a coarse clock can repeat the old entry, which the same transaction deletes
+	name, entry := j.queue.name, queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
+	if entry == j.entry { // the clock is coarse
 		entry = queuekey.NewEntry(time.Now().Add(delay+1), j.ID, attempts)
 	}
 	ops := []kv.Op{{Kind: kv.OpPut, Key: []byte(name + queuekey.Jobs + entry), Value: j.Data}}
@@ -133,10 +123,9 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 		}
 		return j.endMove(ctx, err, 0, reason)
 	}
-	claim := []byte(name + queuekey.Claims + entry)
-	err := j.replace(ctx, append(withFailure, delayClaim(claim, delay, reason)))
+	err := j.replace(ctx, append(withFailure, delayClaim([]byte(name+queuekey.Claims+entry), delay, reason)))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a quota has room for the delay without its reason
-		err = j.replace(ctx, append(ops, delayClaim(claim, delay, "")))
+		err = j.replace(ctx, append(ops, delayClaim([]byte(name+queuekey.Claims+entry), delay, "")))
 	}
 	if errors.Is(err, kv.ErrUnsupported) { // etcd has no keys with a TTL; the error makes the worker pause instead
 		err = errors.Join(err, j.replace(ctx, ops))
@@ -144,7 +133,6 @@ func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, 
 	return j.endMove(ctx, err, delay, reason)
 }
 
-// delayClaim returns the operation that keeps all workers from a job until the delay has passed. key is the job's claim key.
 func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
@@ -167,8 +155,7 @@ const fullDelay = 5 * time.Second
 // endMove releases the lock of a job after a move with the result moved. If there was no space for the move, the job is
 // delayed in its place. It would otherwise remain the first job, and block the jobs whose end frees the space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
-	if errors.Is(moved, kv.ErrNoSpace) {
-		l := j.lock
+	if l := j.lock; errors.Is(moved, kv.ErrNoSpace) {
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}
 		res, err := j.queue.store.Txn(ctx, t)
 		l.deleted = err == nil && res.Succeeded // the key no longer belongs to the lock
@@ -176,14 +163,12 @@ func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, rea
 	return errors.Join(moved, j.lock.Release(ctx))
 }
 
-// moveToDead replaces the job with a dead letter, in one transaction with the operations more.
 func (j *Job) moveToDead(ctx context.Context, attempts int64, reason string, more ...kv.Op) error {
 	key := j.queue.name + queuekey.Dead + queuekey.NewEntry(time.Now(), j.ID, attempts)
 	ctx, cancel := j.beginMove(ctx)
 	defer cancel()
 	letter := kv.Op{Kind: kv.OpPut, Key: []byte(key), Value: j.Data}
-	putReason := kv.Op{Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}
-	err := j.replace(ctx, append([]kv.Op{letter, putReason}, more...))
+	err := j.replace(ctx, append([]kv.Op{letter, {Kind: kv.OpPut, Key: []byte(key + queuekey.Reason), Value: shortReason(reason)}}, more...))
 	if errors.Is(err, kv.ErrQuotaExceeded) { // without the reason, the move needs no space
 		err = j.replace(ctx, append([]kv.Op{letter}, more...))
 	}

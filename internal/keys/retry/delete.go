@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DeleteCurrent executes deletions for a caller that does not know the revision of key. The transaction does not succeed if
-// key is written after the call has begun. A late copy of the request therefore cannot delete a later value.
+// DeleteCurrent executes deletions for a caller that does not know who has written key. The transaction does not succeed if
+// key is written after the call has begun, so a late copy of it does no harm.
 //
 // This condition needs the permission to read key. Without it, the deletions have no condition.
 func DeleteCurrent(ctx context.Context, s kv.KV, key []byte, deletions []kv.Op) (kv.TxnResult, error) {

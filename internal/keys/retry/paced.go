@@ -14,7 +14,7 @@ type pacedKey struct{}
 // pacing records the rejections of the calls with one context.
 type pacing struct {
 	report func(error)
-	turn   chan struct{} // a semaphore: while the calls are throttled, only its holder sends requests
+	turn   chan struct{} // contains a value during the call whose turn it is
 	last   atomic.Pointer[rejection]
 }
 
@@ -23,8 +23,8 @@ type rejection struct {
 	at  time.Time
 }
 
-// throttledFor is how long the calls count as throttled after a rejection. It is longer than the pause between two attempts.
-const throttledFor = 5 * time.Second
+// recent is longer than the pause between two attempts.
+const recent = 5 * time.Second
 
 // Paced makes the client repeat a call that a rate limit rejects, until its timeout. Use it for steps that need several
 // calls: if the whole step were repeated, its first call would use up the rate each time.
@@ -52,8 +52,7 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 	}
 	for {
 		if Throttled(ctx) == nil {
-			res, err = call(Unpaced(ctx))
-			if !WaitsForRate(ctx, err) {
+			if res, err = call(Unpaced(ctx)); !WaitsForRate(ctx, err) {
 				return res, err
 			}
 		}
@@ -65,9 +64,7 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 		if Throttled(ctx) != nil {
 			break
 		}
-		// The throttling has ended during the wait, so the calls run concurrently again. During an outage, each call would
-		// otherwise wait for the timeouts of all calls before it.
-		<-p.turn
+		<-p.turn // during an outage, each call would otherwise wait for the timeouts of all others
 	}
 	defer func() { <-p.turn }()
 	return call(ctx)
@@ -79,23 +76,19 @@ func WaitsForRate(ctx context.Context, err error) bool {
 	if p == nil || !errors.Is(err, kv.ErrRateLimited) {
 		return false
 	}
-	previous := p.last.Swap(&rejection{err: err, at: time.Now()})
-	if previous == nil || time.Since(previous.at) >= time.Minute {
+	if before := p.last.Swap(&rejection{err, time.Now()}); before == nil || time.Since(before.at) >= time.Minute {
 		p.report(err)
 	}
 	return true
 }
 
-// Throttled returns the last rejection by a rate limit, if a call with ctx has received one recently, and otherwise nil.
-// After such a rejection, a timeout can be the result of the rate limit, and shows nothing about the state of the keys.
+// Throttled returns the error of a call with ctx that has recently waited for the rate limit. An expired time limit then
+// proves nothing about the keys.
 func Throttled(ctx context.Context) error {
-	p, _ := ctx.Value(pacedKey{}).(*pacing)
-	if p == nil {
-		return nil
+	if p, _ := ctx.Value(pacedKey{}).(*pacing); p != nil {
+		if r := p.last.Load(); r != nil && time.Since(r.at) < recent {
+			return r.err
+		}
 	}
-	last := p.last.Load()
-	if last == nil || time.Since(last.at) >= throttledFor {
-		return nil
-	}
-	return last.err
+	return nil
 }

@@ -33,8 +33,8 @@ func Temporary(err error) bool {
 	case kv.Unavailable:
 		return true
 	case kv.ResourceExhausted:
-		// The other errors with this code, such as a full store or a result that is too large, do not end by
-		// themselves. A retry would hide them from the person who can correct them.
+		// A full store and a result that is too large stay so. A retry would hide the error from the
+		// only person who can correct it.
 		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
 	case kv.Canceled:
 		// A member that shuts down cancels its requests, and another member can serve them. A
