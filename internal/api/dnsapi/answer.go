@@ -23,7 +23,8 @@ func (s *Server) answer(r *response) {
 	addr, reverse := parseReverse(labels)
 	stale := !s.src.Current()
 	if stale {
-		r.ttl = 0 // the next query can reach a member with current data
+		// Do not let resolvers cache outdated records, because the next query may reach a member with current data.
+		r.ttl = 0
 	}
 	switch {
 	case domain == "" && !reverse:
@@ -107,9 +108,8 @@ func (s *Server) findDomain(labels []string) (rest []string, domain string) {
 	return rest, domain
 }
 
-// answerInDomain adds the records for a name in domain, and reports whether the name exists. A name
-// that has only subdomains exists too: after NXDOMAIN, resolvers would not query these subdomains
-// (RFC 8020, RFC 9156).
+// answerInDomain adds the records for a name in domain, and reports whether the name exists. A name that has no records but has
+// subdomains counts as existing, because after an NXDOMAIN response, resolvers would not query its subdomains (RFC 8020, RFC 9156).
 func (s *Server) answerInDomain(r *response, labels []string, domain string) (exists bool) {
 	if len(labels) == 0 {
 		s.answerApex(r, domain)

@@ -50,11 +50,11 @@ type Source interface {
 	// Initialized reports whether the member has received the data of its cluster. Until then, the server responds with
 	// SERVFAIL. After Initialized has returned true once, the server does not call it again.
 	Initialized() bool
-	// Loaded reports whether the data is available now. If not, the server responds with SERVFAIL.
+	// Loaded reports whether the Source can provide its data at the moment. If not, the server responds with SERVFAIL.
 	Loaded() bool
 	// Current reports whether the member receives the changes of its cluster. If not, the server delays its responses.
 	Current() bool
-	// Service returns the service with a name in lower case, or nil if the service does not exist.
+	// Service returns the service with the given name, which must be in lower case. It returns nil if the service does not exist.
 	Service(name string) *Service
 	// ServicesAt returns the names of the services that have an instance at addr.
 	ServicesAt(addr netip.Addr) []string

@@ -63,7 +63,8 @@ type index struct {
 	endpoints []Endpoint
 
 	mu sync.Mutex
-	// tagged maps a lower-case tag to indexes in endpoints. The first query with a tag builds it.
+	// tagged maps a lower-case tag to the indexes of the endpoints that have this tag. The map is built when the first query with a
+	// tag arrives.
 	tagged map[string][]int
 	// sets maps a tag to its records. The empty tag selects all endpoints.
 	sets map[string]*recordSet

@@ -17,10 +17,11 @@ const (
 
 const (
 	headerSize = 12
-	// maxUDPSize avoids IP fragmentation: the minimum MTU of IPv6, without the IPv6 and UDP headers.
+	// maxUDPSize is the maximum size of a UDP response. To avoid IP fragmentation, it is the minimum MTU of IPv6, minus the IPv6
+	// and UDP headers.
 	maxUDPSize = 1232
-	// maxQueryRecords limits the work to decode a query. A real query has at most an SOA record
-	// (IXFR), an OPT record and a signature.
+	// maxQueryRecords is the maximum number of resource records in a query. It limits the work to decode a query. A real query has
+	// at most an SOA record (IXFR), an OPT record and a signature.
 	maxQueryRecords = 3
 )
 
@@ -88,7 +89,8 @@ type response struct {
 	dns.Msg
 	opt *dns.OPT // nil if the client does not support EDNS0
 	ttl uint32
-	// name is the owner of the next answers: the name of the question, or the target of the last alias.
+	// name is the DNS name for which the next answer records are added. It is the name in the question, or the target of the last
+	// CNAME record that the server has followed.
 	name string
 	// aliases is the number of CNAME records at the start of Answer that the server has followed.
 	aliases int

@@ -86,7 +86,7 @@ func parseHexAddr(digits string) (netip.Addr, bool) {
 	return addr, ok && err == nil
 }
 
-// parseReverse returns the address of a name in in-addr.arpa or ip6.arpa.
+// parseReverse returns the IP address that a reverse DNS name encodes. Such a name ends with in-addr.arpa or ip6.arpa.
 func parseReverse(labels []string) (netip.Addr, bool) {
 	if parts, ok := cutDomain(labels, "in-addr.arpa"); ok && len(parts) == 4 {
 		addr, err := netip.ParseAddr(parts[3] + "." + parts[2] + "." + parts[1] + "." + parts[0])

@@ -66,16 +66,16 @@ func (r *response) addRecords(set *recordSet, domain string) {
 	}
 }
 
-// addAlias adds a CNAME record. Its TTL is always 0, because the name also has SRV records, and a
-// resolver with a cached CNAME record would look for these at the target.
+// addAlias adds a CNAME record with the TTL 0. Resolvers must not cache the record, because r.name also has SRV records. A resolver
+// with a cached CNAME record would look for these SRV records at the target of the alias.
 func (r *response) addAlias(target string) {
 	record := &dns.CNAME{Hdr: r.header(r.name, dns.TypeCNAME), Target: target}
 	record.Hdr.Ttl = 0
 	r.addAnswer(record)
 }
 
-// newAlias returns the target of the CNAME record of r.name, or "" if there is no such record or
-// the question asks for this record itself.
+// newAlias returns the target of the CNAME record that was added for r.name, so that the server can follow the alias. It returns ""
+// if there is no such record, or if the question has the type CNAME or ANY.
 func (r *response) newAlias() string {
 	if qtype := r.Question[0].Qtype; len(r.Answer) == r.aliases || qtype == dns.TypeCNAME || qtype == dns.TypeANY {
 		return ""

@@ -94,7 +94,7 @@ func (s *Server) open(addr *net.TCPAddr) (err error) {
 	return nil
 }
 
-// IsPortInUse reports whether Listen failed because another socket uses the port.
+// IsPortInUse reports whether err, an error of Listen, means that another socket already uses the port.
 func IsPortInUse(err error) bool {
 	const windowsAddrInUse = syscall.Errno(10048) // WSAEADDRINUSE
 	return errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, windowsAddrInUse)
@@ -139,15 +139,15 @@ func (s *Server) pauseAfter(ctx context.Context, err error) {
 	retry.Sleep(ctx, retryDelay)
 }
 
-// recoverPanic must be deferred. DNS clients are not authenticated, so a bug in the processing of
-// a query must not stop the member.
+// recoverPanic recovers from a panic, and must be called with defer. DNS clients are not authenticated, so a bug in the processing
+// of a query must not stop the member.
 func (s *Server) recoverPanic() {
 	if value := recover(); value != nil {
 		s.warn("DNS server dropped a query after a panic", "panic", value, "stack", string(debug.Stack()))
 	}
 }
 
-// warn writes at most one log line per message and logInterval.
+// warn logs a warning, unless it has logged the same message within the last logInterval.
 func (s *Server) warn(message string, args ...any) {
 	now := time.Since(s.started)
 	s.logMu.Lock()

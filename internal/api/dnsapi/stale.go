@@ -18,7 +18,8 @@ const (
 	// another member to arrive first. Unbound avoids a server that is 400 ms slower than the fastest server. The delay is
 	// below one second, because many clients wait only that long.
 	staleDelay = 700 * time.Millisecond
-	// maxDelayed limits the memory for delayed queries. Further queries are dropped.
+	// maxDelayed is the maximum number of queries whose responses are delayed at the same time. To limit its memory use, the server
+	// drops further queries.
 	maxDelayed = 8192
 	staleText  = "the member has no leader"
 )
@@ -43,8 +44,8 @@ func (s *Server) mustDelay(packet []byte, via delivery) bool {
 	return wellFormed && !wantsCurrentOnly(opt, via)
 }
 
-// delay calls respond with a copy of packet after staleDelay, in a goroutine of wg. The response is thus current if an
-// election has ended in the meantime.
+// delay waits for staleDelay in a goroutine of wg, and then calls respond with a copy of packet. Because the response is built
+// after the wait, it contains current data if a leader was elected in the meantime.
 func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, respond func(packet []byte)) {
 	if len(packet) > maxUDPSize { // no real query is so long
 		return

@@ -73,7 +73,8 @@ func (o Options) withDefaults() Options {
 
 // API implements the services. All methods are safe for concurrent use.
 type API struct {
-	// largeReads has an element for each large response that is being built. Half of the CPU cores remain for small requests.
+	// largeReads is a semaphore that limits how many large range responses are built at the same time. The limit leaves half of the
+	// CPU cores for small requests.
 	largeReads chan struct{}
 
 	// Set by New, then read only.
@@ -192,8 +193,8 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption returns the error with which a stream ends after err. If the member is [kv.Status.Blocked], interruption
-// replaces the error "no leader" with blockedStatus, because the cluster may have a leader.
+// interruption returns the gRPC error to send when err ends a stream. Usually this is err itself. If the member cannot follow the
+// leader ([kv.Status.Blocked]), the error "no leader" is replaced with blockedStatus, because the cluster may have a leader.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
 		return blockedStatus()

@@ -30,8 +30,8 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range adds the author only while authentication is on. A read needs the author only for the event that reports a denied
-// read, which contains the client's address.
+// Range adds the author to ctx only while authentication is on. A read needs the author only if permission is denied: the event
+// that reports the denial takes the client's address from the author.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
 		ctx = withAuthor(ctx)

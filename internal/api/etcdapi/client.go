@@ -18,9 +18,8 @@ import (
 // certificate is then that of the gateway, not of the caller (CVE-2018-16886).
 const gatewayHeader = "grpcgateway-accept"
 
-// GatewayNetwork is the network name of the in-process connection from the JSON gateway to gRPC.
-// Only calls on this connection may describe their client in the metadata, because clients could
-// forge it.
+// GatewayNetwork is the network name of the in-process connection from the JSON gateway to gRPC. The server trusts a client address
+// or connection ID in the gRPC metadata only on this connection, because other clients could forge these values.
 const GatewayNetwork = "bufconn"
 
 // ConnHeader contains the [gate.ConnID] of the client in calls from the JSON gateway.

@@ -24,7 +24,8 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeReques
 		if !ok {
 			return nil, rpctypes.ErrGRPCWrongDowngradeVersionFormat
 		}
-		if _, err := s.cluster.Members(ctx); err != nil { // linearizable: the member has applied earlier changes
+		// Members is a linearizable read, so it makes this member apply all earlier changes before the checks below.
+		if _, err := s.cluster.Members(ctx); err != nil {
 			return nil, toStatus(err)
 		}
 		if target != versionBefore() {

@@ -16,13 +16,15 @@ import (
 // kvServer implements the service etcdserverpb.KV.
 type kvServer struct {
 	*API
-	pb.UnsafeKVServer // a new method of the service causes a compile error
+	// With UnsafeKVServer, the build fails if etcd adds a method to the service that kvServer does not implement.
+	pb.UnsafeKVServer
 }
 
 // sizeSlack is the maximum encoded size of all fields of a put except key and value.
 const sizeSlack = 64
 
-// rangeReply combines a response, its header and its memory reservation in one allocation.
+// rangeReply contains the response to a range request, the response header, and the memory reservation for the result. They are in
+// one struct so that a request needs only one allocation for them.
 type rangeReply struct {
 	turns   chan struct{} // API.largeReads
 	hasTurn bool

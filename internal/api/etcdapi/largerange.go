@@ -12,13 +12,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A range result of at least largeResult bytes needs a turn, which is a slot of the semaphore API.largeReads. If the result
-// has at least manyKeys keys, it is also encoded while it holds the slot.
+// A read whose result has at least largeResult bytes must hold a slot of the semaphore API.largeReads. The code calls this slot a
+// turn. If the result also has at least manyKeys keys, the read keeps the slot until the response is encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")
 
-// read reads a range, and waits for a turn if the result is large. Its error is a gRPC status. The caller must call endTurn.
+// read reads a range of keys. If the result is large, read first waits for a slot of the semaphore API.largeReads. The error is a
+// gRPC status. The caller must call endTurn to release the slot.
 func (r *rangeReply) read(ctx context.Context, store kv.KV, q kv.Range) (kv.RangeResult, error) {
 	for q.Reserve = r.reserve; ; r.hasTurn = true {
 		res, err := gate.Read(&r.memory, func() (kv.RangeResult, error) { return store.Range(ctx, q) })

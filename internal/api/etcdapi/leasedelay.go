@@ -29,10 +29,9 @@ type renewingConns struct {
 	since             time.Time // start of the current period
 }
 
-// add records a lease renewal on conn, and reports whether the renewal may be delayed to share a
-// log entry with other renewals. There is no delay in two cases. If conn renews frequently, the
-// client may wait for each response before it sends the next renewal. If only few connections renew
-// leases, a delay would save no log entries.
+// add records a lease renewal on conn, and reports whether the renewal may be delayed to share a log entry with other renewals. It
+// returns false if conn renews frequently, because such a client may wait for each response before it sends the next renewal. It
+// also returns false if only few connections renew leases, because a delay would then save no log entries.
 func (r *renewingConns) add(conn netip.AddrPort, now time.Time) (canWait bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

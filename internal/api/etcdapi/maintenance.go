@@ -28,7 +28,8 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 	}
 	st := s.cluster.Status()
 	inUse := gate.StoreSize(&st)
-	if !x.GetWanted() { // etcd's size is never 0, and etcdctl subtracts it from DbSize
+	// For etcd's clients, keep the size between 1 and DbSize: etcd never reports 0, and etcdctl subtracts the size from DbSize.
+	if !x.GetWanted() {
 		inUse = min(max(inUse, 1), st.MemoryBytes)
 	}
 	resp := &pb.StatusResponse{

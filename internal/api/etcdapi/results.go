@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// resultMemory returns the memory for the result of the gRPC call with the context ctx.
+// resultMemory returns an empty memory reservation for the result of a gRPC call. ctx is the context of the call.
 func (a *API) resultMemory(ctx context.Context) gate.ResultMemory {
 	return a.gate.ResultMemory(ctx, OriginOf(ctx))
 }

@@ -111,8 +111,7 @@ var requestRights = map[string]func(request any) right{
 	},
 }
 
-// errMethodWithoutRight is the error for a gRPC method without an entry in the table
-// rights.
+// errMethodWithoutRight rejects the calls of a gRPC method that has no entry in the map named rights.
 var errMethodWithoutRight = status.Error(codes.PermissionDenied, "etcdserver: permission denied")
 
 // MethodsWithoutRight returns the gRPC methods of services that have no entry in the
@@ -195,7 +194,7 @@ type authorizedStream struct {
 // often, because each check needs a linearizable read.
 const recheckEvery = 256
 
-// SendMsg sends m unless the caller has lost its right.
+// SendMsg sends m. Once per recheckEvery messages, it first checks the caller's permission again, and fails if the check fails.
 func (s *authorizedStream) SendMsg(m any) error {
 	s.sent++
 	if s.sent%recheckEvery == 0 {

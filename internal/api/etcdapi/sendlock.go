@@ -8,7 +8,7 @@ func newSendLock() sendLock { return make(sendLock, 1) }
 
 func (l sendLock) Lock() { l <- struct{}{} }
 
-// TryLock takes the lock if it is free, and reports whether it has.
+// TryLock acquires the lock if it is free, and reports whether it has acquired the lock.
 func (l sendLock) TryLock() bool {
 	select {
 	case l <- struct{}{}:

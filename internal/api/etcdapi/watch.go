@@ -313,7 +313,8 @@ func (ws *watchStream) deliver(w *watch, b kv.WatchBatch) bool {
 			ws.send(&pb.WatchResponse{Header: ws.header(b.Revision, w.wanted), WatchId: w.id})
 		}
 		if p := &ws.progress; p.pending && w.synced < p.minRevision {
-			w.requestProgress() // the store had not yet notified its watches of the newest revision
+			// The store reported an older revision than the progress response needs, so ask the store again.
+			w.requestProgress()
 		}
 		ws.finishProgress()
 		return true
@@ -413,7 +414,7 @@ func (ws *watchStream) remove(id int64) {
 // ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
 // ends, but they do not retry a canceled watch.
 func (ws *watchStream) fail(w *watch, err error) {
-	// The limits have already counted the errors with the code ResourceExhausted.
+	// Report the error to the caller limits, except for ResourceExhausted, which they counted when they rejected the watch.
 	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// filteredWatch passes the events that match a filter to a watch. It does not implement
-// [kv.SharedWatchHandler]: the filter sets the field Match of the events, so other watches cannot
-// share them.
+// filteredWatch receives events from the store, and passes only those that match a filter to a watch. It does not implement
+// [kv.SharedWatchHandler], because the filter modifies the field Match of each event, so the events cannot be shared with other
+// watches.
 type filteredWatch struct {
 	to        *watch
 	selection filter.Selection

@@ -11,9 +11,8 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the approximate memory that a watch uses for its goroutine and its
-	// events while it waits to send. A stream reserves this memory for blockedBatch watches at a
-	// time.
+	// blockedWatchBytes is the approximate memory for the goroutine and the events of one watch that waits to send. A stream
+	// reserves this memory in steps, each of which is enough for blockedBatch watches.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
 	// smallWatchBytes is the number of bytes that [gate.CallerLimits.AddWatch] reserves for the keys of

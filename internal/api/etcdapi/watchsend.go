@@ -28,8 +28,8 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	// admitted is the highest revision that [watch.Admit] has returned. Later progress requests have at least this
-	// minRevision.
+	// admitted is the highest revision that [watch.Admit] has returned. For later progress requests, minRevision is at least this
+	// revision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch w belongs to an etcd client and has a start revision
-// greater than the value at+1. As in etcd, such a watch sends no progress notifications.
+// startsAfter reports whether the watch w belongs to an etcd client, and starts in the future: its start revision is greater than
+// the argument at plus one. As in etcd, such a watch sends no progress notifications.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to

@@ -2,7 +2,8 @@ package extension
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// Tag is the sum of the type and the number of a protobuf field, such as BytesField + 2.
+// Tag identifies a protobuf field by its wire type and its field number. It is the sum of both: BytesField + 2 is the
+// length-delimited field with the number 2.
 type Tag uint64
 
 // The types of fields. Malformed has no number.
@@ -23,7 +24,7 @@ type Field struct {
 	Bytes   []byte
 }
 
-// Consume sets f to the first field of b, and returns the rest. f.Bytes shares the memory of b.
+// Consume decodes the first protobuf field of b into f, and returns the bytes after this field. f.Bytes points into b.
 func (f *Field) Consume(b []byte) (rest []byte) {
 	f.Tag = Malformed
 	number, kind, n := protowire.ConsumeTag(b)

@@ -9,7 +9,7 @@ import (
 
 var interfaceNames = [...]string{GRPC: kv.InterfaceGRPC, Gateway: kv.InterfaceGateway, HTTP: kv.InterfaceHTTP}
 
-// Author returns stated, the author that a client has sent, with the interface and the IP address of the request added.
+// Author completes the author that a client has sent (stated). It adds the API that the request used, and the client's IP address.
 func (from Origin) Author(stated kv.Author) kv.Author {
 	stated.Interface, stated.Address = interfaceNames[from.Interface], ipOf(from.Addr)
 	return stated

@@ -30,8 +30,8 @@ type Config struct {
 	// NoLeader is the time without a leader after which the streams that require a leader end;
 	// default 3 s, as in etcd.
 	NoLeader time.Duration
-	// Quota is the maximum size of keys, values and history in bytes. A write above it raises the
-	// alarm NOSPACE. Zero and negative values mean no quota.
+	// Quota is the maximum total size of keys, values and history in bytes. A write that would exceed the quota raises the alarm
+	// NOSPACE. Zero and negative values mean no quota.
 	Quota int64
 	// CallerLimits limits the logins, watches and results of each client; default [NoLimits].
 	CallerLimits CallerLimits
@@ -52,8 +52,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// identified is the store for contexts that already contain the caller. renewing is the same store for long requests;
-	// see [Gate.Renewing].
+	// identified is the store for calls whose context already contains the caller. renewing wraps it for long-running requests,
+	// which must survive changes of users and roles; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

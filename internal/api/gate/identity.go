@@ -69,10 +69,9 @@ func (g *Gate) caller(ctx context.Context, c Credentials) (kv.Caller, error) {
 	return kv.Caller{}, nil
 }
 
-// callerWhileDisabled returns the caller of a request while authentication is off on this member.
-// The cluster may already have enabled authentication, because this member can lag behind. If the
-// token may be that new, callerWhileDisabled looks it up, and the lookup brings the member up to
-// date.
+// callerWhileDisabled returns the caller of a request while authentication is off on this member. The cluster may already have
+// enabled authentication, because this member can lag behind. If the token may have been issued in a log entry that this member has
+// not applied yet, callerWhileDisabled looks the token up. This lookup makes the member catch up with the cluster.
 func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Caller, error) {
 	if !c.HasToken || !g.mayBeNewer(c.Token) {
 		return kv.Caller{}, nil
@@ -89,7 +88,7 @@ func (g *Gate) callerWhileDisabled(ctx context.Context, c Credentials) (kv.Calle
 var errNoUsers = kv.Errorf(kv.Unavailable, "this member has not copied the data of its cluster yet; "+
 	"use another member, whose status shows the progress")
 
-// errAuthRequired has the code Unavailable, so that clients retry: a new
-// cluster soon enables authentication.
+// errAuthRequired rejects calls while authentication is required but not enabled yet. Its code is Unavailable, so that clients
+// retry, because a new cluster enables authentication soon after its start.
 var errAuthRequired = kv.Errorf(kv.Unavailable, "authentication is required but not enabled yet; "+
 	"a new cluster enables it after its first election: try again later, or read the log of the member")

@@ -14,7 +14,7 @@ func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked wraps [kv.ErrNoLeader], so that clients try another member.
+// ErrBlocked is the error of a member that cannot follow the leader. It wraps [kv.ErrNoLeader], so that clients try another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
@@ -27,7 +27,8 @@ func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
 
-// monitor ends streams with the error cause when the function holds has returned false for the duration grace.
+// monitor periodically checks a condition, which is the function in the field holds. If the condition stays false for the duration
+// grace, monitor cancels all registered streams with the error in the field cause.
 type monitor struct {
 	holds           func() bool
 	cause           error

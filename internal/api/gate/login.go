@@ -51,7 +51,8 @@ func (g *Gate) Login(ctx context.Context, from Origin, user, password string) (t
 	}
 }
 
-// isJWTLogin reports whether a password is a JWT of an issuer. The password of an existing user can have the same form.
+// isJWTLogin reports whether the password of a login should be treated as a JWT from an OpenID Connect issuer. The format alone is
+// not sufficient, because a user's real password can look like a JWT.
 func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	if g.cfg.OIDC == nil || !trust.IsJWT(strings.TrimSpace(password)) {
 		return false
@@ -59,9 +60,9 @@ func (g *Gate) isJWTLogin(ctx context.Context, password string) bool {
 	return len(password) > kv.MaxPassword || g.cfg.OIDC.NamesIssuer(ctx, strings.TrimSpace(password))
 }
 
-// Exchange returns a login for the JWT of a workload, or extends the existing login token. Unlike wrong passwords, rejected
-// JWTs do not block further logins from the client's address. Nobody can guess a signature, and one broken pod would lock
-// out all other pods on its node.
+// Exchange returns a login for the JWT of a workload, or extends the existing login token. Unlike wrong passwords, rejected JWTs do
+// not block further logins from the client's address. Blocking is unnecessary, because a signature cannot be guessed. It would also
+// be harmful, because one misconfigured Kubernetes pod would lock out all other pods on its node.
 func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, error) {
 	if !g.auth.Auth().Enabled {
 		if status, err := g.auth.AuthStatus(kv.WithoutCaller(ctx)); err != nil || !status.Enabled {
@@ -71,7 +72,8 @@ func (g *Gate) Exchange(ctx context.Context, jwt, token string) (oidc.Login, err
 	return g.cfg.OIDC.Exchange(ctx, strings.TrimSpace(jwt), token)
 }
 
-// passwordAsToken returns the ID of a password that is an access token, or the token of an external login.
+// passwordAsToken reports whether a client has sent a token in place of a password, and returns the ID of this token. The token can
+// be an access token, or the login token of an OpenID Connect identity.
 func passwordAsToken(password string) (id kv.TokenID, isToken bool) {
 	if id, err := kv.ParseSecretToken(password); err == nil {
 		return id, true

@@ -21,13 +21,14 @@ type ResultMemory struct {
 
 	needed, reserved int64
 	release          func() // nil if nothing is reserved
-	// holdsOther is true if the request holds another reservation, which Release does not end. The request must then not
-	// wait for memory, because that could cause a deadlock: the missing memory may be held by this request, or by another
-	// request that is waiting too.
+	// holdsOther is true if the request holds a second memory reservation, which Release does not free. The request must then not
+	// wait for more memory, because that could cause a deadlock: the memory that it waits for may be held by the request itself, or
+	// by another waiting request.
 	holdsOther bool
 }
 
-// ResultMemory returns the memory for the result of one store call. ctx ends a wait for memory.
+// ResultMemory returns an empty memory reservation for the result of one store call. If the call has to wait for memory, it waits
+// until ctx ends.
 func (g *Gate) ResultMemory(ctx context.Context, from Origin) ResultMemory {
 	return ResultMemory{limits: g.cfg.CallerLimits, ctx: ctx, from: from}
 }
@@ -66,7 +67,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 		if err == nil {
 			return res, nil
 		}
-		if m.release != nil && m.from.Interface == Gateway { // the gateway releases memory only after its response
+		// For the JSON gateway, the memory stays reserved until the HTTP response is sent, even after the call of Release below.
+		if m.release != nil && m.from.Interface == Gateway {
 			m.holdsOther = true
 		}
 		m.Release()
@@ -82,8 +84,8 @@ func Read[R any](m *ResultMemory, read func() (R, error)) (R, error) {
 	}
 }
 
-// ReleaseFunc returns a function that releases the memory, or nil if nothing is reserved. Unlike m,
-// the function does not refer to the context of the request. Call either it or Release.
+// ReleaseFunc returns a function that releases the reserved memory, or nil if nothing is reserved. Unlike m, the function does not
+// keep the request's context in memory. Call either the returned function or Release, but not both.
 func (m *ResultMemory) ReleaseFunc() func() { return m.release }
 
 // Release releases the memory.

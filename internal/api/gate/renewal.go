@@ -65,7 +65,8 @@ type renewingStore struct {
 	store kv.Store
 }
 
-// Watch repeats only the start of a watch, because a running watch does not check the auth revision.
+// Watch starts a watch, and retries if the start fails because of an outdated auth revision. Later errors need no retry, because a
+// running watch does not check the auth revision.
 func (s *renewingStore) Watch(ctx context.Context, w kv.WatchRequest) iter.Seq2[kv.WatchBatch, error] {
 	return func(yield func(kv.WatchBatch, error) bool) {
 		_, err := withRenewal(ctx, s.gate, func(ctx context.Context) (none struct{}, _ error) {

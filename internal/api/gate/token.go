@@ -84,7 +84,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 	go func() {
 		// The member renews a token only in the second half of its TTL. This interval permits several attempts.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
-			_, _ = g.caller(ctx, c) // the request reports an invalid token at its next call of the store
+			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
+			_, _ = g.caller(ctx, c)
 		}
 	}()
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The estimated memory of a decoded key and of its part of the response is bytesPerKey bytes, plus
-// copiesOfText times the size of its text.
+// These constants estimate the memory that a handler needs to decode one key and to include it in the response. The estimate is
+// bytesPerKey, plus copiesOfText times the number of bytes that the handler retains of the key and its value.
 const bytesPerKey, copiesOfText = 1 << 10, 4
 
 // Collecting returns a store for a handler that decodes and retains the keys of several reads. The store

@@ -23,7 +23,8 @@ func Invalid(message, next string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "%s; nothing was done", message), next)
 }
 
-// Lost converts the error for a missing lease to [coord.ErrLost], and adds the next step. It returns other errors unchanged.
+// Lost converts [kv.ErrLeaseNotFound] to [coord.ErrLost], and adds advice for a client that has lost its lock or job. It returns
+// other errors unchanged.
 func Lost(err error) error {
 	if errors.Is(err, kv.ErrLeaseNotFound) {
 		err = coord.ErrLost

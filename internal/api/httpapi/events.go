@@ -250,10 +250,11 @@ const retryMillis = 1000
 // 200. In this case, WriteStreamError therefore sends the status 200 and a stream that contains
 // only the error.
 func WriteStreamError(w http.ResponseWriter, r *http.Request, err error) {
-	// A limit is temporary for a stream that reconnects, because the limit often still counts the stream's old connection.
+	// If a reconnecting client hits a limit, treat the error as temporary, because the client's previous connection often still
+	// counts towards the limit.
 	limited := kv.CodeOf(err) == kv.ResourceExhausted && r.Header.Get("Last-Event-ID") != ""
 	temporary := kv.CodeOf(err) == kv.Unavailable || limited
-	// Only for GET: a client that writes would take the status 200 as success.
+	// Send the status 200 only for GET, because a client that writes would mistake this status for success.
 	isStream := r.Method == http.MethodGet && AcceptsEvents(r)
 	if !temporary || !isStream {
 		WriteError(w, err)
@@ -360,8 +361,8 @@ func (s *Stream) writeLocked(b []byte) error {
 	return nil
 }
 
-// resetIdle restarts the timer for the next keep-alive. The write of the HTTP header creates the
-// timer, so that the stream cannot send a keep-alive before the header.
+// resetIdle restarts the timer for the next keep-alive, and creates the timer at the first call. That call happens when the HTTP
+// header is written, so the stream cannot send a keep-alive before the header.
 func (s *Stream) resetIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -379,7 +380,8 @@ func (s *Stream) onIdle() {
 	case s.ctx.Err() != nil:
 	case s.hooks.KeepAlive != nil:
 		s.hooks.KeepAlive()
-		s.resetIdle() // not earlier: KeepAlive can block, and the timer would start it again and again
+		// Restart the timer only after KeepAlive has returned. Otherwise, calls of KeepAlive would pile up while it blocks.
+		s.resetIdle()
 	default:
 		_ = s.write([]byte(":\n\n")) // a comment; write closes the stream after an error
 	}

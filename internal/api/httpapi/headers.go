@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHeaders rejects a request with a header that changes its meaning, and that the route would ignore.
+// checkHeaders rejects a request with a header that the route does not support and that is unsafe to ignore, such as
+// Content-Encoding, Content-Range or If-Match.
 func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 	if r.ContentLength != 0 {
 		for coding := range elements(r.Header["Content-Encoding"]) {
@@ -75,7 +76,8 @@ func (s fencedStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.fenced.Txn(ctx, t)
 }
 
-// rejectBody returns an error if a write has options in its body, which the route would ignore.
+// rejectBody returns an error if a write request has a body although the route reads none. Otherwise, options that the client has
+// put into the body would be silently ignored.
 func (route *Route) rejectBody(r *Request) error {
 	ignored := route.Method == http.MethodDelete
 	if route.Declaration != nil {

@@ -109,7 +109,7 @@ func (p *Params) Number(name string) int64 {
 	return n
 }
 
-// Positive is like [Params.Number] for a parameter in which 0 has no meaning.
+// Positive is like [Params.Number], but also rejects the value 0. It returns 0 if the request does not have the parameter.
 func (p *Params) Positive(name string) int64 {
 	n := p.Number(name)
 	if n == 0 && p.Has(name) {
@@ -157,14 +157,14 @@ func (p *Params) Lease(name string) kv.LeaseID {
 	return kv.LeaseID(id)
 }
 
-// Require sets the error if a parameter is missing or empty.
+// Require records an error if the parameter called name is missing or empty. Err returns this error.
 func (p *Params) Require(name, example string) {
 	if p.TextOrEmpty(name) == "" {
 		p.fail(kv.Errorf(kv.InvalidArgument, "the parameter %s is missing; nothing was done", name), "add it, as in "+name+"="+example)
 	}
 }
 
-// Exclude sets the error if the request has the parameter name and one of the others.
+// Exclude records an error if the request combines the parameter called name with any of the parameters in others.
 func (p *Params) Exclude(name string, others ...string) {
 	for _, other := range others {
 		if p.Has(name) && p.Has(other) {

@@ -43,7 +43,7 @@ func (r *Request) LastPosition() (_ Position, ok bool, _ error) {
 	return Position{kv.Revision(n), kv.ClusterID(id)}, true, nil
 }
 
-// OtherCluster returns the error for a request that names another cluster than own.
+// OtherCluster returns the error for a request that is meant for a different cluster. own is the ID of this member's cluster.
 func OtherCluster(own kv.ClusterID) error {
 	return fmt.Errorf("%w: this member belongs to cluster %s; nothing was done", wire.ErrOtherCluster, own)
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// These constants limit the clients with request IDs that a member admits. The cluster stores at most 100,000 such clients,
-// and cannot evict a client that was active within clientLifetime. For all users together, a member admits twice the limits
-// per user. Even nine members thus leave room for the clients of the gRPC API.
+// These constants limit how many HTTP clients with request IDs a member admits. The limits are needed because the cluster stores at
+// most 100,000 such clients, and cannot evict a client that was active within clientLifetime. clientsPerUser and keysPerUser (for
+// idempotency keys) apply to one user. For all users together, a member admits twice as many. Even with nine members, part of the
+// 100,000 therefore remains for clients of the gRPC API.
 const (
 	clientsPerUser = 4000
 	keysPerUser    = 1000
@@ -31,9 +32,9 @@ type recentClient struct {
 	last time.Time
 }
 
-// admit records a request of the client id. The member has 2*userLimit slots for clients. A new client gets a slot only if
-// its user holds fewer slots than are free. One user can therefore reach userLimit, and several busy users still leave slots
-// for other users.
+// admit records a request of the client id, or returns an error if the client is new and gets no slot. The member has 2*userLimit
+// slots for clients. A new client gets a slot only if its user occupies fewer slots than are still free. A single user can
+// therefore occupy up to userLimit slots, and several busy users still leave slots for others.
 func (r *recentClients) admit(user string, id [16]byte, userLimit int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

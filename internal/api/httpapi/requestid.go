@@ -27,7 +27,8 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = trust.AuthorName(c)
-		if strings.HasPrefix(user, "token:") { // a later access token can have the same name and other permissions
+		// Add the token's ID, because a later access token can have the same name but other permissions.
+		if strings.HasPrefix(user, "token:") {
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}
 	}
@@ -86,8 +87,8 @@ func (r *Request) UnlessDone(key string, refusal error) error {
 	return err
 }
 
-// Never returns a transaction that never executes op, because its condition is always false. Its result reports success only
-// if the store returns the saved result of an earlier request with the same request ID.
+// Never returns a transaction that never executes op, because its condition is always false. Use it to detect a repeated request:
+// the transaction reports success only if the store returns the saved result of an earlier request with the same request ID.
 func Never(op kv.Op) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{{Key: op.Key, Target: kv.CompareMod, Relation: kv.Less}}, Success: []kv.Op{op}}
 }

@@ -71,8 +71,9 @@ type Route struct {
 	// Conditional is true for a route whose handler evaluates If-Match and If-None-Match. For other routes,
 	// the server calls [Request.RejectConditions].
 	Conditional bool
-	// RequestID is true if the first writing transaction of the handler makes the change, and can therefore carry the request ID.
-	// Fence is true if the route supports [wire.FenceHeader]. Other routes that write reject these headers.
+	// RequestID is true if the route supports request IDs. The handler must then make its change in its first writing transaction,
+	// because that transaction carries the ID. Fence is true if the route supports [wire.FenceHeader]. A route that writes rejects
+	// these headers unless it supports them.
 	RequestID, Fence bool
 	// Declaration is nil for the handwritten routes, which serve raw values and streams.
 	Declaration *Declaration
@@ -98,14 +99,15 @@ type Member struct {
 	Cluster func() kv.ClusterID
 	// Stopping ends when waiting requests must fail.
 	Stopping context.Context
-	// RequireLeader calls cancel if the cluster has no leader for some seconds, until done is called.
+	// RequireLeader calls cancel if the cluster has had no leader for some seconds. Calling done stops this monitoring.
 	RequireLeader func(cancel context.CancelCauseFunc) (done func())
 	// RequireProgress is like RequireLeader, but calls cancel if this member cannot follow the leader.
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
 
-	// Idempotency keys have their own limit, so that they cannot displace clients with sequence numbers.
+	// clients tracks the clients that number their requests, and idempotencyKeys tracks the values of the header Idempotency-Key.
+	// They have separate limits, so that idempotency keys cannot use up the slots of the other clients.
 	clients, idempotencyKeys recentClients
 }
 
@@ -277,8 +279,8 @@ func ServeOtherMethod(w http.ResponseWriter, r *http.Request, allowed []string) 
 	WriteJSON(w, http.StatusMethodNotAllowed, body)
 }
 
-// AddMemory counts bytes as memory of the client until remove is called. It is for requests that last long, and
-// fails if all clients together would exceed their share of the memory.
+// AddMemory adds bytes to the client's memory usage until remove is called. Use it for long-running requests. It fails if all
+// clients together would exceed their memory budget.
 func (r *Request) AddMemory(bytes int64) (remove func(), err error) {
 	if r.streams == nil || r.streams.AddMemory == nil {
 		return func() {}, nil

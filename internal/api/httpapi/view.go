@@ -17,13 +17,15 @@ type View struct {
 	Prefix string
 	// Read returns the response, which must not be empty.
 	Read func(context.Context) ([]byte, error)
-	// Level is the read level of Read. Unless it is [kv.Eventual], the stream ends if the cluster has no leader.
+	// Level is the consistency level with which the function Read reads the keys. Unless Level is [kv.Eventual], the event stream
+	// ends if the cluster has no leader.
 	Level kv.ReadLevel
 	// Delay is the shortest time between a change and the next read.
 	Delay time.Duration
 }
 
-// WantsStream reports whether a read that can become an event stream should do so.
+// WantsStream reports whether the client asks for an event stream instead of a single response, either with the parameter "watch"
+// or with the header Accept.
 func (r *Request) WantsStream() (bool, error) {
 	wanted := r.Params.Flag("watch") || AcceptsEvents(r.Request)
 	if !wanted && r.Params.Has("heartbeat") {

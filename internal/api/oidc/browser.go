@@ -83,7 +83,7 @@ func (s *Service) Start(ctx context.Context, a *Attempt) (address, state string,
 	return config.AuthCodeURL(state, oauth2.S256ChallengeOption(a.Verifier), gooidc.Nonce(a.derive("nonce"))), state, nil
 }
 
-// Finish returns a login for the query with which the browser has returned.
+// Finish completes a browser login. query is the query string of the URL to which the issuer has redirected the browser.
 func (s *Service) Finish(ctx context.Context, a Attempt, query string) (none Login, _ error) {
 	issuers, rules, err := s.store.ReadTrust(kv.WithoutCaller(ctx))
 	if err != nil {
@@ -147,7 +147,8 @@ func (s *Service) redeem(ctx context.Context, i trust.Issuer, config *oauth2.Con
 	}
 	if err != nil {
 		s.log.Warn("cannot finish a login with a browser", "issuer", i.Name, "error", err)
-		s.nextFetch(i) // if this request fails too, Findings reports the issuer
+		// Request the issuer's keys to test the connection. If this fails too, Findings reports the issuer as unreachable.
+		s.nextFetch(i)
 		return "", kv.WithNextStep(kv.Errorf(kv.Unavailable, "the issuer %s is unreachable", i.Name),
 			"try again, or use another member; the log of this member has the cause")
 	}
@@ -176,7 +177,8 @@ func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	if rejected == nil {
 		return false
 	}
-	_, current, _ := s.clientFor(&i) // the request for the keys reports an unreadable secret file
+	// Ignore the error, because the periodic request for the issuer's keys already reports an unreadable secret file.
+	_, current, _ := s.clientFor(&i)
 	return current == *rejected
 }
 

@@ -84,13 +84,14 @@ func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	return trust.Name(issuer, subject, c.first("email"), "", "")
 }
 
-// fails reports whether no value of the claim in a condition matches its pattern. A missing claim therefore always fails.
+// fails reports whether the claims violate a condition. A condition names a claim and a pattern, and is met if any value of this
+// claim matches the pattern. A missing claim therefore always violates the condition.
 func (c claims) fails(condition string) bool {
 	name, pattern, _ := strings.Cut(condition, "=")
 	return !slices.ContainsFunc(c.values(name), func(value string) bool { return matches(pattern, value) })
 }
 
-// matches compares a whole value with a pattern, in which * stands for any text.
+// matches reports whether the whole value matches a pattern, in which * stands for any text.
 func matches(pattern, value string) bool {
 	literal, pattern, more := strings.Cut(pattern, "*")
 	value, ok := strings.CutPrefix(value, literal)
@@ -104,7 +105,7 @@ func matches(pattern, value string) bool {
 	return ok && value == ""
 }
 
-// describe returns a text for messages that shows the JWT's value of the claim that condition examines.
+// describe returns a text for error messages. The text shows the value that the JWT has for the claim named in condition.
 func (c claims) describe(condition string) string {
 	name, _, _ := strings.Cut(condition, "=")
 	switch values := c.values(name); {
@@ -118,7 +119,7 @@ func (c claims) describe(condition string) string {
 	return name + " is missing"
 }
 
-// match returns the serials of the rules that match, and the shortest of their TTLs.
+// match returns the serial numbers of all rules that match the identity, and the shortest TTL among these rules.
 func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Duration) {
 	ttl = trust.MaxTTL
 	for _, r := range rules {

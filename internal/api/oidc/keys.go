@@ -34,13 +34,13 @@ const (
 type contact struct {
 	issuer trust.Issuer
 	keys   []jose.JSONWebKey // issuer.Keys, decoded
-	// next is the fetch that has not sent its request yet, or nil. last is the newest fetch.
+	// next is the scheduled request for the issuer's keys that has not been sent yet, or nil. last is the most recent request.
 	next, last          *fetch
 	fetchedAt, failedAt time.Time
 	problem             error // of the last finished fetch
 	current             bool  // the cluster has stored the result of that fetch
 	redemptions         *rate.Limiter
-	rejectedSecret      *string // the client secret of the last redemption, if the issuer has rejected it
+	rejectedSecret      *string // the client secret of the last code exchange, if the issuer has rejected the secret
 }
 
 // fetch is one request for keys. keys is set before done is closed, and is nil after a failure.
@@ -135,7 +135,7 @@ func (s *Service) refresh(c *contact) []jose.JSONWebKey {
 	return keys
 }
 
-// recentlyFailed reports whether an issuer is unreachable, or was so within recoveryTime.
+// recentlyFailed reports whether an issuer is unreachable now, or was unreachable within the last recoveryTime.
 func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
 	s.mu.Lock()
 	failedAt := s.contactOf(i).failedAt
@@ -188,8 +188,8 @@ func (s *Service) Findings(member string) (found []kv.Finding) {
 	return found
 }
 
-// parseKeys returns the public signing keys in a JSON Web Key Set, and a set with only these, in a fixed order. It ignores
-// keys of unknown types, as RFC 7517 advises in section 5.
+// parseKeys returns the public signing keys in a JSON Web Key Set. The result stored is the JSON text of a key set that contains
+// only these keys, in sorted order. parseKeys ignores keys of unknown types, as RFC 7517 advises in section 5.
 func parseKeys(data []byte) (keys []jose.JSONWebKey, stored string, err error) {
 	var set struct{ Keys []json.RawMessage }
 	if json.Unmarshal(data, &set) != nil {

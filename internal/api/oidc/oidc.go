@@ -25,7 +25,9 @@ type Service struct {
 	secretsDir string
 	log        *slog.Logger
 
-	ctx     context.Context // of the requests for keys, which several logins share
+	// ctx is the context for requests for an issuer's keys. It belongs to the service, because several logins can share one
+	// request.
+	ctx     context.Context
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
@@ -33,8 +35,8 @@ type Service struct {
 	contacts map[string]*contact // by the name of the issuer
 }
 
-// New returns a service. secretsDir can contain one file per issuer, which has the name of the issuer and contains the
-// secret for it.
+// New returns a service. The directory secretsDir can contain one file per issuer. The file is named after the issuer, and contains
+// the secret with which this member authenticates to that issuer.
 func New(store wiring.Trust, secretsDir string, log *slog.Logger) *Service {
 	s := &Service{store: store, secretsDir: secretsDir, log: log, contacts: map[string]*contact{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -89,9 +91,11 @@ func (s *Service) logIn(ctx context.Context, id *identity, rules []*trust.Rule, 
 
 // Explanation describes the name and the access that a login with a JWT would have.
 type Explanation struct {
-	// Name is empty if the JWT is not valid, and Refused is empty if a rule matches.
+	// Name is the caller's name after a login, or empty if the JWT is invalid. Refused is the reason why a login would be refused,
+	// or empty if a rule matches.
 	Name, Refused string
-	// Details contains a line for each rule of the issuer, or else for each issuer.
+	// Details contains one line of explanation for each rule of the JWT's issuer. If the JWT is not valid, it contains one line for
+	// each issuer instead.
 	Details  []string
 	Decision kv.AccessDecision
 }

@@ -80,7 +80,8 @@ func (s *Service) discover(ctx context.Context, i *trust.Issuer) error {
 	case found.IssuerURL != i.URL:
 		return fmt.Errorf("it calls itself %.200q, and the URL must be exactly that", found.IssuerURL)
 	}
-	// A remote issuer must not direct the member to a service of its own machine.
+	// Accept http URLs of localhost only from an issuer that is itself local. Otherwise a remote issuer could make this member send
+	// requests to a service on the member's own machine.
 	local := strings.HasPrefix(i.URL, "http://")
 	if i.KeysURL == "" {
 		i.KeysURL, err = found.JWKSURL, checkURL(found.JWKSURL, local)

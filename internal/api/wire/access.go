@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints for offboarding, for expired tokens, and for keys with secret values.
+// The endpoints that end the credentials of a user, token or machine (offboarding), list expired tokens, and manage the rules for
+// keys with secret values.
 var (
 	Offboard = Endpoint[OffboardRequest, Offboarding]{
 		Method: http.MethodPost, Path: "/v1/auth/offboard", Right: kv.ManageAuth,
@@ -40,7 +41,7 @@ type OffboardRequest struct {
 	KeepBefore time.Time `json:"keep_before,omitzero" doc:"Also keep the credentials that the audit shows as unchanged since this time."`
 }
 
-// Offboarding lists the credentials that an offboarding concerns.
+// Offboarding is the response of [Offboard]. It lists the affected credentials, and what happens to each of them.
 type Offboarding struct {
 	Steps []OffboardingStep `json:"credentials"`
 }
@@ -53,7 +54,7 @@ type OffboardingStep struct {
 	Root       bool   `json:"root" doc:"Whether it has the role root."`
 }
 
-// ExpiredTokens lists former access tokens, oldest first.
+// ExpiredTokens lists the access tokens that have recently expired, oldest first.
 type ExpiredTokens struct {
 	Expired []ExpiredToken `json:"expired"`
 }

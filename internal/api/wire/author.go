@@ -19,7 +19,8 @@ const (
 	OverrideHeader  = "concord-override-schema"
 )
 
-// AuthorHeaders returns the headers for the fields that a client states, or nil.
+// AuthorHeaders returns the request headers in which a client sends a, the author of its changes. It returns nil if there is
+// nothing to send; see [HasStatedFields].
 func AuthorHeaders(a *kv.Author) map[string]string {
 	if !HasStatedFields(a) {
 		return nil
@@ -46,7 +47,7 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	return h
 }
 
-// HasStatedFields reports whether a, which can be nil, has a field that a client sends.
+// HasStatedFields reports whether any of the fields of a that come from the client, such as Name or Message, is set. a can be nil.
 func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }

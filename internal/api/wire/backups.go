@@ -24,9 +24,9 @@ type Backups struct {
 // minutes. A full backup is too old after twice the backup interval plus maxUploadAge. The alerts use the same limits.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It uses the report of
-// the leader, because only the leader checks the destination. Without this report, it uses the times that earlier leaders
-// report.
+// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It prefers the leader's
+// report, because only the leader checks the backup destination. If that report is missing, it uses the report with the most recent
+// upload, which comes from a former leader.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview
@@ -125,7 +125,8 @@ func ignoredSettings(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// backupNotes returns the notes of a status about b, which can be nil.
+// backupNotes returns the notes about backups for the cluster status: the current problem, failed tests of the destination, and
+// ignored settings. It returns nil if b is nil.
 func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	if b == nil {
 		return nil
@@ -137,7 +138,8 @@ func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	return append(notes, ignoredSettings(o)...)
 }
 
-// otherDestination describes the first member that would not continue the backups as the leader.
+// otherDestination returns a warning about the first member that has a different backup destination, or none. If such a member
+// became the leader, the backups to destination would stop. The result is "" if there is no such member.
 func otherDestination(o *kv.Overview, destination string) string {
 	for i := range o.Members {
 		switch m := &o.Members[i]; {

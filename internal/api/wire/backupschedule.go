@@ -105,7 +105,8 @@ func ToBackupChange(c *BackupScheduleChange) kv.BackupScheduleChange {
 	return out
 }
 
-// FromBackupSchedule returns the JSON form of a schedule, with the tests of the members in o.
+// FromBackupSchedule returns the JSON form of a backup schedule. For each member in o, it includes the result of the member's test
+// of the backup destination.
 func FromBackupSchedule(s *kv.StoredBackupSchedule, o *kv.Overview) BackupSchedule {
 	return BackupSchedule{
 		Destination: s.Destination, Recipients: append([]string{}, s.Recipients...), IntervalMillis: s.Interval.Milliseconds(),

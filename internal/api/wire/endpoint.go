@@ -92,7 +92,7 @@ func Heartbeat() Param {
 	return Param{Name: "heartbeat", Example: "1s", Description: "For a stream: the longest time without data, from 100ms to 15s (default)."}
 }
 
-// streamParams are the parameters of a read that can become an event stream.
+// streamParams are the query parameters of the endpoints that can respond with an event stream instead of a single result.
 var streamParams = []Param{{Name: "watch", Schema: Flag, Description: "Respond with an event stream."}, Heartbeat()}
 
 // Target returns the path and the query of a request. name is the value of the wildcard, if the path has one.
@@ -107,8 +107,8 @@ func (e *Endpoint[Request, Response]) Target(name string, query url.Values) stri
 	return target
 }
 
-// ExtraTags returns the struct tags for types that cannot have them: slices, and types of public packages.
-// The key is PACKAGE.TYPE.FIELD. The tags have priority over those of the field.
+// ExtraTags returns struct tags for the OpenAPI generator that cannot be written in the types themselves, because these are slices
+// or belong to public packages. The map key is PACKAGE.TYPE.FIELD. These tags override the field's own tags.
 func ExtraTags() map[string]reflect.StructTag {
 	all := maps.Clone(serviceTags)
 	maps.Copy(all, lockTags)

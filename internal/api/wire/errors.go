@@ -13,17 +13,19 @@ const reasonOther = "OTHER"
 // errorRow describes how one error is sent, and what a user can do about it.
 type errorRow struct {
 	err *kv.Error
-	// reason identifies the error in the details of a gRPC status, and in JSON.
+	// reason is a fixed string that identifies the error for programs. It is sent in the details of a gRPC status, and in JSON
+	// errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage adds the message of err to the gRPC status, for clients that do not know the reason.
+	// sendMessage is true if the gRPC status must also contain the message of err, for clients that do not know the value of the
+	// field reason.
 	sendMessage bool
-	// http is the HTTP status; 0 means that of the error's code.
+	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
 	http int
-	// advice is the next step for all users. httpAdvice replaces it for callers of the HTTP API. Both name no command,
-	// because the server can be part of another program.
+	// advice tells the user what to do about the error. httpAdvice replaces it for callers of the HTTP API. Neither text mentions a
+	// command of the command line, because the server can be embedded in another program.
 	advice, httpAdvice string
-	// oldMessage is the message with which servers of commit 97e1580 report the error.
+	// oldMessage is the message that old servers (built from commit 97e1580) send for this error. Clients still recognize it.
 	oldMessage string
 }
 
@@ -41,9 +43,9 @@ func rowOf(err error) *errorRow {
 	return findRow(func(r *errorRow) bool { return errors.Is(err, r.err) })
 }
 
-// recognize returns the error with a reason, or nil. Released servers send no reason over HTTP, and the
-// reason OTHER for some errors over gRPC, so recognize then compares the code and the message. The message
-// may continue after a colon.
+// recognize returns the error in errorTable that the string reason identifies, or nil. If no row has this reason, recognize
+// compares the code and the message instead, and ignores details after a colon in the message. This is necessary because older
+// servers send no reason over HTTP, and send the reason OTHER for some errors over gRPC.
 func recognize(reason string, code kv.Code, message string) *kv.Error {
 	row := findRow(func(r *errorRow) bool { return r.reason == reason })
 	if row == nil {

@@ -17,7 +17,8 @@ import (
 const (
 	errorDomain = "concord"
 	etcdPrefix  = "etcdserver: "
-	// reasonStarting is the reason of a server whose member is not open yet. It has not executed the request.
+	// reasonStarting is the reason in the gRPC error details if the server's member is still starting. The server has not executed
+	// the request.
 	reasonStarting = "STARTING"
 )
 
@@ -40,8 +41,8 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like returns the status for an error that its message does not identify, because sent also stands for another error, or
-// because etcd does not have the error. Such a status needs a reason in its details.
+// like returns the status sent for an error that a client cannot identify by the message alone. This is the case if sent is also
+// used for another error, or if etcd does not have the error. The error details of such a status must contain a reason.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a fixed status in the style of etcd.
@@ -115,8 +116,8 @@ func EtcdError(message string) *kv.Error {
 	return nil
 }
 
-// FromStatus converts the status of a Concord or etcd server back to an error. It returns nil for a
-// status that neither has details of Concord nor a known message of etcd.
+// FromStatus converts the gRPC status from a Concord or etcd server back to an error. It returns nil if the status has neither
+// Concord's error details nor one of etcd's known messages.
 func FromStatus(st *status.Status) error {
 	info := detailOf(st)
 	message := info.GetMetadata()["message"]

@@ -124,7 +124,7 @@ type Limits struct {
 
 var allSeries = []kv.Series{kv.SeriesMain, kv.SeriesBusy, kv.SeriesAdmin}
 
-// SeriesNames returns the names of a set of series, separated by commas.
+// SeriesNames returns the names of the kinds of history records in set, separated by commas; see [kv.Series].
 func SeriesNames(set kv.Series) string {
 	var names []string
 	for _, s := range allSeries {
@@ -147,7 +147,7 @@ func ParseSeries(names string) (set kv.Series, ok bool) {
 	return set, true
 }
 
-// named returns the value with a name, or the zero value.
+// named returns the element of values whose method String returns name, or the zero value if there is none.
 func named[T interface{ String() string }](name string, values ...T) (zero T) {
 	for _, v := range values {
 		if v.String() == name {

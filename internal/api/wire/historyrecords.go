@@ -181,7 +181,7 @@ type HistoryRecord struct {
 	Admin    *AdminChange `json:"admin,omitempty"`
 }
 
-// FromRecord converts a record. values is false if the query has excluded values.
+// FromRecord returns the JSON form of a history record. The argument values is false if the query asked to omit the values of keys.
 func FromRecord(r *kv.HistoryRecord, values bool) HistoryRecord {
 	return HistoryRecord{
 		Revision: r.Revision, Time: r.Time, Series: r.Series.String(), Author: fromAuthor(&r.Author), Total: r.Total, Partial: r.Partial,
@@ -237,7 +237,8 @@ type HistoryPage struct {
 	Restricted bool            `json:"restricted,omitempty" doc:"The caller may not read all keys, so the list can omit changes."`
 }
 
-// FromHistoryPage converts a page. values is false if the query has excluded values.
+// FromHistoryPage returns the JSON form of a page of history records. The argument values is false if the query asked to omit the
+// values of keys.
 func FromHistoryPage(p *kv.HistoryPage, values bool) HistoryPage {
 	records := convertAll(p.Records, func(r *kv.HistoryRecord) HistoryRecord { return FromRecord(r, values) })
 	return HistoryPage{records, FromGaps(p.Gaps), p.Continue, p.Revision, p.Hidden, p.Restricted}

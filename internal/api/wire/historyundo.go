@@ -140,7 +140,8 @@ type UndoResult struct {
 	Cautions     []string        `json:"cautions,omitempty" doc:"Effects that the changes do not show, such as jobs that run again."`
 }
 
-// FromUndo converts a plan and its result. Each list has at most limit elements, and the changes end after maxBytes.
+// FromUndo returns the JSON form of an undo plan and its result. The lists of changes and of skipped keys have at most limit
+// elements. The list of changes also ends when its values have reached a total of maxBytes bytes.
 func FromUndo(p *history.Plan, res *history.UndoResult, limit int, maxBytes int64) UndoResult {
 	r := &p.Request
 	out := UndoResult{

@@ -92,14 +92,14 @@ type LoginAttempt struct {
 	Verifier    string `json:"verifier"`
 }
 
-// BrowserLogin is a login that waits for the browser.
+// BrowserLogin is a started OpenID Connect login. The user continues it by opening URL in a browser.
 type BrowserLogin struct {
 	URL     string       `json:"url" doc:"The address to open."`
 	State   string       `json:"state" doc:"The parameter state with which the browser returns."`
 	Attempt LoginAttempt `json:"attempt"`
 }
 
-// BrowserLoginEnd contains the response of the issuer.
+// BrowserLoginEnd is the request that completes a [BrowserLogin]. It contains the response of the OpenID Connect issuer.
 type BrowserLoginEnd struct {
 	Attempt LoginAttempt `json:"attempt"`
 	Query   string       `json:"query" doc:"The query of the address to which the browser has returned."`

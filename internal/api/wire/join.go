@@ -13,7 +13,8 @@ var GetIdentity = Endpoint[None, Identity]{
 	Description: "The member needs no quorum.",
 }
 
-// Identity describes a cluster for profiles, login codes and join tokens.
+// Identity contains the data by which a client recognizes a cluster, such as its ID and its certificate authorities. Client
+// profiles, login codes and join tokens are built from this data.
 type Identity struct {
 	Cluster          string `json:"cluster_id"`
 	Name             string `json:"name" doc:"The name of the cluster; may be empty."`

@@ -50,7 +50,8 @@ type Key struct {
 	TTLMillis      int64       `json:"ttl_ms,omitempty" doc:"The remaining time of the key's own TTL."`
 }
 
-// ListItem is an element of a list of keys. It is one type, so that generated clients can read its fields without a cast.
+// ListItem is an element of a list of keys: either a single key, or a group of keys with a common prefix. Both cases share one
+// type, so that generated clients can read the fields without a cast.
 type ListItem struct {
 	_ struct{} `doc:"A key or, with delimiter, several keys with the same prefix." schema:"additionalProperties: false, dependentRequired: {key: [mod_revision], key_base64: [mod_revision], prefix: [count], prefix_base64: [count]}"`
 	*Key
@@ -70,7 +71,7 @@ type Value struct {
 	ValueBase64 *string  `json:"value_base64,omitempty"`
 }
 
-// Transaction is a list of conditions with the operations for both results.
+// Transaction contains conditions, the operations to execute if all of them are true, and the operations to execute otherwise.
 type Transaction struct {
 	_    struct{}    `schema:"additionalProperties: false"`
 	If   []Condition `json:"if,omitempty" doc:"All conditions must be true."`

@@ -49,7 +49,7 @@ type LoginPage struct {
 	Issuers   []string `json:"issuers,omitempty" doc:"The issuers for a login with a browser."`
 }
 
-// Login contains a user with a password, or a token.
+// Login is the body of a login request. It contains either a user name and a password, or a token.
 type Login struct {
 	_        struct{} `doc:"Either user and password, or token."`
 	User     string   `json:"user,omitempty" input:"zero"`
@@ -57,7 +57,7 @@ type Login struct {
 	Token    string   `json:"token,omitempty" input:"zero" doc:"An access token, a login code or a login token."`
 }
 
-// LoggedIn names the caller of later requests with the cookie.
+// LoggedIn is the response to a login. It names the user or access token that the login cookie authenticates.
 type LoggedIn struct {
 	Name string `json:"name" doc:"The user, or token: and the name of the access token. Empty after a logout."`
 }

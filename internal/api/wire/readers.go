@@ -8,7 +8,8 @@ import (
 
 var readerID = []Param{{Name: "id", Required: true, Example: "4f1c9a", Description: "1 to 64 random letters and digits for each process."}}
 
-// The endpoints for the reports of programs about their configuration.
+// The endpoints with which programs report the revision of the configuration keys that they use, and with which users list these
+// reports.
 var (
 	GetReaders = Endpoint[None, ConfigReaders]{
 		Method: http.MethodGet, Path: "/v1/readers", Right: kv.AnyUser,

@@ -76,7 +76,7 @@ func FromQuotas(all []kv.Quota) Quotas {
 	return Quotas{convertAll(all, func(q *kv.Quota) Quota { return Quota(*q) })}
 }
 
-// RemovedRule names the prefix that has lost its quota or schema.
+// RemovedRule is the response to the removal of a quota or schema. It names the key prefix to which the quota or schema applied.
 type RemovedRule struct {
 	Prefix string `json:"prefix"`
 }

@@ -15,7 +15,7 @@ type Samples struct {
 	Samples []Sample `json:"samples"`
 }
 
-// Sample describes the load since the previous sample.
+// Sample describes the load of a member in the time since the previous sample.
 type Sample struct {
 	AgeMillis     int64   `json:"age_ms" doc:"The time since the sample was taken."`
 	Reads         float64 `json:"reads_per_s" doc:"Reads of the clients of this member."`

@@ -92,7 +92,8 @@ func targetGroups(services []service.Service) Targets {
 			labels := map[string]string{
 				labelPrefix + "service": s.Name, labelPrefix + "id": in.ID, labelPrefix + "state": string(in.State),
 				labelPrefix + "mass_failure": strconv.FormatBool(s.MassFailure),
-				// The list starts and ends with a comma, so that a pattern such as ".*,v2,.*" matches any position.
+				// The list of tags starts and ends with a comma, so that a pattern such as ".*,v2,.*" also matches the first and
+				// the last tag.
 				labelPrefix + "tags": "," + strings.Join(in.Tags, ",") + ",",
 			}
 			if in.Disabled {

@@ -12,7 +12,8 @@ const (
 	instancePath = "/v1/services/{instance...}"
 	instanceName = "The rest of the path: SERVICE or SERVICE/ID. The caller needs a permission for the prefix _concord/services/SERVICE/."
 
-	// An ID can contain slashes, so the operation cannot follow the ID in instancePath.
+	// maintenancePath is a separate path instead of a suffix after instancePath, because an instance ID can contain slashes, which
+	// would make a suffix ambiguous.
 	maintenancePath = "/v1/service-maintenance/{instance...}"
 	maintenanceName = "The rest of the path: SERVICE/ID. The caller must be permitted to read and write the prefix _concord/services/SERVICE/."
 )

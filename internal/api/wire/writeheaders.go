@@ -21,11 +21,12 @@ const (
 // it silently ignores the header, but rejects a request with the parameter.
 const RequestIDParam = "request-id"
 
-// httpClientMark starts the client IDs of HTTP requests. The gRPC API rejects these IDs, because its callers choose all
-// bytes, and could otherwise read the results of other users.
+// httpClientMark is the prefix of the client IDs of all HTTP requests. The gRPC API rejects IDs with this prefix. gRPC callers
+// choose their IDs freely, so they could otherwise use the ID of an HTTP client and read the saved results of another user.
 const httpClientMark = "\xffhttp"
 
-// HTTPClientID returns the [kv.RequestID.Client] for a name that a user has chosen. All members and versions must agree on it.
+// HTTPClientID derives the [kv.RequestID.Client] from a user and the client name that this user has chosen. All members and all
+// versions of Concord must compute the same ID.
 func HTTPClientID(user, name string) (id [16]byte) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d:%s%s", len(user), user, name))
 	copy(id[copy(id[:], httpClientMark):], sum[:])

@@ -99,8 +99,9 @@ func TrackHTTP(raw net.Conn, state http.ConnState) {
 	}
 }
 
-// Describe returns the TLS state of the connection of r, or nil, and what its listener serves.
-// [http.Request.TLS] is unset, because the TLS handshake ends before net/http receives the connection.
+// Describe returns the TLS state of the connection of r, or nil without TLS. It also returns the protocols and pages that the
+// listener of this connection serves. Use it instead of [http.Request.TLS], which is unset because the TLS handshake ends before
+// net/http receives the connection.
 func Describe(r *http.Request) (*tls.ConnectionState, Serving) {
 	if a, ok := r.Context().Value(http.LocalAddrContextKey).(localAddr); ok {
 		return a.conn.tls, a.conn.serving

@@ -15,7 +15,7 @@ const retryTime = time.Second
 // not report its connections as refused.
 type distrust struct {
 	mu      sync.Mutex
-	retries map[string]*bool // by IP address: whether a handshake has succeeded since
+	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one
 }
 
 // isAlertOfClient reports whether the client has aborted the handshake. Package tls has no type for this error.

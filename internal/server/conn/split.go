@@ -21,7 +21,7 @@ import (
 
 // Config configures a Splitter. Only TLS may be nil.
 type Config struct {
-	// TLS is the configuration for the listeners that [NewListener] has not returned; see [WithProtocols].
+	// TLS is the default TLS configuration; see [WithProtocols]. A listener from [NewListener] uses its own configuration instead.
 	TLS *tls.Config
 	// Handshake is the timeout for the TLS handshake and the first bytes of a connection.
 	Handshake time.Duration
@@ -60,7 +60,7 @@ func (s *Splitter) Traffic() (received, sent uint64) {
 	return s.traffic.received.Load(), s.traffic.sent.Load()
 }
 
-// Accept accepts connections until ctx ends and l is closed. It returns an error if l fails before.
+// Accept accepts connections from l. To stop it, cancel ctx and then close l. It returns an error if l fails before ctx has ended.
 func (s *Splitter) Accept(ctx context.Context, l net.Listener) error {
 	own, ok := l.(*listener)
 	if !ok {
@@ -113,7 +113,8 @@ func (s *Splitter) admit(ctx context.Context, raw net.Conn, from *listener) {
 
 func isTLSError(err error) bool { return strings.Contains(err.Error(), "tls: ") }
 
-// After a failed TLS handshake, the server reads and discards client data within these limits.
+// After a failed TLS handshake, the server reads and discards at most alertBytes bytes from the client, for at most alertTime. See
+// waitForAlert for the reason.
 const alertBytes, alertTime = 64 << 10, time.Second / 2
 
 // waitForAlert waits until the client has read the TLS alert and has closed the connection. If the server closed the

@@ -24,8 +24,8 @@ const Path = "/ui/"
 //go:embed ui/index.html ui/icon.svg ui/lib/main.* ui/lib/codemirror.js ui/lib/uplot.js ui/lib/yaml.js ui/lib/licenses.txt
 var embedded embed.FS
 
-// contentTypes lists the served kinds of files. Package mime would use the tables of the operating
-// system, and some versions of Windows declare scripts as plain text.
+// contentTypes maps the extensions of the served files to their media types. Package mime is not used, because it reads the tables
+// of the operating system, and some versions of Windows declare scripts as plain text.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
@@ -34,8 +34,8 @@ var contentTypes = map[string]string{
 	".txt":  "text/plain; charset=utf-8",
 }
 
-// policy permits only the console's own files. With Trusted Types, the browser also rejects every
-// attempt of a script to turn text into markup.
+// policy is the Content Security Policy of the console. It lets the browser load only the console's own files. It also requires
+// Trusted Types, so the browser rejects every attempt of a script to insert a string as HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
@@ -55,7 +55,7 @@ func load(name string) *file {
 	return &file{plain, compressed.Bytes(), fmt.Sprintf("%x", sum[:12])}
 }
 
-// Handler returns the handler for [Path] and all paths below it. It compresses a file at its first request.
+// Handler returns the handler for [Path] and all paths below it. Each file is compressed once, when it is first requested.
 func Handler() http.HandlerFunc {
 	files := map[string]func() *file{}
 	_ = fs.WalkDir(embedded, "ui", func(name string, _ fs.DirEntry, _ error) error { // embedded files cause no errors
@@ -98,8 +98,8 @@ func (f *file) serve(w http.ResponseWriter, r *http.Request, contentType string)
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(body))
 }
 
-// Redirect sends a browser from / or /ui to the console. The location is relative, so that it keeps
-// the path of a reverse proxy.
+// Redirect redirects a browser from / or /ui to the console. The URL in the header Location is relative, so that the redirect also
+// works behind a reverse proxy that adds a path prefix.
 func Redirect(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Location", strings.TrimPrefix(Path, "/"))
 	w.WriteHeader(http.StatusFound)

@@ -75,10 +75,11 @@ func (s *anonymousStream) RecvMsg(m any) error {
 	return s.ServerStream.RecvMsg(m)
 }
 
-// announcements describes the messages of a call whose length has arrived. Parser.mu guards it.
+// announcements counts the request messages of one call whose length prefix has arrived. Parser.mu guards it.
 type announcements struct {
 	count int64
-	next  chan struct{} // closed at the next length and at the end of the requests; nil if no handler waits
+	// next is closed when another length prefix arrives, or when the client has finished sending. It is nil if no handler waits.
+	next chan struct{}
 }
 
 func (a *announcements) wake() {

@@ -97,7 +97,8 @@ func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	if size := data.Len(); size > limits.SmallMessage {
-		if size > StreamWindow { // a pool would retain the copy of a large message during two garbage collections
+		// Do not use a pooled buffer for a large message, because the pool would keep it for two garbage collections.
+		if size > StreamWindow {
 			joined := data.MaterializeToBuffer(mem.NopBufferPool{})
 			defer joined.Free()
 			data = mem.BufferSlice{joined}

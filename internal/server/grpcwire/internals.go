@@ -31,7 +31,8 @@ type Internals struct {
 
 // NewInternals logs an error if version, a value of grpc.Version, is not tested.
 func NewInternals(version string, log *slog.Logger) *Internals {
-	minor := version[:max(0, strings.LastIndexByte(version, '.'))] // for a patch release, the checks at run time suffice
+	// Ignore the patch number: the checks at run time are sufficient for a patch release of a tested version.
+	minor := version[:max(0, strings.LastIndexByte(version, '.'))]
 	in := &Internals{tested: slices.Contains(testedVersions, minor), log: log}
 	if !in.tested {
 		log.Error("cannot limit the memory of large gRPC requests and of queued messages: the version of gRPC is not tested",

@@ -131,8 +131,8 @@ type pendingCall struct {
 	announced    announcements
 }
 
-// NewParser returns the parser for a connection from which [Preface] has been read. send writes to
-// the client. The caller must pass all further data to OnRead and Write, and call Close at the end.
+// NewParser returns the parser for a connection from which [Preface] has already been read. The function send writes to the client.
+// The caller must pass all further received data to OnRead, send all data through Write, and call Close at the end.
 func (in *Internals) NewParser(l *limits.Limits, account *limits.Account, send func(p []byte) (int, error)) *Parser {
 	return &Parser{
 		internals: in, limits: l, account: account, source: account.NewSource(), send: send,

@@ -46,7 +46,8 @@ func (i *Parser) Write(p []byte) (int, error) {
 // sendWindows sends the delayed WINDOW_UPDATE frames in i.windows. The caller holds i.writing.
 func (i *Parser) sendWindows() error {
 	if len(i.windows) == 0 || i.fromServer.headerRead > 0 || i.fromServer.payloadLeft > 0 {
-		return nil // the frame of gRPC is not complete; the next write continues it
+		// Do not insert frames while gRPC has written only a part of one of its own frames. Its next write continues that frame.
+		return nil
 	}
 	_, err := i.send(i.windows)
 	i.windows = nil

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// Conn is a client connection. If it also implements [syscall.Conn], the limits notice when file
-// descriptors are scarce.
+// Conn is a client connection. If it also implements [syscall.Conn], Limits uses the number of its file descriptor to detect that
+// the process is running out of file descriptors.
 type Conn interface {
 	// Close must interrupt blocked reads and writes. It can be called several times, from any goroutine.
 	Close() error
@@ -39,7 +39,8 @@ type Account struct {
 	headerBytes atomic.Int64
 	// writes is the number of completed writes to the client.
 	writes atomic.Int64
-	// afterResponse contains the functions that release the memory of responses of the JSON gateway.
+	// afterResponse contains functions to call after the JSON gateway has sent a response. They release the memory of this
+	// response.
 	afterResponse deferredCalls
 	// pendingWrite tracks the current write. The connection is closed if it blocks for too long.
 	pendingWrite pendingWrite
@@ -74,8 +75,8 @@ const (
 func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit int64) {
 	n, most := l.connections.Add(1), int64(l.opts.Connections)
 	if !l.addresses.acquire(address, 0) {
-		// Allow one extra connection for each closed one, because closed connections count until their goroutines have
-		// ended.
+		// The address has reached its limit. Try to close some of its connections, and allow one extra connection for each closed
+		// one, because a closed connection is still counted until its goroutines have ended.
 		closed := l.open.shedAtAddress(address, max(l.cfg.Connections/2, closeBatch))
 		if !l.addresses.acquire(address, closed) {
 			return causeAddress, int64(l.cfg.Connections)
@@ -95,7 +96,8 @@ func (l *Limits) acquireConnection(c Conn, address uint64) (cause string, limit 
 	return cause, limit
 }
 
-// WaitForClosing blocks while many connections that were closed because of a limit still use memory.
+// WaitForClosing blocks while too many connections are still shutting down. These are connections that the server has closed
+// because of a limit, but whose memory has not been released yet.
 func (l *Limits) WaitForClosing(ctx context.Context) { l.open.waitForClosing(ctx) }
 
 // Release releases all resources of the connection. It must be called only once.
@@ -135,7 +137,8 @@ func (c *Account) Write(w io.Writer, p []byte) (n int, err error) {
 // SetCalls sets the number of gRPC calls in progress. started is true if a call has just started.
 func (c *Account) SetCalls(n int, started bool) { c.usage.setCalls(n, started) }
 
-// AddQueued adds bytes, which can be negative, to the memory of the queued messages.
+// AddQueued adds bytes to the memory usage of the connection, for messages that wait in a queue. bytes is negative when messages
+// have left the queue.
 func (c *Account) AddQueued(bytes int64) { c.table.addUsed(c, bytes) }
 
 // ReceivedLarge records that the client has sent further bytes of a large request.

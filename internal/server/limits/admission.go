@@ -22,7 +22,8 @@ func (t *logTime) due() bool {
 	return (now-last >= 60 || now < last) && t.CompareAndSwap(last, now)
 }
 
-// mayLog limits the log lines about all callers together to one per second on average.
+// mayLog reports whether another log line about a caller may be written. It allows one line per second on average, for all callers
+// together.
 func (l *Limits) mayLog() bool {
 	const logKey, logBurst = 1, 20
 	_, ok := l.requestRate.reserve(logKey, time.Second, logBurst*time.Second, 0)
@@ -101,7 +102,7 @@ func (l *Limits) memoryError(kind *kv.Error, problem string) error {
 	return kv.WithNextStep(&kv.Error{Code: kind.Code, Message: message, Err: kind}, "close watches and streams, or raise --memory-limit")
 }
 
-// addStream increments s.streams, or returns an error.
+// addStream counts a new stream for the caller s. It returns an error if the caller has reached its limit of streams.
 func (l *Limits) addStream(s sender) error {
 	if !acquire(&s.streams, int64(l.cfg.Streams)) {
 		l.limitReached("streams", int64(l.cfg.Streams))

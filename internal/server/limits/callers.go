@@ -99,8 +99,9 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 	return wait
 }
 
-// reserve schedules a request after all earlier requests with this key, and returns how long the request must wait. If the
-// wait exceeds longest, reserve schedules nothing and ok is false.
+// reserve applies a rate limit of one request per interval to the caller with this key. It schedules a request after the caller's
+// earlier requests, and returns how long the request must wait. If the wait would exceed the argument longest, reserve schedules
+// nothing and ok is false.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)
@@ -125,7 +126,8 @@ type keyedCounter struct {
 	counts map[uint64]int
 }
 
-// acquire counts a connection, unless the address has reached max+extra.
+// acquire counts a new connection of the address with this key. It returns false instead if the address already has t.max+extra
+// connections.
 func (t *keyedCounter) acquire(key uint64, extra int) bool {
 	if t.max == 0 {
 		return true

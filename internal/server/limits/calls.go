@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitMessage counts a message on a stream, and blocks until the rate limit admits it.
+// admitMessage counts a message on a stream as a request of the caller s, and blocks until the caller's rate limit allows the
+// request.
 func (l *Limits) admitMessage(ctx context.Context, s sender) error {
 	s.requests.Add(1)
 	for {
@@ -51,8 +52,8 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// Only a range request is decoded before the rate limit applies. Other requests wait first, because a large write
-		// that waits after it is received would hold memory that all callers share.
+		// For a range request, apply the rate limit after decoding, because its content determines which rate applies. Apply it to
+		// other requests before they are received. Otherwise a large write would hold memory that all callers share while it waits.
 		if isRange && l.hasOwnRate(s) {
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
@@ -182,12 +183,13 @@ func (l *Limits) serveStream(
 
 type limitedStream struct {
 	grpc.ServerStream
-	ctx           context.Context
-	limits        *Limits
-	from          sender
-	pendingWrite  pendingWrite
-	metered       bool // false if the handler of each call charges its response
-	receivedFirst bool // the first message arrived, which belongs to the call itself
+	ctx          context.Context
+	limits       *Limits
+	from         sender
+	pendingWrite pendingWrite
+	metered      bool // false if each call's handler, not the stream, adds responses to the caller's cost
+	// receivedFirst is true after the first message has arrived. That message is not counted as a separate request.
+	receivedFirst bool
 }
 
 // Context returns the context of the stream, which also ends if the client does not read the responses.

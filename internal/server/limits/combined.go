@@ -7,23 +7,25 @@ import (
 	"github.com/concord-kv/concord/internal/api/etcdapi/kvstream"
 )
 
-// requestCopies is the factor between the memory of a small request and its encoded size.
+// requestCopies estimates the memory of a small request: the request needs this many times its encoded size.
 const requestCopies = 4
 
-// CallMemory returns the memory for the combined calls of the stream with the context ctx.
+// CallMemory returns the memory account for the calls on a stream of the method KVStream.Combined. ctx is the context of the
+// stream.
 func (l *Limits) CallMemory(ctx context.Context) kvstream.Memory {
 	return callMemory{l.open.get(etcdapi.OriginOf(ctx).Conn)}
 }
 
-// callMemory counts nothing if its account is nil, which means that the connection has been closed.
+// callMemory reserves memory for calls in the account of their connection. If the connection has been closed, account is nil and
+// nothing is reserved.
 type callMemory struct{ account *Account }
 
 func (m callMemory) ReserveCall(requestBytes int) int64 {
 	if m.account == nil {
 		return 0
 	}
-	// Refuse the call as soon as memory is scarce. Other clients need the rest of the budget, and the server would otherwise
-	// close connections to make room for them.
+	// Refuse the call as soon as memory is scarce, before the memory budget of all clients is used up. Other clients need the rest
+	// of the budget, and the server would otherwise have to close connections to free memory for them.
 	t, bytes := m.account.table, int64(CallMemory+requestCopies*requestBytes)
 	if isScarce(t.used.Load()+bytes, t.budget.Load()) {
 		return 0

@@ -55,7 +55,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns a copy of measured, which can be nil, with the current totals, addresses and refusals of the caller.
+// report returns the cost of the caller for a report. It copies the argument measured, which can be nil, and adds the caller's
+// total time and bytes, recent addresses, and counts of refused requests.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
@@ -81,8 +82,8 @@ func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCo
 // clock returns a monotonic time for measuring durations. It is faster than [time.Now].
 func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
 
-// charge adds the duration and the bytes of a request to the cost of its caller, and reports large and slow responses. Do
-// not call it for requests that wait for another client.
+// charge adds the duration and the bytes of a request to the cost of its caller, and reports large and slow responses. Do not call
+// it for a request that waits for another client, such as a request for a lock.
 func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
 	s.nanos.Add(int64(took))
 	if bytes > 0 {
@@ -103,7 +104,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		// The text names no caller, because another caller may have caused the load.
+		// The finding does not name the caller of the slow request, because another caller may have caused the load.
 		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter

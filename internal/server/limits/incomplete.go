@@ -8,10 +8,9 @@ import (
 	"time"
 )
 
-// incompleteLimit limits the memory of partly received client messages. The per-caller limits
-// cannot do this, because the server identifies the caller only after gRPC has buffered the whole
-// message. Above the limit, the server closes gRPC connections and HTTP/1 requests. It starts where
-// the number of buffered bytes, multiplied by their age, is highest. Clients that send quickly are
+// incompleteLimit limits the memory of partly received client messages. The per-caller limits cannot do this, because the server
+// identifies the caller only after gRPC has buffered the whole message. Above the limit, the server closes gRPC connections and
+// HTTP/1 requests. It first closes the one with the highest product of buffered bytes and their age. Clients that send quickly are
 // therefore closed last.
 type incompleteLimit struct {
 	// Set by newIncompleteLimit, then read only.

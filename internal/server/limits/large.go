@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// SmallMessage is the size up to which a message needs no check of its memory. Such a message is
-	// no larger than the buffers of its connection, and uses at most about 2 MiB when it is decoded.
+	// SmallMessage is the size in bytes up to which the server accepts a message without checking how much memory it needs. Such a
+	// message is no larger than the buffers of its connection, and uses at most about 2 MiB when it is decoded.
 	SmallMessage = 16 << 10
 	// LargeMessage is the size above which a request waits for memory from [Limits.Requests].
 	LargeMessage = 256 << 10
@@ -83,7 +83,8 @@ func (b *largeBody) isLarge() bool {
 	return b.request.ContentLength < 0 || b.request.ContentLength > LargeMessage
 }
 
-// wait reserves memory for the request: the whole pool if the request has no Content-Length.
+// wait blocks until it has reserved memory for the request. If the request has no Content-Length, its size is unknown, so wait
+// reserves the whole pool.
 func (b *largeBody) wait() (err error) {
 	size := b.pool.max
 	if b.request.ContentLength > 0 {

@@ -61,7 +61,7 @@ type Limits struct {
 	LimitQueues func(grpc.ServerStream) grpc.ServerStream
 	// Requests is the memory for large requests.
 	Requests *Pool
-	// Results is the memory for the results of reads, and for events.
+	// Results is the memory pool for the results of reads and for watch events.
 	Results *Pool
 
 	// Set by New, then read only.
@@ -156,7 +156,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	}
 }
 
-// callerShed reports that a shared limit has closed connections of the caller that uses the most.
+// callerShed logs that the server has closed connections because a limit for all clients was reached. s describes their owner,
+// which is the caller that used the most connections or memory.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),

@@ -73,8 +73,8 @@ func (l *Limits) memoryUsage() kv.MemoryStats {
 	return l.opts.Stats.Figures().Memory
 }
 
-// closeSlowTransfers closes the connections of clients that transfer large requests or results too slowly, while
-// other calls wait for their memory.
+// closeSlowTransfers closes the connections of clients that transfer large requests or results too slowly. It does so only while
+// other calls are waiting for the memory that these transfers hold.
 func (l *Limits) closeSlowTransfers() {
 	now := time.Now()
 	for _, c := range slices.Concat(l.Results.slowConns(now), l.Requests.slowConns(now), l.elements.slowConns(now)) {

@@ -33,7 +33,7 @@ type Pool struct {
 
 	used    atomic.Int64 // reserved bytes
 	waiting atomic.Int64 // calls that wait for memory
-	// largest is the memory that the process has left for reservations, or 0 if it is unknown.
+	// largest is the number of bytes that the process can still provide for reservations, or 0 if this number is unknown.
 	largest atomic.Int64
 
 	mu   sync.Mutex
@@ -79,7 +79,8 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Waiting returns the number of calls that wait for memory.
 func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 
-// Transferred records that the whole request has arrived, so that its client is not slow.
+// Transferred records that the whole request has arrived. From then on, the time that passes does not count as a slow transfer by
+// the client.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
 // shareOf returns the amount that a reservation of size bytes acquires from p.free. If the stored data leaves less memory

@@ -78,8 +78,9 @@ func (l *Limits) Findings() (found []kv.Finding) {
 	return found
 }
 
-// refusalTexts contains the texts of the finding for each error: the cause and the next step. If several errors match, the
-// last one applies. Findings do not use the message of the error itself, because it can contain keys.
+// refusalTexts maps the error of a refused request to the texts of the diagnosis: the cause, and advice for the operator. If
+// several entries match, the last one applies. The diagnosis does not use the error's own message, because the message can contain
+// keys.
 var refusalTexts = []struct {
 	err         error
 	cause, next string
@@ -145,7 +146,8 @@ func (l *Limits) refuse(s sender, token string, err error) {
 	}
 }
 
-// RefusedConnection records a connection that a limit or its TLS handshake has ended.
+// RefusedConnection records for the diagnosis that a connection was refused, because of a limit or a failed TLS handshake. cause
+// describes the problem, and next is advice for the operator.
 func (l *Limits) RefusedConnection(from net.Addr, cause, next string) {
 	s := l.recognize(gate.Client{Origin: gate.Origin{Addr: from}})
 	l.countRefusal(s, "connections", "CONNECTION", kv.Finding{Kind: "refusals", Subject: s.name, Problem: cause, Next: next})

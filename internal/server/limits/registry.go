@@ -17,7 +17,7 @@ const (
 	// maxCallers and maxTokens limit a callerRegistry to about 16 MiB. Callers with open streams are not evicted, so their
 	// number can exceed maxCallers. Each of them needs a connection, and the memory limit restricts the connections.
 	maxCallers, maxTokens = 1 << 14, 1 << 15
-	// evictionSample is the number of callers that a full registry examines to make room.
+	// evictionSample is the number of callers that a full registry examines to choose one for eviction.
 	evictionSample = 16
 	// rateInterval is the time during which a rate is measured.
 	rateInterval = 2 * time.Second
@@ -46,7 +46,8 @@ type caller struct {
 
 func (c *caller) hasStreams() bool { return c.streams.Load()+c.watches.Load() > 0 }
 
-// sender is the caller of a request. mark is the [kv.TokenID.Mark] of its access token, or 0.
+// sender describes who has sent a request. If the caller used an access token, the field mark identifies this token (see
+// [kv.TokenID.Mark]). Otherwise mark is 0.
 type sender struct {
 	*caller
 	mark  uint64
@@ -69,7 +70,7 @@ func newCallerRegistry() *callerRegistry {
 	return &callerRegistry{byKey: map[uint64]*caller{}, tokens: map[uint64]verifiedToken{}, measured: time.Now()}
 }
 
-// get returns the caller with this key. It calls name only if it must add the caller.
+// get returns the caller with this key, and adds the caller if it is missing. Only in that case does get call the function name.
 func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	r.mu.RLock()
 	c := r.byKey[key]
@@ -108,7 +109,8 @@ func (r *callerRegistry) evict() bool {
 	return least != nil
 }
 
-// ofToken returns the sender that addToken has stored. Its caller is nil if there is none.
+// ofToken returns the sender that addToken has stored for the token with this hash. If the token is unknown, the field caller of
+// the result is nil.
 func (r *callerRegistry) ofToken(hash uint64) sender {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -167,7 +169,7 @@ func (l *Limits) Callers() []kv.CallerUsage {
 	return all
 }
 
-// identify returns the sender whose limits apply to a request. Without valid credentials, this is the client's address.
+// identify returns the sender whose limits apply to a request. A client without valid credentials is identified by its address.
 func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {
@@ -177,7 +179,8 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	return s
 }
 
-// recognize is like identify for a request that was already admitted. It does not verify an invalid token again.
+// recognize is like identify, but is for a request that was already admitted. It never verifies a token: a client with an unknown
+// token is identified by its address.
 func (l *Limits) recognize(c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {

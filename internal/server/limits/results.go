@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	// The results of all calls together may use 1/resultShare of the memory limit. A single result
-	// may be larger than this. With its results, the process may exceed its memory limit by at
-	// most 1/singleShare of the limit.
+	// The results of all calls together may use 1/resultShare of the member's memory limit. A single result may be larger than
+	// that. Results may make the process exceed its memory limit by at most 1/singleShare of the limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It

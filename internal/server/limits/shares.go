@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/api/gate"
 )
 
-// assign records the caller of a connection, and returns the connection. It returns nil if the connection is not open.
+// assign records owner as the caller that uses the connection id, and returns the account of this connection. It returns nil if the
+// connection is not open.
 func (t *connTable) assign(id gate.ConnID, owner *caller) *Account {
 	c := t.get(id)
 	if c != nil {
@@ -30,7 +31,7 @@ func (c *Account) callerName() string {
 	return addressPrefix + addressOfPeer(c.conn.RemoteAddr()).String()
 }
 
-// callerShare describes the connections of one caller that have calls in progress.
+// callerShare lists the busy connections of one caller, and their memory use. A connection is busy while it has calls in progress.
 type callerShare struct {
 	conns               []*Account
 	largest             *Account // the connection that uses the most memory
@@ -80,7 +81,8 @@ func (t *connTable) total() (bytes int64) {
 	return bytes
 }
 
-// heaviest returns the share with the most memory, or an empty share.
+// heaviest returns the entry of the caller whose connections use the most memory. If no caller uses memory, it returns an empty
+// callerShare.
 func (all callerShares) heaviest() *callerShare {
 	most := new(callerShare)
 	for _, s := range all {
@@ -91,8 +93,8 @@ func (all callerShares) heaviest() *callerShare {
 	return most
 }
 
-// busiest returns the share of the caller with the most connections that have calls. The share is empty unless this caller
-// has more than closeBatch such connections.
+// busiest returns the busy connections of the caller that has the most of them. A connection is busy while it has calls in
+// progress. The result is empty unless this caller has more than closeBatch busy connections.
 func (t *connTable) busiest() *callerShare {
 	shares, _, _ := t.sum()
 	most := new(callerShare)
@@ -104,7 +106,8 @@ func (t *connTable) busiest() *callerShare {
 	return most
 }
 
-// shedBusiest finds the caller with the most connections. If their number exceeds tolerated, it closes some of them.
+// shedBusiest finds the caller that has the most connections with calls in progress. If the caller has more than tolerated such
+// connections, shedBusiest closes some of them. It returns the number of closed connections.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	s := t.busiest()
 	if len(s.conns) <= tolerated {
@@ -154,15 +157,17 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 	return closed
 }
 
-// scarcity describes the callers that may not use more memory. It is immutable.
+// scarcity identifies the callers that use the most memory while memory is scarce. connTable.admit restricts their new streams and
+// watches. A scarcity is immutable.
 type scarcity struct {
-	// threshold is half of the memory of the caller that uses the most.
+	// threshold is half of the highest memory use of any single caller, in bytes.
 	threshold int64
-	// heavy maps each caller above threshold to the memory of its largest connection.
+	// heavy contains the callers that use at least threshold bytes. It maps each caller's key to the memory use of the caller's
+	// largest connection.
 	heavy map[uint64]int64
 }
 
-// newScarcity returns nil if all connections are idle.
+// newScarcity determines which callers in shares use the most memory. It returns nil if no connection has a call in progress.
 func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	if len(shares) == 0 {
 		return nil
@@ -176,9 +181,9 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the client may open another stream or watch on c. While memory is scarce, admit returns false for
-// the callers that use the most memory. Their small connections are exempt, because many programs can use the same
-// credentials.
+// admit reports whether the client may open another stream or watch on c. While memory is scarce, admit returns false for the
+// callers that use the most memory. It still admits those connections of such a caller that use little memory, because they may
+// belong to other programs with the same credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true
@@ -189,7 +194,7 @@ func (t *connTable) admit(c *Account) bool {
 		}
 		return c.usage.bytes() < s.threshold
 	}
-	// Also check the current use, because a fast client can fill the budget before limitMemory has set t.scarce.
+	// Also check the current memory use, because a fast client can use up the memory budget before limitMemory has set t.scarce.
 	used := t.used.Load()
 	return !isScarce(used, t.budget.Load()) || c.usage.bytes() < used/2
 }

@@ -20,17 +20,17 @@ const (
 	watchMemory = 512
 )
 
-// connTable contains the open client connections. While memory or file descriptors are scarce, it
-// closes connections without calls, or connections of the caller that uses the most.
+// connTable contains the open client connections. While memory or file descriptors are scarce, it closes idle connections, or
+// connections of the caller that uses the most of these resources.
 type connTable struct {
 	clock atomic.Uint64 // number of connections so far; serves as a coarse clock for connUsage.lastCall
-	// changed is true if the memory use of a connection may have changed since the last call of
-	// limitMemory. Otherwise limitMemory skips the connections, which keeps an idle member idle.
+	// changed is true if the memory use of a connection may have changed since the last call of limitMemory. While it is false,
+	// limitMemory does not scan the connections, which saves CPU time on an idle member.
 	changed atomic.Bool
 
 	// closing is the number of connections that were closed because of a limit, but still use memory.
 	closing atomic.Int64
-	// lastSearch is when shedAtAddress has last found nothing to close, or nil.
+	// lastSearch is the last time at which shedAtAddress scanned the connections and found none to close, or nil.
 	lastSearch atomic.Pointer[time.Time]
 
 	mu   sync.Mutex
@@ -114,7 +114,8 @@ func (u *connUsage) add(counter *atomic.Int64, n int64) {
 }
 
 func (t *connTable) markChanged() {
-	if !t.changed.Load() { // a write by every call would move the variable between CPU caches
+	// Read before writing, because a write in every call would move the variable back and forth between CPU caches.
+	if !t.changed.Load() {
 		t.changed.Store(true)
 	}
 }
@@ -136,12 +137,12 @@ func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	return scarce
 }
 
-// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory are free
-// or no idle connection remains. It begins with the client address that has the most idle connections.
-// Of one address, it first closes the connection that has been idle for the longest time.
+// closeIdle closes idle connections, which have no calls in progress, until size bytes of memory are free or no idle connection
+// remains. It begins with the client address that has the most idle connections. Among the connections of one address, it first
+// closes the one that has been idle for the longest time.
 //
-// A new connection is idle until its first call arrives. While there are fewer new connections than one caller has
-// connections with calls, closeIdle does not close the new connections.
+// A newly opened connection also counts as idle until its first call arrives. closeIdle spares these new connections if they are
+// fewer than the busy connections of the busiest caller; see connTable.busiest.
 func (t *connTable) closeIdle(size int64) (closed int) {
 	busy := len(t.busiest().conns)
 	t.mu.Lock()
@@ -285,8 +286,8 @@ func (t *connTable) addMemory(c *Account, bytes int64) (remove func()) {
 	}
 	budget := t.budget.Load()
 	if s := t.scarce.Load(); s != nil && s.heavy[c.callerKey()] == 0 && c.usage.bytes()+bytes < s.threshold {
-		// A caller that uses little memory may exceed the budget slightly. limitMemory then frees memory of the caller that
-		// uses the most.
+		// A caller that uses little memory may exceed the budget slightly. limitMemory later compensates by closing connections of
+		// the caller that uses the most memory.
 		budget += budget / 16
 	}
 	if t.used.Add(bytes) > budget && budget > 0 {

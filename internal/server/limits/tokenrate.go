@@ -16,13 +16,14 @@ const (
 	// minTokenBurst is the minimum number of requests that a token may send at once. One command can need several requests,
 	// and should run without a delay even at the lowest rate.
 	minTokenBurst = 10
-	// minUpkeepRate is the lowest rate of all classes except workClass.
+	// minUpkeepRate is the minimum rate limit, in requests per second, for background requests. These are the requests of all
+	// classes except workClass.
 	minUpkeepRate = 100
 )
 
-// class is a group of requests. The rate limit of a token applies to each class separately. The background requests of idle
-// clients thus do not use up the rate for real work. Busy clients cannot delay the renewal of a lock until it expires, or
-// the start of a watch.
+// class is a category of requests. The rate limit of a token applies to each class separately. Therefore the background requests of
+// idle clients do not use up the rate limit for reads and writes. Conversely, many reads and writes cannot delay the start of a
+// watch, or delay the renewal of a lock until the lock expires.
 type class uint8
 
 const (
@@ -45,8 +46,8 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns s with the class that the content of a gRPC request selects. For most requests, s keeps the class of the
-// method.
+// of returns a copy of s whose rate limit class matches the content of a gRPC request. For most requests, the class depends only on
+// the method and remains unchanged.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -88,9 +89,10 @@ func (c class) rate(token int64) int64 {
 	return max(token, minUpkeepRate)
 }
 
-// reserveRate calls [rateLimiter.reserve] for the rate limit of s. rate is the limit of the sender's token. If rate is 0,
-// the member's own limit applies, which never delays a request. A request waits for at most half of the time until its
-// deadline. Otherwise it could time out during its execution, with an unknown outcome.
+// reserveRate applies the rate limit of s to one request; see [rateLimiter.reserve] for the results. rate is the limit of the
+// sender's token. If rate is 0, the member's limit per caller applies, and ok is false whenever the request would have to wait. A
+// request is delayed for at most half of the time until its deadline. Otherwise it could time out during its execution, with an
+// unknown outcome.
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
 	if rate == 0 {
 		wait = l.requestRate.take(s.key)

@@ -63,7 +63,8 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	r.TLS = state
-	// Health pages are public, and monitoring uses many host names.
+	// Do not check the host name for health pages, because they are public, and monitoring systems reach them under many host
+	// names.
 	if host := requestHost(r); r.TLS == nil && !healthOnly && !a.allowsHost(r, host) {
 		reject(w, r, http.StatusMisdirectedRequest, fmt.Sprintf(hostRejectedText, host))
 		return
@@ -83,15 +84,16 @@ func (a *requestFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		reject(w, r, http.StatusForbidden, fmt.Sprintf(originRejectedText, origin))
 		return
 	}
-	// A browser's preflight request ends here. The router lists the methods of the HTTP API for other clients.
+	// Answer a browser's CORS preflight request here. Pass other OPTIONS requests for the HTTP API to the router, which lists the
+	// allowed methods.
 	if r.Method == http.MethodOptions && (r.Header.Get("Origin") != "" || !strings.HasPrefix(r.URL.Path, httpapi.Prefix)) {
 		return
 	}
 	a.next.ServeHTTP(w, r)
 }
 
-// reject sends text, whose first paragraph is the cause and whose second paragraph is the next step. The HTTP API
-// sends both in its JSON format.
+// reject sends an error response. The first paragraph of text is the cause, and the second is advice for the user. For paths of the
+// HTTP API, reject sends both in the API's JSON error format, and for other paths as plain text.
 func reject(w http.ResponseWriter, r *http.Request, status int, text string) {
 	if !strings.HasPrefix(r.URL.Path, httpapi.Prefix) {
 		http.Error(w, text, status)

@@ -132,7 +132,7 @@ func learnerCheck(m Member, warning bool) check {
 	}}
 }
 
-// copiesData reports whether the member has joined its cluster and has no state yet.
+// copiesData reports whether the member has joined its cluster, but has not received the cluster's data yet.
 func copiesData(m Member) bool {
 	s := m.Cluster.Status()
 	return s.Member != 0 && s.Cluster == 0
@@ -194,7 +194,7 @@ func (r *Readiness) count(ok bool) {
 // LearnerCheck is the name of the check that fails on a learner.
 const LearnerCheck = "non_learner"
 
-// CheckError is the first health check that has failed.
+// CheckError is the error for a failed health check. If several checks have failed, it describes the first one.
 type CheckError struct {
 	Check  string
 	result checkResult

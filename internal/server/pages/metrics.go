@@ -83,8 +83,8 @@ type countedStream struct {
 	call *metrics.Method
 }
 
-// SendMsg sends and counts responses. This wrapper is the last one before gRPC that examines responses, so it also sends
-// batches of responses, which gRPC's own SendMsg does not accept.
+// SendMsg sends m, and counts the responses in it. m can be a batch of responses, which gRPC's own SendMsg does not accept. Batches
+// are handled here, because no wrapper between this one and gRPC needs to examine the responses.
 func (s countedStream) SendMsg(m any) error {
 	responses, err := grpcwire.Send(s.ServerStream, m)
 	if err == nil {

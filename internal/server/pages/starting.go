@@ -29,11 +29,13 @@ import (
 // starting. This limit ensures that the member has enough free file descriptors.
 const startingConns = 256
 
-// startingDrain limits each of the two waits of [Starting.Stop] for clients.
+// startingDrain is the timeout for each of the two waits in [Starting.Stop]: first for new connections to become ready, and then
+// for the requests in progress to finish.
 const startingDrain = time.Second
 
-// startingDelay delays the rejection of a write from etcd's Go client. The client makes 100 attempts, which then last longer
-// than the 5 s for which etcdctl waits. The delay is short, because it also affects clients that could use another endpoint.
+// startingDelay is how long the server waits before it rejects a write from etcd's Go client. That client makes 100 attempts. With
+// this delay, the attempts last longer than etcdctl's timeout of 5 s, so etcdctl does not give up early. The delay is short,
+// because it also slows down clients that could use another endpoint.
 const startingDelay = 50 * time.Millisecond
 
 // StartingConfig contains the settings of package server that [Starting] uses, with their defaults.
@@ -148,7 +150,8 @@ func (s *Starting) serve(l net.Listener, cfg *tls.Config) {
 		l = tls.NewListener(l, cfg)
 	}
 	s.listeners = append(s.listeners, startingListener{l, kept})
-	s.running.Go(func() { _ = s.http.Serve(l) }) // the final server reports the error of a failed listener
+	// Ignore the error. If the listener has failed, the regular server reports this when it takes over the listener.
+	s.running.Go(func() { _ = s.http.Serve(l) })
 }
 
 // oneRequest closes each HTTP/1 connection after its first response. Closing an idle connection later could lose a request
@@ -182,11 +185,11 @@ func (s *Starting) hasOpening() bool {
 // response, a client cannot know that its write has had no effect.
 func (s *Starting) Stop() {
 	for _, l := range s.listeners {
-		_ = l.Close() // the final server reports the error of a failed listener
+		_ = l.Close() // if the listener has failed, the regular server reports this later
 	}
 	s.running.Wait()
-	// Wait for new connections first. Shutdown would drop the request of a new HTTP/1 connection, and would send no GOAWAY
-	// on a new HTTP/2 connection.
+	// First wait until newly opened connections are ready. Otherwise Shutdown would drop the first request of an HTTP/1 connection,
+	// and would send no GOAWAY frame on an HTTP/2 connection that is still in its handshake.
 	for end := time.Now().Add(startingDrain); s.hasOpening() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
@@ -201,7 +204,8 @@ func (s *Starting) Stop() {
 	}
 }
 
-// startingListener wraps the listener in its field kept, and adds TLS and the connection limit.
+// startingListener adds TLS and the connection limit to a listener. The field kept is the underlying listener, which stays open for
+// the regular server.
 type startingListener struct {
 	net.Listener
 	kept keepOpen

@@ -22,7 +22,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AddAPI adds Concord's own API for the member behind the gate, and the routes in more.
+// AddAPI registers the routes of Concord's HTTP API, and the additional routes in the argument more.
 func (p *Router) AddAPI(store kv.Store, more ...httpapi.Route) {
 	cfg := p.gate.Config()
 	all := slices.Concat(

@@ -36,10 +36,10 @@ func headerCredentials(r *http.Request) gate.Credentials {
 	return gate.Credentials{}
 }
 
-// restClientTLS returns the TLS state of a request if the client certificate may identify the
-// caller, otherwise nil. The certificate alone is not always sufficient, because a browser also
-// sends it with requests from pages of other sites. A JSON request is safe: before such a page can
-// send it, a CORS preflight request must succeed, and browsers send that without a certificate.
+// restClientTLS returns the TLS state of a request if the client certificate may identify the caller, otherwise nil. It ignores the
+// certificate if a browser sent the request for a page of another site, because browsers attach the certificate to such requests
+// too. Requests with a JSON body are exempt: another site can send them only after a successful CORS preflight request, which
+// browsers send without a certificate.
 func restClientTLS(r *http.Request) *tls.ConnectionState {
 	if r.TLS == nil || strings.HasPrefix(r.Header.Get("Content-Type"), "application/json") || !IsFromOtherSite(r) {
 		return r.TLS

@@ -45,8 +45,8 @@ var ruleFamilies = []Family{
 	},
 }
 
-// hidePrefixes keeps only the fullest quota for each kind of limit, and hides the prefix of this quota. An alert about a
-// full quota thus still fires.
+// hidePrefixes removes the key prefixes from a quota metric. For each kind of limit (bytes and keys), it keeps only the quota with
+// the highest usage, and replaces its prefix with "(hidden)". An alert about a full quota therefore still fires.
 func hidePrefixes(f *dto.MetricFamily) {
 	slices.SortStableFunc(f.Metric, func(a, b *dto.Metric) int { return cmp.Compare(b.GetGauge().GetValue(), a.GetGauge().GetValue()) })
 	var fullest []*dto.Metric

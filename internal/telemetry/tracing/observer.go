@@ -55,7 +55,8 @@ func (t *Tracer) recordCall(e observe.API) {
 	}
 	ctx := trace.ContextWithSpanContext(context.Background(), unpack(&e.Trace))
 	ctx = t.record(ctx, e.Name(), e.Start, e.Duration, attributes...)
-	// Record the first and the last phase of a write. recordProposal records the other phases.
+	// Record spans for the first phase (queue) and the last phase (answer) of a write. recordProposal records the phases in
+	// between.
 	if p := &e.Phases; p.Applied != 0 {
 		t.record(ctx, "queue", e.Start, p.Queued)
 		t.record(ctx, "answer", e.Start.Add(p.Applied), p.Answered-p.Applied)

@@ -33,8 +33,8 @@ import (
 const (
 	// pipeBytes is the buffer size of the in-process connection from the gateway to gRPC.
 	pipeBytes = 256 << 10
-	// jsonGrowth is the maximum size of a JSON request relative to its protobuf message. Base64
-	// encodes 3 bytes as 4, and numbers grow more.
+	// jsonGrowth is the factor by which the size limit of a JSON request exceeds that of a protobuf request. JSON is larger because
+	// base64 encodes 3 bytes as 4, and numbers grow even more.
 	jsonGrowth = 2
 	// jsonElementsPerOp is the maximum number of opening braces and commas per operation
 	// of a JSON transaction. A range request with all fields has 16.
@@ -51,7 +51,8 @@ type Limits interface {
 	// LimitStreamBody replaces the body of a request that contains many messages. The new body has
 	// a method MessageComplete. abort ends the request.
 	LimitStreamBody(r *http.Request, abort func()) (release func())
-	// ResponseSentFunc returns a function to call after each response of a stream on the connection.
+	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
+	// connection. The function releases the memory that was reserved for the response.
 	ResponseSentFunc(gate.ConnID) func()
 }
 

@@ -55,8 +55,8 @@ func (s jsonMarshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// boundedReader limits a JSON text. It also counts elements, because a small JSON value uses far
-// more memory than its text.
+// boundedReader limits the number of bytes that can be read of a JSON text. It also limits the number of JSON elements, because a
+// small element needs far more memory after decoding than its text does.
 type boundedReader struct {
 	reader   io.Reader
 	left     int64 // bytes that may still be read

@@ -36,15 +36,15 @@ type combinedStream struct {
 	task                func() // executeAll, allocated once
 
 	mu sync.Mutex
-	// changed is signaled when calls have been removed, or closed has been set.
+	// changed is signaled when an entry has been removed from the field calls, or when the field closed becomes true.
 	changed sync.Cond
 	// calls contains each call until its result has been passed to gRPC.
 	calls map[uint64]*combinedCall
 	// first and last are the ends of the list of calls that no worker has taken.
 	first, last *combinedCall
-	// workerRequested is true while a worker is about to run executeAll.
+	// workerRequested is true if a worker goroutine has been requested, but has not started to run executeAll yet.
 	workerRequested bool
-	// timer calls expire at the time nextExpiry, unless that is zero.
+	// timer calls the method expire at the time nextExpiry. nextExpiry is zero if no call of expire is scheduled.
 	timer      *time.Timer
 	nextExpiry time.Time
 	// finished contains the calls whose result waits to be sent.
@@ -63,11 +63,12 @@ type combinedCall struct {
 	next    *combinedCall
 	// reserved is the counted memory in bytes.
 	reserved int64
-	// kind and result are set when the call has finished. unsent is the rest of result.
+	// kind and result are set when the call has finished. unsent is the part of result that has not been sent yet.
 	kind   extension.ItemKind
 	result mem.BufferSlice
 	unsent [][]byte
-	// These arrays save allocations for the lists with request and unsent.
+	// These arrays are the backing storage for the buffer list of the request and for the slice unsent. They avoid separate
+	// allocations.
 	requestList [1]mem.Buffer
 	unsentList  [1][]byte
 }
@@ -145,7 +146,7 @@ func (s *combinedStream) expireAt(deadline time.Time) {
 	}
 }
 
-// waitForResults waits until all results are sent. It returns false if the stream has ended before.
+// waitForResults waits until the results of all calls have been sent. It returns false if the stream ends first.
 func (s *combinedStream) waitForResults() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,7 +203,8 @@ func (s *combinedStream) startAll(batch extension.Batch) error {
 	return nil
 }
 
-// enqueue waits until the stream may have another call, and queues it. The caller holds s.mu.
+// enqueue adds a call to the queue. It first waits until the limits on memory and on the number of calls permit another call. The
+// caller holds s.mu.
 func (s *combinedStream) enqueue(item extension.Item, handle grpc.MethodHandler, received time.Time) {
 	c := &combinedCall{id: item.Call, ctx: callContext{parent: s.responses.Context()}, handle: handle, request: item.Data}
 	for !s.closed && len(s.calls) > 0 { // the memory of the stream itself includes one call
@@ -259,7 +261,8 @@ func (s *combinedStream) executeAll() {
 		others := len(s.calls) > len(s.finished)
 		s.mu.Unlock()
 		if others {
-			runtime.Gosched() // calls that are about to finish can share the message
+			// Yield first, so that other calls can finish and their results can be sent in the same message.
+			runtime.Gosched()
 		}
 		s.sendResults()
 		s.mu.Lock()
@@ -271,7 +274,8 @@ func (s *combinedStream) executeAll() {
 // execute passes a call to its handler, and encodes the result.
 func (s *combinedStream) execute(c *combinedCall) {
 	response, err := c.handle(s.srv, &c.ctx, func(v any) error {
-		defer func() { c.request = nil }() // a call that waits must not retain the whole message
+		// Drop the encoded request after decoding. Otherwise a blocked call would keep the whole received message in memory.
+		defer func() { c.request = nil }()
 		if put, ok := v.(*pb.PutRequest); ok && decodePlainPut(c.request, put) {
 			return nil
 		}

@@ -27,19 +27,19 @@ const MinStreams = 256
 
 // Limits applies the limits of the server to the streams.
 type Limits interface {
-	// ServeCalls admits a stream, sends its header and calls serve. Both arguments of serve wrap
-	// stream. The context of responses ends if the client does not read.
+	// ServeCalls applies the server's limits to a new stream, sends the stream's header and calls serve. The arguments requests and
+	// responses of serve are both wrappers of stream. The context of responses is canceled if the client stops reading.
 	ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error
 	// Go runs f in a goroutine for which the server waits when it stops.
 	Go(f func())
-	// CallMemory returns the memory of the connection of the stream with the context ctx.
+	// CallMemory returns the memory account of the client connection that carries a stream. ctx is the context of the stream.
 	CallMemory(ctx context.Context) Memory
 }
 
 // Memory counts the memory of a connection towards the memory limit of the member.
 type Memory interface {
-	// ReserveCall counts a call with a request of this size, and returns the counted bytes. If the clients may
-	// not use more memory, it returns 0.
+	// ReserveCall reserves memory for a call whose request has requestBytes bytes, and returns the number of reserved bytes. It
+	// returns 0 if the server has too little memory left for clients.
 	ReserveCall(requestBytes int) int64
 	// Add counts bytes, which can be negative.
 	Add(bytes int64)
@@ -123,7 +123,8 @@ type kvStream struct {
 func (s *kvStream) answerAll() error {
 	var request encodedMessage
 	decode := func(v any) error {
-		defer request.free() // a large request needs no second copy while it waits
+		// Free the encoded request after decoding, so that a large request is not in memory twice while its handler waits.
+		defer request.free()
 		return s.decode(request.data, v)
 	}
 	for {
@@ -156,8 +157,8 @@ func (s *kvStream) answer(decode func(any) error) error {
 	return s.end
 }
 
-// stop waits for the request in progress and returns the status of the stream. With the status
-// ErrGRPCStopped, a client knows that its last request was not executed.
+// stop waits until the request in progress has finished, and returns the final status of the stream. The status ErrGRPCStopped
+// tells the client that the server has not executed its unanswered request.
 func (s *kvStream) stop() error {
 	s.busy.Lock()
 	defer s.busy.Unlock()

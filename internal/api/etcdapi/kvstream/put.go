@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// firstConcordField is the lowest field number in api/concord.proto.
+// firstConcordField is the lowest protobuf field number that Concord adds to etcd's messages; see api/concord.proto.
 const firstConcordField = 1000
 
 // decodePlainPut decodes a request that consists of a key, a value and Concord's fields, in a third of the time that

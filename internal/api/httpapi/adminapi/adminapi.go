@@ -145,7 +145,7 @@ func (a *api) add(ctx context.Context, p *wire.NewMember) (wire.MemberChange, er
 	if err := a.checkNewName(ctx, p.Name); err != nil {
 		return wire.MemberChange{}, err
 	}
-	// Add the member as a learner. As a voter, it would count as failed until it has started.
+	// Add the member as a learner, because a new voter would count as a failed voter until its process has started.
 	m, err := a.cluster.AddMember(ctx, kv.Member{Name: p.Name, PeerAddrs: p.PeerAddrs, Learner: true})
 	return wire.MemberChange{Member: wire.FromMember(&m)}, err
 }
@@ -207,8 +207,8 @@ func (a *api) demote(ctx context.Context, which *wire.MemberRef) (wire.MemberCha
 
 func (a *api) remove(ctx context.Context, which *wire.MemberRef) (wire.MemberChange, error) {
 	m, err := a.find(ctx, which.Member)
-	// A client repeats a removal whose outcome is unknown, and may destroy the member after the error "not found". Therefore
-	// return this error only after a majority has stored the removal.
+	// A client retries a removal whose outcome is unknown. It takes the error "not found" as proof of the removal, and may then
+	// destroy the member. Therefore return this error only after a majority has stored the removal.
 	if errors.Is(err, kv.ErrMemberNotFound) && a.caps.AwaitMemberChanges != nil {
 		err = cmp.Or(a.caps.AwaitMemberChanges(ctx), err)
 	}

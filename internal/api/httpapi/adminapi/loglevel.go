@@ -45,7 +45,8 @@ func (l *logLevel) set(ctx context.Context, to *wire.LogLevel) (out wire.LogLeve
 	logChange := func() {
 		l.log.Warn("changed the log level", "from", before.Level, "to", wire.FromLogLevel(level).Level)
 	}
-	if level > l.level.Level() { // log the change while the old level still allows it
+	// When raising the level, log the change first, because the new level could suppress the message.
+	if level > l.level.Level() {
 		logChange()
 		l.level.Set(level)
 	} else {

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReaderRoutes returns the routes for the reports of programs. registry can be nil.
+// ReaderRoutes returns the routes with which programs report the revision of the configuration keys that they use, and the route
+// that lists these reports. registry can be nil.
 func ReaderRoutes(registry kv.ReaderRegistry) []httpapi.Route {
 	_, missing := supported(registry)
 	param := func(r *httpapi.Request, name string) (string, error) {

@@ -87,7 +87,7 @@ func findToken(ctx context.Context, store kv.AccessTokenStore, text string) (fou
 	if at < 0 && text != "" {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return t.Name == text })
 	}
-	// Try the name that the token has in lists of callers and in the history.
+	// Also accept the name under which the token appears in lists of callers and in the history; see [kv.TokenUser].
 	if at < 0 {
 		at = slices.IndexFunc(all, func(t kv.AccessToken) bool { return kv.TokenUser(t.ID, t.Name) == text })
 	}
@@ -144,7 +144,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 			"write user:"+name+" or token:"+name)
 	case isToken && errors.Is(err, kv.ErrTokenNotFound):
 		if id, bad := parseID(name); bad == nil {
-			q.Token = id // the token may be revoked or not exist yet, or the caller may not see it
+			// Accept an ID that was not found, because the token may be revoked, not created yet, or hidden from the caller.
+			q.Token = id
 			return nil
 		}
 		return err
@@ -153,7 +154,8 @@ func (a *api) resolveSubject(ctx context.Context, store kv.AccessTokenStore, who
 	case errors.Is(err, kv.ErrTokenNotFound) && trust.Identity(name) != "" && !a.isUser(ctx, name):
 		return kv.Errorf(kv.InvalidArgument, "the check of an external identity needs its JWT, because the claims decide its roles")
 	case errors.Is(err, kv.ErrTokenNotFound) || kv.CodeOf(err) == kv.PermissionDenied:
-		// Treat the name as a user name, also after a denial: a user who may not list tokens may still check its own access.
+		// Treat the name as a user name. Do so even if the token lookup was denied, because a user who may not list tokens may
+		// still check its own access.
 		q.User = name
 		return nil
 	}

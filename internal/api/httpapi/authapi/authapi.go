@@ -23,7 +23,7 @@ type Config struct {
 	// Revoke ends the validity of a login token.
 	Revoke func(ctx context.Context, token string) error
 
-	// OIDC is nil if the member has no external identities.
+	// OIDC verifies logins through OpenID Connect issuers. It is nil if the member does not support such logins.
 	OIDC *oidc.Service
 	// Exchange is [oidc.Service.Exchange] with a check that authentication is on.
 	Exchange func(ctx context.Context, jwt, token string) (oidc.Login, error)

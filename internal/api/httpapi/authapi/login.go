@@ -72,7 +72,8 @@ func (a *api) logOut(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) er
 	return nil
 }
 
-// cookie returns the login cookie. The header Origin shows whether a reverse proxy has terminated TLS.
+// cookie returns the login cookie for a token. It also uses the header Origin to detect HTTPS, because a reverse proxy may have
+// terminated TLS.
 func (a *api) cookie(r *httpapi.Request, token string) *http.Cookie {
 	return &http.Cookie{
 		Name: a.CookieName(), Value: token, HttpOnly: true, SameSite: http.SameSiteStrictMode,

@@ -84,8 +84,9 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// stateRevision returns the revision that a request selects, either by number in the parameter named rev, or by time in the
-// parameter named at. The result is 0 if both are missing. The error can concern any parameter that p has read.
+// stateRevision returns the revision that a request selects. The arguments rev and at are the names of two query parameters: the
+// first selects a revision by number, and the second by time. The result is 0 if the request has neither. stateRevision also
+// returns the error of any invalid parameter that was read from p earlier.
 func (a *api) stateRevision(ctx context.Context, p *params, rev, at string) (kv.Revision, error) {
 	number, t := kv.Revision(p.Positive(rev)), p.time(at)
 	if p.Has(rev) && p.Has(at) {
@@ -214,7 +215,7 @@ func (p *params) time(name string) time.Time {
 }
 
 func (p *params) parseTime(name string) time.Time {
-	// A client whose clock is ahead sends "now" as a time in the future.
+	// Accept an RFC 3339 time even if it is in the future, because the client's clock may be ahead of this member's clock.
 	if t, err := time.Parse(time.RFC3339, p.Text(name)); err == nil {
 		return t
 	}

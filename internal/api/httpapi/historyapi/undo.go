@@ -55,7 +55,7 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	case body.Limit < 0:
 		problem = "the field limit is negative"
 	case body.Revisions != nil && len(body.Revisions) == 0:
-		// A missing list selects the last change. An empty list must not have that effect.
+		// Reject an empty list, so that it is not treated like a missing list, which undoes the last change.
 		problem = "the field revisions is empty"
 	case body.Rev != nil && body.At != nil:
 		problem = "the fields rev and at cannot be combined"
@@ -77,7 +77,7 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	return r, nil
 }
 
-// withResumption adds advice to the error of a partly completed undo: the request that resumes the undo.
+// withResumption adds advice to the error of a partly completed undo. The advice describes the request that continues the undo.
 func withResumption(err error, r *history.UndoRequest, res *history.UndoResult) error {
 	if res.Keys == 0 {
 		return err

@@ -107,7 +107,8 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 		return out, err
 	}
 	if err := c.addRootToken(ctx, rootToken, body.Name); err != nil {
-		// The outcome is reported as unknown, because a use of the join token is already consumed.
+		// Wrap kv.ErrUnavailable, which reports an unknown outcome, because the request has already consumed one use of the join
+		// token.
 		return out, fmt.Errorf("register the root token of %s: %v: %w", body.Name, err, kv.ErrUnavailable)
 	}
 	c.Logger.Info("sent the keys of the cluster to a machine with a join token", "name", body.Name, "address", r.RemoteAddr)
@@ -119,9 +120,9 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
 
-// keysFor returns the current keys if the join token was created under the current certificate authority. token.Pin
-// identifies this authority. A client cannot forge the pin, because a changed token has no entries; see
-// [invitation.Token.Entries].
+// keysFor returns the keys of the cluster if the join token was created under the current certificate authority, which token.Pin
+// identifies. A client cannot forge the pin, because the cluster stores no access tokens for a modified join token and therefore
+// rejects it; see [invitation.Token.Entries].
 func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -198,8 +199,8 @@ func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (un
 var errNoMajority = kv.WithNextStep(kv.Errorf(kv.Unavailable, "the member cannot reach a majority of the voters"),
 	"start the missing members, which 'concord cluster status' names, and repeat the command")
 
-// checkName rejects the name of a running member, and returns the members. A machine can take the name of a
-// member that is down, to replace it.
+// checkName returns an error if a running member already has this name. Otherwise it returns the members of the cluster. The name
+// of a member that is down is allowed, so that the new machine can replace that member.
 func (c *Config) checkName(ctx context.Context, name string) (members []wire.Member, err error) {
 	o, err := c.Capabilities.ClusterAdmin.Overview(ctx)
 	if err != nil {
@@ -215,8 +216,8 @@ func (c *Config) checkName(ctx context.Context, name string) (members []wire.Mem
 	return members, nil
 }
 
-// asInvitation calls change with an entry of the join token as the caller. It uses the first entry in unused that still
-// exists.
+// asInvitation calls change with the permissions of a join token. unused contains the IDs of the access tokens that represent the
+// remaining uses of the join token. The first of these access tokens that still exists becomes the caller.
 func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change func(context.Context, kv.TokenID) error) error {
 	for _, id := range unused {
 		caller, err := c.Capabilities.Auth.TokenCaller(ctx, id)
@@ -230,7 +231,8 @@ func (c *Config) asInvitation(ctx context.Context, unused []kv.TokenID, change f
 	return errUsedUp
 }
 
-// consume revokes one entry. Of several requests that revoke the same entry, only one succeeds.
+// consume uses up one use of a join token, by revoking one of the access tokens in unused. If several requests try to revoke the
+// same access token, only one succeeds.
 func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 	err := c.asInvitation(ctx, unused, func(ctx context.Context, id kv.TokenID) error {
 		_, err := c.Capabilities.AccessTokens.RevokeAccessToken(ctx, id)
@@ -243,7 +245,7 @@ func (c *Config) consume(ctx context.Context, unused []kv.TokenID) error {
 }
 
 func (c *Config) addRootToken(ctx context.Context, id kv.TokenID, member string) error {
-	// The author is the cluster. The join token is already the author of the previous audit record.
+	// Record the cluster itself as the author of this change. The previous audit record already names the join token.
 	ctx = kv.WithAuthor(ctx, kv.Author{Interface: kv.InterfaceCluster})
 	token := kv.NewAccessToken{ID: id, Name: kv.MachineTokenPrefix + member, Roles: []string{kv.RootName}, Machine: member}
 	_, _, err := c.Capabilities.AccessTokens.CreateToken(ctx, token)

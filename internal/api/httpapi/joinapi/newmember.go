@@ -19,12 +19,13 @@ const (
 	dialTimeout = 2 * time.Second
 	// maxPeerAddrs is the number of addresses that a member can publish.
 	maxPeerAddrs = 8
-	// reservationTTL is the time in which a machine with the keys must start its member.
+	// reservationTTL is how long the name of a joining machine stays reserved. The machine must start its member within this time.
 	reservationTTL = time.Minute
 )
 
-// checkPeerAddrs returns an error if the cluster would reject the new member, or could not send it the log.
-// The caller has verified the join token, so strangers cannot make the member open connections.
+// checkPeerAddrs returns an error if the cluster would reject the peer addresses of the new member, or if this member cannot
+// connect to any of them. The caller must have verified the join token, so that unauthenticated clients cannot make this member
+// open connections.
 func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Member) error {
 	const otherAddr = "repeat the command with --peer-addr and an address of this machine that the members can reach"
 	if len(r.PeerAddrs) > maxPeerAddrs {
@@ -32,7 +33,7 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		// The address of a learner is no conflict, because the cluster removes an absent learner.
+		// The new member may reuse the address of a learner, because the cluster removes a learner that is absent.
 		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner {
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
 				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
@@ -82,7 +83,8 @@ func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}
 	own.ID = sha256.Sum256([]byte(own.Name + "\n" + strings.Join(r.PeerAddrs, ",")))
-	own.ID[0] ^= 1 // no known text has this hash, so nobody can log in with the token
+	// Change one bit of the hash, so that no known secret matches the ID and nobody can log in with this token.
+	own.ID[0] ^= 1
 	err = c.asInvitation(ctx, unused, func(ctx context.Context, _ kv.TokenID) error {
 		_, _, err := tokens.CreateToken(ctx, own)
 		return err

@@ -32,8 +32,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	if !errors.Is(err, kv.ErrHistoryDisabled) && !errors.Is(err, kv.ErrHistoryGap) {
 		return rev, err
 	}
-	// If the time is in a gap of the journal, return the error. The revisions in memory cannot replace the journal there,
-	// because they have no exact times.
+	// If the requested time falls into a gap in the on-disk history, return the error. Do not fall back to the revisions in memory,
+	// because their timestamps are not exact.
 	if errors.Is(err, kv.ErrHistoryGap) {
 		status, failed := a.Capabilities.History.HistoryStatus(ctx)
 		if failed != nil || !status.Started.IsZero() && !at.Time.Before(status.Started) {
@@ -47,7 +47,8 @@ func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, e
 	return rev, notRecent
 }
 
-// recentRevision returns the revision at a time from the revisions in memory.
+// recentRevision returns the revision that was current at the time at. It searches only the revisions that are still in memory, not
+// the on-disk history.
 func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, error) {
 	if a.Capabilities.RevisionAt == nil {
 		return 0, kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member does not support the parameter \"at\""), "use rev")
@@ -76,7 +77,8 @@ func (a *api) withHistory(serve httpapi.Handler) httpapi.Handler {
 	}
 }
 
-// pastStore is a store whose reads fail if the journal does not contain the state of a key.
+// pastStore is a store that reads compacted revisions from the on-disk history. A read fails if the history does not contain the
+// state of a requested key.
 type pastStore struct {
 	httpapi.Store
 	reader *history.Reader
@@ -122,7 +124,7 @@ func (c *clock) now(ctx context.Context, s kv.KV) (kv.Time, error) {
 	if r := c.last.Load(); r != nil && time.Since(r.local) < clockInterval {
 		return r.cluster + kv.Time(time.Since(r.local).Milliseconds()), nil
 	}
-	// Use a context without the caller, so that the caller needs no permission to write.
+	// Run the transaction with a context that has no user, so that the client needs no write permission.
 	anonymous, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()

@@ -31,7 +31,8 @@ func etag(rev kv.Revision) string {
 
 func conditionsOf(r *httpapi.Request) (c conditions, err error) {
 	h := r.Header
-	if r.Method != http.MethodGet && r.Method != http.MethodHead { // a cache without an ETag can send an empty list in a read
+	// Reject an empty header only in writes. In a read, it can come from a cache that has no ETag yet.
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		for _, name := range []string{"If-Match", "If-None-Match"} {
 			if len(h[name]) > 0 && strings.Trim(strings.Join(h[name], ""), ", \t") == "" {
 				return c, httpapi.Invalid("the header "+name+" is empty", "set an ETag or *, or omit the header")
@@ -173,8 +174,9 @@ func (c *conditions) update(
 		}
 		t := kv.Txn{Compare: unchanged(op.Key, k), Success: []kv.Op{*op}, Failure: []kv.Op{{Kind: kv.OpRange, Range: &read}}}
 		if r.Seed() != nil {
-			// The store saves the result of a transaction under its request ID, even after a conflict, and the next attempt
-			// would return this saved result. The store does not save errors, so make a conflict cause an error.
+			// If the key has changed, make the transaction fail with an error, by writing with a lease that does not exist.
+			// Otherwise the store would save the result of the conflict under the request ID, and return this saved result for the
+			// next attempt. The store does not save errors.
 			t.Failure = []kv.Op{{Kind: kv.OpPut, Key: op.Key, Lease: missingLease()}}
 		}
 		res, failed := r.Store.Txn(r.Context(), t)

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits of an event that combines the changes of an interval.
+// With the parameter "interval", a watch combines all changes within an interval into one event. These constants limit the number
+// of keys and bytes in such an event, and the length of the interval.
 const (
 	maxCombinedKeys  = 1000
 	maxCombinedBytes = 64 << 10
@@ -27,7 +28,7 @@ type combiner struct {
 	omitted  int64
 }
 
-// newCombiner returns nil if the request has no parameter interval.
+// newCombiner returns a combiner for the query parameter "interval", or nil if the request does not have this parameter.
 func newCombiner(p *httpapi.Params) (*combiner, error) {
 	interval := p.Duration("interval")
 	switch {
@@ -60,7 +61,8 @@ func (c *combiner) add(ev *kv.Event) {
 	last.KV.Key, last.KV.Value = key, nil
 }
 
-// combine records the changes of a revision. If no interval is running, it sends them at once. The caller holds mu.
+// combine adds the changes of a revision to the next combined event. If the timer for an interval is not running, combine sends the
+// event at once. The caller holds mu.
 func (ws *watch) combine(rev kv.Revision, events []kv.Event, progress bool) error {
 	c := ws.combiner
 	if len(events) == 0 && !progress {

@@ -41,7 +41,8 @@ func (a *api) get(w http.ResponseWriter, r *httpapi.Request) error {
 	if err != nil {
 		return err
 	}
-	if len(res.KVs) == 0 { // this error has priority over the conditions (RFC 9110, section 13.2.1)
+	// A missing key is reported as "not found" even if the request has preconditions (RFC 9110, section 13.2.1).
+	if len(res.KVs) == 0 {
 		return notFound(key)
 	}
 	k := &res.KVs[0]

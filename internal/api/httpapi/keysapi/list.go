@@ -21,7 +21,7 @@ type list struct {
 	ctx       context.Context
 	store     httpapi.Store
 	prefix    []byte
-	after     []byte // the list starts after this key or level; empty means at the start
+	after     []byte // the list starts after this key or common prefix; empty means at the start
 	delimiter []byte
 	limit     int64 // 0 means no limit
 	where     string
@@ -294,7 +294,7 @@ func (l *list) nextPage(last []byte) string {
 	return "?" + q.Encode()
 }
 
-// find returns the first keys that match f. Hidden keys do not count for the limit.
+// find returns the first keys that match the filter f. Keys that the list omits (see list.hides) do not count towards the limit.
 func (l *list) find(f *filter.Filter) (filter.Result, error) {
 	read := l.Rest
 	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {

@@ -8,7 +8,8 @@ import "github.com/concord-kv/concord/kv"
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
-		ws.wake.Broadcast() // a waiting source requests progress again if it still cannot continue
+		// Wake the watches of the other ranges. If one of them still cannot deliver its batch, it requests progress again.
+		ws.wake.Broadcast()
 		return ws.deliverPending(true)
 	}
 	s.pending = b

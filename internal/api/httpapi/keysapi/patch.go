@@ -139,8 +139,8 @@ func mergeJSON(target, patch []byte, depth int) ([]byte, error) {
 	return object.encode(), nil
 }
 
-// jsonObject is a JSON object. names contains the names of its fields in order, and possibly names of
-// deleted fields.
+// jsonObject is a JSON object that retains the order of its fields. names lists the field names in that order. It can also contain
+// the names of deleted fields, which are missing from values.
 type jsonObject struct {
 	names  []string
 	values map[string]json.RawMessage

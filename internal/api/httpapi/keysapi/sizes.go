@@ -5,7 +5,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The store knows the size of a value only by reading it. These limits bound the work for the sizes of one list.
+// A list can report the sizes of values, but it has to read each value to learn its size. These constants limit the number of keys
+// and bytes that one list request reads for this purpose.
 const (
 	maxSizedKeys  = 20_000
 	maxSizedBytes = 16 << 20
@@ -17,7 +18,7 @@ type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }
 
-// spend subtracts keys that the list has read from the budget, and returns the size of their values.
+// spend subtracts the number of keys and the total size of their values from l.budget. It returns this total size.
 func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	for i := range keys {
 		size += int64(len(keys[i].Value))

@@ -34,7 +34,7 @@ type watch struct {
 	mu    sync.Mutex
 	wake  sync.Cond // signals a change of the field pending of a source
 	parts []*source
-	// combiner is nil unless the events combine the changes of an interval.
+	// combiner collects the changes of each time interval into one event. It is nil if the request has no parameter "interval".
 	combiner *combiner
 }
 
@@ -110,7 +110,8 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 		n += ws.selection.Where.Bytes()
 	}
 	if ws.combiner != nil {
-		n += 4 * maxCombinedBytes // the keys, their copies in the index, and the events
+		// The combiner stores the collected keys, a copy of each key in its index, and the events.
+		n += 4 * maxCombinedBytes
 	}
 	if n < rangeBytes {
 		return 0
@@ -260,7 +261,7 @@ func (s *source) Take(b kv.WatchBatch, err error) (more bool) {
 	return ws.merge(s, &b)
 }
 
-// requestProgress sends the current revision to the client; this also serves as a keep-alive.
+// requestProgress makes the stream send the current revision to the client. This event also serves as a keep-alive.
 func (ws *watch) requestProgress() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -86,10 +86,11 @@ func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []
 	return q.withLease(ctx, s, name)
 }
 
-// withNewLease acquires a lock with a new lease, which the member renews until it responds. If the request fails, or the
-// client disconnects before the response, the client loses its place in the queue.
+// withNewLease acquires a lock with a new lease. This member renews the lease until it sends the response. If the request fails, or
+// the client disconnects before the response, the client loses its place in the queue for the lock.
 func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.Request) (wire.Lock, error) {
-	// The key needs its own TTL (see provisionalTTL) only with a long lease. A shorter lease expires soon enough.
+	// If this member fails while the client waits, the lock key must expire soon. With a long lease, the key therefore gets its own
+	// short TTL (see provisionalTTL). A short lease expires soon enough by itself.
 	s.provisional = q.wait > 0 && q.ttl > coord.DefaultTTL
 	lease, err := coord.NewLease(r.Context(), s, q.ttl)
 	if err != nil {
@@ -106,7 +107,8 @@ func (q *request) withNewLease(ctx context.Context, s *clientStore, r *httpapi.R
 	if q.wait > 0 && errors.Is(err, coord.ErrLost) && !time.Now().Before(lease.Deadline()) { // an outage has ended the lease
 		_ = lease.Close(ctx)
 		if l, err = s.acquire(ctx, r.Name, q.value, append(q.options, coord.TTL(q.ttl), coord.KeepWaiting())); err == nil {
-			lease = l.Lease() // no other lock shares this lease: package coord shares no leases if ctx has a caller
+			// This lease belongs to this lock alone, because package coord shares no leases between locks if ctx contains a user.
+			lease = l.Lease()
 		}
 	}
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 type clientStore struct {
 	kv.Store
 	member kv.Store       // see [Routes]
-	client map[string]any // nil in an election, whose value belongs to the client
+	client map[string]any // description of the client; nil in an election, where the client chooses the value
 	// provisional is true if the key of the lock has its own TTL until [clientStore.confirm] is called.
 	provisional bool
 	// put is the operation that writes the key of the lock without the provisional TTL. It is nil until package coord writes
@@ -64,7 +64,8 @@ func (s *clientStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(ctx, t)
 }
 
-// Revoke uses the rights of the member, because the token of the client can expire while the client waits.
+// Revoke revokes a lease with the member's own rights instead of the client's, because the client's token can expire while the
+// client waits for the lock.
 func (s *clientStore) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	if s.retain.Load() {
 		return kv.Header{}, nil

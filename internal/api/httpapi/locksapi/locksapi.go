@@ -83,7 +83,8 @@ func parseRequest(r *httpapi.Request) (q request, err error) {
 	return q, nil
 }
 
-// valueOf returns the parameter value or nil, and the first error of any parameter.
+// valueOf returns the query parameter "value", or nil if the request does not have it. It also returns the error of any invalid
+// parameter that was read from p earlier.
 func valueOf(p *httpapi.Params) (*string, error) {
 	switch value := p.TextOrEmpty("value"); {
 	case p.Err() != nil || !p.Has("value"):
@@ -136,7 +137,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	if keepLease { // a late copy of the transaction must not end a later acquisition with this lease
+	// The client may acquire the lock again with the same lease. A delayed duplicate of this transaction must not release it then.
+	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
 			return wire.ReleasedLock{}, err
@@ -156,7 +158,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		err = coord.ErrLost
 	case !keepLease:
 		if _, err = r.Store.Revoke(r.Context(), p.Lease); errors.Is(err, kv.ErrLeaseNotFound) {
-			err = nil // the client held the lock when the first copy of its request arrived
+			// The lease is already gone, but the release has succeeded: the client held the lock when its request first arrived.
+			err = nil
 		}
 	}
 	return wire.ReleasedLock{Name: r.Name, Released: true}, httpapi.Lost(err)

@@ -18,7 +18,8 @@ const (
 	refreshInterval = provisionalTTL / 3
 )
 
-// acquire waits for a lock or, with a value, for an election, and refreshes the provisional key in the meantime.
+// acquire waits for a lock. If value is not nil, it campaigns in an election instead. While it waits, it regularly restarts the
+// short TTL of the client's key, if the key has one; see provisionalTTL.
 func (s *clientStore) acquire(ctx context.Context, name string, value *string, options []coord.Option) (*coord.Lock, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refresher sync.WaitGroup

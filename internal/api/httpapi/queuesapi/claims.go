@@ -59,7 +59,8 @@ func (w *idleWorkers) claim(r *httpapi.Request, _ *wire.None) (out wire.Claim, _
 	j, err := worker.Claim(r.Context(), r.Name, opts...)
 	worker.Wait = wait
 	if j == nil && err == nil && wait > 0 {
-		// Release the memory before waiting. The request that currently watches the queue may need this memory.
+		// Release the memory for read results before waiting. This request may have to wait for another request that watches the
+		// queue, and that request may need the memory.
 		r.Store.Release()
 		j, err = w.waitForJob(ctx, worker, r.Name, opts)
 	}
@@ -112,7 +113,7 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
 }
 
-// endJob calls end for the job of the worker, and revokes its lease.
+// endJob calls the function end for the job that the worker has claimed. If this succeeds, endJob revokes the worker's lease.
 func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
 	worker, opts, err := workerOf(r)
 	if err != nil {
@@ -122,7 +123,7 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// Without free space, package coord may have delayed the job instead of moving it, so the outcome is unknown.
+		// After ErrNoSpace, report an unknown outcome, because package coord may have delayed the job instead of moving it.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

@@ -37,7 +37,8 @@ func (w *idleWorkers) waitForJob(ctx context.Context, p coord.Proxy, name string
 	return p.Claim(ctx, name, opts...)
 }
 
-// count changes the number of requests that wait for a queue.
+// count adds change to the number of requests that wait for jobs of the named queue. It returns the watchTurn that these requests
+// share.
 func (w *idleWorkers) count(name string, change int) *watchTurn {
 	w.mu.Lock()
 	defer w.mu.Unlock()

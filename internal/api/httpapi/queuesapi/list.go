@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pageBytes is the size of the data after which a page of jobs ends.
+// pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
 // collecting returns a store that reserves memory for the keys that a list retains: all claims, and the name of each queue.

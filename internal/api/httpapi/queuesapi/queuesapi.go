@@ -27,7 +27,7 @@ func Routes(limits kv.Limits) []httpapi.Route {
 	}
 }
 
-// bind returns a route that checks the name of the queue.
+// bind returns a route that validates the queue name in the path before it calls handle.
 func bind[Q, A any](e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A, error)) httpapi.Route {
 	return httpapi.BindRequest(e, func(r *httpapi.Request, body *Q) (none A, _ error) {
 		if r.Name == "" || !utf8.ValidString(r.Name) {
@@ -37,7 +37,8 @@ func bind[Q, A any](e *wire.Endpoint[Q, A], handle func(*httpapi.Request, *Q) (A
 	})
 }
 
-// options adds the options that all requests have. The failures of jobs do not belong in the log of the member.
+// options returns the argument more, followed by the queue options that every request uses. One of them discards log messages,
+// because the failures of a client's jobs do not belong in the member's log.
 func options(more ...coord.Option) []coord.Option {
 	return append(more, coord.OnlyAddedJobs(), coord.Logger(slog.New(slog.DiscardHandler)))
 }
@@ -62,7 +63,8 @@ func add(r *httpapi.Request, body *wire.NewJob) (wire.AddedJob, error) {
 	return out, err
 }
 
-// changeFailed returns the handler that applies change to the delayed job or dead letter in the parameter entry.
+// changeFailed returns a handler that applies change to a failed job, which is either a delayed job or a dead letter. The query
+// parameter "entry" selects the job.
 func changeFailed(
 	change func(*coord.Queue, context.Context, coord.JobInfo) error,
 ) func(*httpapi.Request, *wire.None) (wire.ChangedQueue, error) {

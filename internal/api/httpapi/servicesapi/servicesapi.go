@@ -205,7 +205,7 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	} else if ttl, err = renew(ctx, s, lease); err == nil {
 		in, err = service.PutWithLease(ctx, s, in, lease)
 	}
-	// A registration has several steps, and the first steps may have succeeded.
+	// Report an unknown outcome, because a registration consists of several writes, and the first ones may have succeeded.
 	if kv.CodeOf(err) == kv.Unavailable {
 		err = wire.WithOutcome(err, wire.OutcomeUnknown)
 	}
@@ -217,8 +217,9 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a registration that describes an instance as down or disabled although the instance would receive
-// requests. A client can still register an instance in the form in which it has read the instance.
+// checkState rejects a registration that describes an instance as down or disabled, because a registration cannot set this state,
+// and the instance would still receive requests. There are two exceptions, so that a client can read an instance and register it
+// again unchanged: an instance that is already disabled, and a down instance that has a health check.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}

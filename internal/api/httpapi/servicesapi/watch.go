@@ -58,7 +58,7 @@ const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
 func eventBytes(s *service.Service) (n int64) {
-	const names = 200 // the names of the fields of an instance, its port and its weight
+	const names = 200 // approximate bytes per instance for the JSON field names, the port and the weight
 	for _, in := range slices.Concat(s.Instances, s.Crashed) {
 		n += int64(names + len(in.Service) + len(in.ID) + len(in.Address) + len(in.Reason) + len(in.Output))
 		for _, tag := range in.Tags {
@@ -242,7 +242,8 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 		}
 		defer release()
 	}
-	u := f.latest() // a stream that waits for memory must not retain an old state
+	// Get the state only now, so that a stream does not keep an old state in memory while it waits for memory above.
+	u := f.latest()
 	if err := cmp.Or(u.err, authorize()); err != nil || u.service == nil {
 		return u.replaced, err
 	}
