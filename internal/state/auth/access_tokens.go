@@ -31,7 +31,8 @@ type accessToken struct {
 
 type accessTokens struct {
 	list []*accessToken // sorted by ID
-	// marks[i] is the [kv.TokenID.Mark] of list[i]. A search in marks reads fewer CPU cache lines.
+	// marks[i] is the short ID ([kv.TokenID.Mark]) of the token list[i]. This separate slice exists because a search in it reads fewer
+	// CPU cache lines than a search in list.
 	marks []uint64
 	// nextExpiry is the earliest expiry time, or math.MaxInt64 if no token expires.
 	nextExpiry kv.Time
@@ -95,8 +96,8 @@ func (t *Tables) accessTokenSubject(name []byte, mark uint64) Subject {
 // math.MaxInt64 if none expires.
 func (t *Tables) NextExpiry() kv.Time { return t.accessTokens.nextExpiry }
 
-// builtInRoles maps each built-in role to its right. Access tokens can always have these roles.
-// Users can have such a role only after AddRole has created it.
+// builtInRoles maps the name of each built-in role to the right that the role grants. An access token can always have a built-in role.
+// A user can have a built-in role only after AddRole has created that role.
 var builtInRoles = map[string]kv.Right{
 	kv.ClusterRole:   kv.ManageCluster,
 	kv.AuthAdminRole: kv.ManageAuth,
@@ -213,12 +214,13 @@ func (t *Tables) hasPermanentRoot(excluded *accessToken) bool {
 	return slices.ContainsFunc(t.accessTokens.list, func(a *accessToken) bool { return a != excluded && a.isPermanentRoot() })
 }
 
-// LeavesUsableRoot reports whether a login as root remains possible after the caller by has revoked or suspended the access
-// token id.
+// LeavesUsableRoot reports whether a login as root remains possible after the access token id is revoked or suspended. The argument by
+// is the caller that requests this change.
 //
-// It is stricter than hasPermanentRoot, the rule of the state machine. That rule also counts a user root without a password,
-// who can log in only with a client certificate. If the servers accept no certificates, the operator would lose root access.
-// A member cannot know whether they do, unless the caller has just authenticated as a user.
+// LeavesUsableRoot is stricter than hasPermanentRoot, the rule of the state machine. hasPermanentRoot also accepts the user
+// root without a password, although that user can log in only with a client certificate. If the servers accept no
+// certificates, the operator would lose root access. A member cannot know whether the servers accept certificates, unless the
+// caller has just authenticated as a user.
 func (t *Tables) LeavesUsableRoot(id kv.TokenID, by *Subject) bool {
 	ended := t.findAccessToken(id)
 	embedded := by.tables == nil
@@ -306,8 +308,8 @@ func (t *Tables) EnsureRootToken(id kv.TokenID, now kv.Time) (*Tables, error) {
 	return t.CreateAccessToken(&n)
 }
 
-// RequiresRoot reports whether only root may make a change. These are the changes by which a caller
-// with [kv.ManageAuth] could gain root rights or remove them from another user.
+// RequiresRoot reports whether only root may make the change c. This applies to each change with which a caller that has
+// [kv.ManageAuth] could gain root rights, or take root rights from another user.
 func (t *Tables) RequiresRoot(c *Change) bool {
 	switch c.Op {
 	case Disable:

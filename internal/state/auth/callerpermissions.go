@@ -30,7 +30,7 @@ func (s *Subject) Permissions() (roles []string, permissions []kv.Permission, er
 	return slices.Clone(s.user.roles), permissions, nil
 }
 
-// TokenCreated returns the time at which the access token of the caller was created, or 0 without a token.
+// TokenCreated returns the creation time of the caller's access token, or 0 if the caller uses no access token.
 func (s *Subject) TokenCreated() kv.Time {
 	if s.accessToken == nil {
 		return 0
@@ -38,8 +38,8 @@ func (s *Subject) TokenCreated() kv.Time {
 	return s.accessToken.export().Created
 }
 
-// Prefixes returns a function that reports whether the caller has a permission for some key with a prefix.
-// With onlyWrites, permissions to read do not count.
+// Prefixes returns a function that reports whether the caller may access at least one key that starts with a given prefix. If
+// onlyWrites is true, the function ignores read-only permissions.
 func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool, err error) {
 	roles, permissions, err := s.Permissions()
 	return func(prefix string) bool {
@@ -55,8 +55,8 @@ func (s *Subject) Prefixes(onlyWrites bool) (permitted func(prefix string) bool,
 	}, err
 }
 
-// HiddenPrefixes returns a function that reports whether a prefix and its settings must be hidden from the caller. A prefix
-// is visible with the right [kv.ManageCluster], or with a permission for some key in it.
+// HiddenPrefixes returns a function that reports whether a prefix and its settings must be hidden from the caller. The caller may see
+// a prefix if the caller has the right [kv.ManageCluster], or may access at least one key with that prefix.
 func (s *Subject) HiddenPrefixes() (hidden func(prefix string) bool, err error) {
 	permitted, err := s.Prefixes(false)
 	manages := s.CheckRight(kv.ManageCluster) == nil

@@ -9,9 +9,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Deadline returns the wall-clock time, in milliseconds since 1970, at which the access token with a [kv.TokenID.Mark]
-// expires. Unlike the cluster time, it also passes while the cluster is stopped. It is 0 for a token without a TTL, and
-// below feature level 4. Each member compares it with its own clock, so that one wrong clock deletes no token.
+// Deadline returns the wall-clock time, in milliseconds since 1970, at which an access token expires. The argument mark is the token's
+// short ID ([kv.TokenID.Mark]). Unlike the cluster time, the wall-clock time also advances while the cluster is stopped. The result is
+// 0 for a token without a TTL, and below feature level 4. Each member compares the deadline with its own clock, so that one wrong
+// clock cannot delete a token.
 func (t *Tables) Deadline(mark uint64) int64 {
 	if t.accessTokens.nextExpiry != math.MaxInt64 {
 		if a := t.accessTokenByMark(mark); a != nil {
@@ -21,8 +22,8 @@ func (t *Tables) Deadline(mark uint64) int64 {
 	return 0
 }
 
-// WithDeadlines returns tables in which each token with a TTL has a deadline, or t itself if this is already true.
-// now and wall describe the same moment.
+// WithDeadlines returns tables in which each access token with a TTL has a wall-clock deadline, or t itself if no deadline is missing.
+// The arguments are the current cluster time (now) and the current wall-clock time (wall).
 func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
 	if !t.accessTokens.undated || wall == 0 {
 		return t
@@ -35,7 +36,8 @@ func (t *Tables) WithDeadlines(now kv.Time, wall int64) *Tables {
 	})
 }
 
-// editAccessTokens returns new tables with the tokens for which edit returns true. edit receives a shallow copy.
+// editAccessTokens returns new tables that contain only the access tokens for which edit returns true. edit receives a shallow copy of
+// each token, and may modify that copy.
 func (t *Tables) editAccessTokens(edit func(*accessToken) bool) *Tables {
 	var list []*accessToken
 	for _, old := range t.accessTokens.list {
@@ -73,8 +75,8 @@ func (t *Tables) DecodeDeadlines(data []byte) error {
 	return r.err
 }
 
-// ExpiredToken is the record that the tables keep of an expired access token, from feature level 4. ID is the result
-// of [kv.TokenID.String].
+// ExpiredToken describes an access token that has expired. The tables keep such records from feature level 4 on. ID is the
+// result of [kv.TokenID.String].
 type ExpiredToken = struct {
 	ID, Name, Creator string
 	Deadline          int64
@@ -85,8 +87,8 @@ const maxExpired = 1000
 // ExpiredTokens returns the most recently expired tokens, oldest first. The caller must not modify the result.
 func (t *Tables) ExpiredTokens() []ExpiredToken { return t.expired }
 
-// Expiring maps the name of each token that expires soon to its remaining milliseconds; see [kv.AuthStats.ExpiringTokens].
-// now and wall describe the same moment.
+// Expiring maps the name of each token that expires soon to its remaining lifetime in milliseconds; see [kv.AuthStats.ExpiringTokens].
+// The arguments are the current cluster time (now) and the current wall-clock time (wall).
 func (t *Tables) Expiring(now kv.Time, wall int64) map[string]int64 {
 	all := map[string]int64{}
 	const maxNotice = 14 * 24 * 3600 * 1000

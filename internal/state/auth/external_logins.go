@@ -22,7 +22,8 @@ func ruleSetOf(serials []uint64) ruleSet {
 	return ruleSet(b)
 }
 
-// resolve returns the rules of a set. It returns nil if a rule has ended: it was deleted, or has a new serial number.
+// resolve returns the rules whose serial numbers are in set. It returns nil if one of these rules was deleted, or has
+// received a new serial number.
 func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	for ; len(set) >= 8; set = set[8:] {
 		at, ok := slices.BinarySearchFunc(t.rules, binary.BigEndian.Uint64([]byte(set[:8])), func(r *rule, serial uint64) int {
@@ -36,7 +37,8 @@ func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	return rules
 }
 
-// userOfRules returns a user without a name that has the roles of all rules, or nil if a rule has ended.
+// userOfRules returns an unnamed user that has the roles of all rules in set. It returns nil if one of these rules was deleted, or has
+// received a new serial number.
 func (t *Tables) userOfRules(set ruleSet) *user {
 	if len(t.rules) == 0 {
 		return nil
@@ -58,7 +60,8 @@ func (t *Tables) userOfRules(set ruleSet) *user {
 	return u
 }
 
-// ExternalSubject returns the [Subject] of an external login. When the login ends, its watches end too, as for an access token.
+// ExternalSubject returns the [Subject] for a caller that has logged in with a JWT of an external issuer. When this login ends, the
+// caller's watches end too, as they do when an access token ends.
 func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Subject {
 	s := Subject{tables: t, named: true, invalidToken: true}
 	u := t.userOfRules(token.rules)
@@ -74,12 +77,13 @@ func (t *Tables) ExternalSubject(name []byte, token *LoginToken, now kv.Time) Su
 // IsExternal reports whether the caller has a valid external login.
 func (s *Subject) IsExternal() bool { return s.external != nil }
 
-// ExplainRules is like [Tables.Explain] for a caller that matches the rules with these serials.
+// ExplainRules is like [Tables.Explain], but for an external caller whose JWT matches the login rules with the given serial numbers.
 func (t *Tables) ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision {
 	return t.explain(t.userOfRules(ruleSetOf(serials)), nil, q)
 }
 
-// LogIn adds or renews an external login in logins. It lasts for the shortest TTL of its rules. now and wall describe the same moment.
+// LogIn adds the external login l to logins, or renews it. The login lasts for the shortest TTL among the rules that it has matched.
+// now is the current cluster time, and wall is the current wall-clock time.
 func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall int64) error {
 	token := LoginToken{ID: l.Token, User: l.Name, rules: ruleSetOf(l.Rules), TTL: math.MaxInt64}
 	rules := t.resolve(token.rules)
@@ -98,7 +102,8 @@ func (t *Tables) LogIn(logins *LoginTokens, l *trust.Login, now kv.Time, wall in
 	case l.Renews && !t.canRenew(old, l.Name, wall):
 		return kv.ErrInvalidAuthToken
 	case old == nil && logins.Len() >= MaxLoginTokens:
-		// Make room here. Put would search all names for the one with the most tokens, and each pod has its own name.
+		// The number of logins is at its limit, so delete the login that expires first. Otherwise, Put would search all names for the
+		// one with the most tokens, which is slow because each Kubernetes pod has its own name.
 		first, _ := logins.byDeadline.Min()
 		logins.Delete(first.ID)
 	}
@@ -142,7 +147,8 @@ func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all
 	return all
 }
 
-// DescribeLogin describes an external login. valid is false if one of its rules has ended.
+// DescribeLogin describes an external login. valid is false if a rule that the login has matched was deleted, or has
+// received a new serial number.
 func (t *Tables) DescribeLogin(token *LoginToken) (l trust.CurrentLogin, valid bool) {
 	l = trust.CurrentLogin{Token: token.ID, Name: token.User, Deadline: token.WallDeadline, Root: t.loginIsRoot(token)}
 	for _, r := range t.resolve(token.rules) {

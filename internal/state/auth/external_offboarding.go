@@ -10,27 +10,30 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cutoff makes the cluster refuse the JWTs of a [trust.Identity] that were issued at or before a time. The time is in
-// milliseconds since 1970.
+// cutoff records that the cluster refuses all JWTs of one [trust.Identity] that were issued at or before the given time. The time is
+// in milliseconds since 1970.
 type cutoff struct {
 	identity string
 	time     int64
 }
 
 const (
-	// maxCutoffs limits the list of cutoffs. It is so high that the JWTs of the oldest cutoff have long expired when it is dropped.
+	// maxCutoffs is the maximum number of stored cutoffs; beyond it, the oldest cutoff is dropped. The limit is so high that the JWTs
+	// that this cutoff refuses have expired long before.
 	maxCutoffs = 1000
-	// issuerClockLead is the time in milliseconds by which the clock of an issuer may be ahead.
+	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in milliseconds.
 	issuerClockLead = 60_000
 )
 
-// Offboarded reports whether the caller with this name was offboarded, and its JWT may have been issued before that.
+// Offboarded reports whether a JWT must be refused because its owner was logged out by [Tables.LogOut], and the JWT may have been
+// issued before that logout. name is the name of the owner, and issuedAt is the issue time of the JWT.
 func (t *Tables) Offboarded(name string, issuedAt int64) bool {
 	identity := trust.Identity(name)
 	return slices.ContainsFunc(t.cutoffs, func(c cutoff) bool { return issuedAt <= c.time && c.identity == identity })
 }
 
-// LogOut deletes the logins of a [trust.Identity], and returns tables that refuse the JWTs that were issued for it so far.
+// LogOut deletes all logins of a [trust.Identity]. It returns new tables that refuse every JWT that has been issued
+// for this identity up to now.
 func (t *Tables) LogOut(logins *LoginTokens, identity string, by *Subject, wall int64) (*Tables, error) {
 	own := logins.of(identity)
 	if !by.IsRoot() && slices.ContainsFunc(own, t.loginIsRoot) {
@@ -55,7 +58,7 @@ func (t *Tables) loginIsRoot(token *LoginToken) bool {
 	return u != nil && u.grants.root
 }
 
-// ruleNames returns "rule:NAME" for each rule of the caller.
+// ruleNames returns "rule:NAME" for each rule that the caller's external login has matched.
 func (s *Subject) ruleNames() (names []string) {
 	if s.external != nil {
 		for _, r := range s.tables.resolve(s.external.rules) {
@@ -65,8 +68,8 @@ func (s *Subject) ruleNames() (names []string) {
 	return names
 }
 
-// Identities returns each [trust.Identity] that the name who selects. It returns only identities that occur in the tables or
-// in logins, so that the offboarding of a mistyped name does not appear to succeed.
+// Identities returns each [trust.Identity] that matches the name in the argument who; see [trust.Selects]. It returns only identities
+// that occur in the tables or in logins, so that the offboarding of a mistyped name does not appear to succeed.
 func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	add := func(names ...string) {
 		for _, name := range names {
@@ -93,7 +96,7 @@ func (t *Tables) Identities(who string, logins *LoginTokens) (found []string) {
 	return found
 }
 
-// trustSteps returns the steps of an offboarding for issuers, rules and external identities.
+// trustSteps returns the part of an offboarding plan that concerns JWT issuers, their rules and external identities; see [Step].
 func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	for _, i := range t.issuers {
 		s := o.step(who, i.lineage.with(issuerPrefix+i.Name), Step{Action: KeepCredential})
@@ -125,8 +128,8 @@ func (t *Tables) trustSteps(o *Offboarding, who []string) (steps []Step) {
 	return steps
 }
 
-// externalNames returns the external names under which the offboarded person is known. If o.Who is an email address, the
-// result also contains a name with this address and without an issuer.
+// externalNames returns the names that the offboarded person has at external JWT issuers. If o.Who is an email address, the result
+// also contains a name that consists only of this address, without an issuer.
 func (o *Offboarding) externalNames() []string {
 	names := slices.Clone(o.Identities)
 	if strings.Contains(o.Who, "@") {
@@ -140,7 +143,8 @@ func (o *Offboarding) externalNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// conditionFor returns a condition of r whose value is the subject or the email address in one of these names, or "".
+// conditionFor returns a claim condition (CLAIM=VALUE) of the rule r that refers to one of the given external names, by subject or by
+// email address. It returns "" if r has no such condition.
 func conditionFor(r *rule, names []string) string {
 	for _, condition := range r.Claims {
 		_, value, _ := strings.Cut(condition, "=")

@@ -11,13 +11,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// trusted contains the issuers and their rules. A change does not increment the auth revision.
+// trusted contains the trusted JWT issuers, and the rules that give roles to their users. A change of these issuers and rules does not
+// increment the auth revision.
 type trusted struct {
 	issuers []*issuer // sorted by name
 	rules   []*rule   // sorted by serial
 	cutoffs []cutoff  // oldest first
 	counter uint64    // the last number that an issuer has received as its version, or a rule as its serial number
-	// byRules caches the result of [Tables.userOfRules], so that many logins share their permissions.
+	// byRules caches the results of [Tables.userOfRules], so that all logins that match the same rules share one set of permissions.
 	byRules *sync.Map
 }
 
@@ -36,7 +37,7 @@ func (r *rule) grantsRoot() bool { return r != nil && slices.Contains(r.Roles, k
 // TrustOp is the type of a [TrustChange]. The numbers are part of the log format.
 type TrustOp uint8
 
-// Each comment lists the fields of [TrustChange] that the type uses.
+// The types of changes of issuers and rules. The comment of each constant lists the fields of [TrustChange] that this type uses.
 const (
 	SetIssuer    TrustOp = iota + 1 // Issuer
 	SetKeys                         // Issuer.Name, Issuer.Keys, and the current Issuer.Version
@@ -111,7 +112,8 @@ func (t *trusted) nextNumber() uint64 {
 	return t.counter
 }
 
-// WithTrust returns new tables with a change that the caller by has made.
+// WithTrust applies c, a change of a JWT issuer or of a rule, and returns the new tables. The argument by is the caller
+// that requests the change.
 func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	next := *t
 	oldIssuer := t.findIssuer(c.Issuer.Name)
@@ -147,14 +149,15 @@ func (t *Tables) WithTrust(c *TrustChange, by *Subject) (_ *Tables, err error) {
 	return &next, err
 }
 
-// acceptsSameJWTs reports whether two issuers differ in no setting that selects their JWTs.
+// acceptsSameJWTs reports whether other would be a duplicate of the issuer i: both have the same URL, audience and Browser setting,
+// and they have the same signing keys or the same KeysURL.
 func (i *issuer) acceptsSameJWTs(other *issuer) bool {
 	sameClaims := i.URL == other.URL && i.Audience == other.Audience
 	sameKeys := i.KeysURL == other.KeysURL || i.Keys == other.Keys
 	return sameClaims && sameKeys && i.Browser == other.Browser
 }
 
-// setIssuer adds the issuer next, or replaces old by it. old is nil for a new name.
+// setIssuer replaces the issuer old by next. If old is nil, it adds next as a new issuer.
 func (t *Tables) setIssuer(old, next *issuer) error {
 	twin := slices.IndexFunc(t.issuers, func(i *issuer) bool { return i != old && i.acceptsSameJWTs(next) })
 	switch {
@@ -169,7 +172,8 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	case old.SameAs(next.Issuer):
 		next.lineage = old.lineage
 	default:
-		// The settings have changed. New serial numbers end all logins that the old settings have admitted.
+		// The settings of the issuer have changed. Give each of its rules a new serial number, because this ends all logins that were
+		// accepted under the old settings.
 		t.editRules(func(r *rule) bool {
 			if r.Issuer == old.Name {
 				r.Serial = t.nextNumber()
@@ -181,7 +185,7 @@ func (t *Tables) setIssuer(old, next *issuer) error {
 	return next.Check()
 }
 
-// setRule adds the rule next, or replaces old by it. old is nil for a new name.
+// setRule replaces the rule old by next. If old is nil, it adds next as a new rule.
 func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 	for _, list := range [...]*[]string{&next.Roles, &next.Claims} {
 		*list = slices.Compact(slices.Sorted(slices.Values(*list)))
@@ -201,7 +205,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// The lineage names all callers that have granted a part of this access. A caller that adds no role is not one of them.
+		// The lineage of a rule lists every caller that has granted a part of the rule's access. Therefore, add the current caller to
+		// the lineage only if the change adds a role.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

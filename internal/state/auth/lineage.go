@@ -21,14 +21,14 @@ type lineage []string
 const (
 	userPrefix, tokenPrefix, machinePrefix = "user:", "token:", "machine:"
 	issuerPrefix, rulePrefix               = "issuer:", "rule:"
-	// unknownCaller stands for callers that are not recorded.
+	// unknownCaller is the placeholder in a lineage for creators whose names were not recorded.
 	unknownCaller = "?"
 	// maxLineage limits the length of a lineage, which grows each time a token creates its own successor. Entries in the
 	// middle of a longer chain are replaced by unknownCaller.
 	maxLineage = 32
 )
 
-// with returns a lineage that ends with names. It removes earlier occurrences of these names.
+// with returns l with the given names appended. If l already contains one of these names, the earlier occurrence is removed.
 func (l lineage) with(names ...string) lineage {
 	l = slices.Concat(slices.DeleteFunc(slices.Clone(l), func(name string) bool { return slices.Contains(names, name) }), names)
 	if len(l) > maxLineage {
@@ -45,7 +45,8 @@ func (u *user) ownLineage() lineage {
 	return u.lineage.with(userPrefix + u.name)
 }
 
-// tokenLineage returns the lineage of a, followed by a itself. find looks up a token by name, and depth counts recursive calls.
+// tokenLineage returns the chain of creators of the access token a, followed by the name of that token. The function find looks up a
+// token by name, and depth counts recursive calls.
 func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
 	token, l := a.export(), a.lineage
 	if l == nil && a.creator != "" {
@@ -60,7 +61,8 @@ func tokenLineage(a *accessToken, find func(name string) *accessToken, depth int
 	return l.with(a.name)
 }
 
-// creatorLineage reconstructs the lineage of a token from feature level 3, which records only the name of its creator.
+// creatorLineage reconstructs the chain of creators for a token that was created at feature level 3. Such a token records only the
+// name of its direct creator.
 func creatorLineage(a *accessToken, find func(name string) *accessToken, depth int) lineage {
 	creator := find(a.creator)
 	stillExists := creator != nil && creator != a && creator.created <= a.created // a newer token only has the same name
@@ -96,7 +98,7 @@ func (t *Tables) tokenFinder() func(string) *accessToken {
 	}
 }
 
-// lineage returns the lineage of a credential that this caller creates, or nil if the caller has no name.
+// lineage returns the chain of creators to store in a credential that this caller creates. It returns nil if the caller has no name.
 func (s *Subject) lineage() lineage {
 	switch {
 	case s.accessToken != nil:
@@ -109,15 +111,16 @@ func (s *Subject) lineage() lineage {
 	return nil
 }
 
-// RecordTokenCreator stores the lineage of the new token id. It modifies t, so call it before other goroutines can read t.
+// RecordTokenCreator stores the caller, and the caller's own creators, as the lineage of the new token id. It modifies t, so call it
+// before other goroutines can read t.
 func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	a := t.findAccessToken(id)
 	a.lineage = caller.lineage()
 	if a.lineage != nil {
 		return
 	}
-	// The invitation of a machine no longer exists when the machine gets its token. But that invitation has created the
-	// token that reserves the name of the machine, so the reservation has the right lineage.
+	// The token of a machine needs the lineage of the invitation with which the machine has joined, but that invitation no longer
+	// exists. Copy the lineage from the token that reserves the machine's name, because the invitation has created that token.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -143,7 +146,8 @@ func (t *Tables) usersAndTokens() []*user {
 	return all
 }
 
-// AppendRecords appends the records of feature level 4 about all credentials.
+// AppendRecords appends the data about credentials that exists from feature level 4 on: the lineages of users and access tokens, the
+// wall-clock deadlines of login tokens, and the list of expired access tokens.
 //
 //	records = (n name…)… deadline… n (id name creator deadline)…    per user and token, per login token, expired tokens
 func (t *Tables) AppendRecords(dst []byte, logins *LoginTokens) []byte {

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits of the number of login tokens. MaxLoginTokens tokens need about 20 MiB of memory.
+// These constants limit the number of login tokens. At the limit MaxLoginTokens, the tokens need about 20 MiB of memory.
 //
 // When a limit is reached, a login deletes an existing token instead of failing, so no user can
 // block the logins of other users. At the limit per user, it deletes a token of the same user. At
@@ -101,7 +101,7 @@ func (t *LoginTokens) Find(id kv.TokenID, now kv.Time) (token *LoginToken, ok bo
 	return token, token != nil && token.ID == id && now < token.Deadline
 }
 
-// ByMark returns the token with this [kv.TokenID.Mark], or nil. The token may have expired.
+// ByMark returns the token whose short ID ([kv.TokenID.Mark]) is mark, or nil. The token may have expired.
 func (t *LoginTokens) ByMark(mark uint64) *LoginToken {
 	token, _ := t.byMark.Get(mark)
 	return token

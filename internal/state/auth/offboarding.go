@@ -17,18 +17,20 @@ const (
 	UnknownOrigin   = "unknown"
 )
 
-// Step describes what an offboarding does with one credential.
+// Step is one item in the plan of an [Offboarding]. It describes what happens to one credential, such as a user or a token.
 type Step struct {
-	// Credential is the name of the credential in the form of a lineage, such as "token:ci".
+	// Credential is the name of the credential, with a prefix for its kind, such as "token:ci".
 	Credential string
 	// Action is one of the constants above, and Reason explains it to the operator.
 	Action, Reason string
-	// At most one of User, Rule, Identity and Token is set. None is set for an issuer.
+	// The fields User, Rule, Identity and Token identify the credential, and at most one of them is set. If the step
+	// concerns an issuer, none is set.
 	User, Rule, Identity string
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the credential remains because it, or one of its creators, is not in [Offboarding.Changed].
+	// Old is true if the offboarding keeps the credential because it is too old: the credential, or one of its creators, is
+	// not in [Offboarding.Changed].
 	Old bool
 }
 
@@ -41,26 +43,26 @@ type Offboarding struct {
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
-	// Caller requests the offboarding. Its own credential remains.
+	// Caller is the caller that requests the offboarding. The offboarding does not end this caller's own credential.
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
 	// Identities is the result of [Tables.Identities] for Who.
 	Identities []string
-	// Changed contains the credentials and issuers that were created or changed since a time that the operator has given.
-	// If it is not nil, all other credentials remain.
+	// Changed contains the credentials and issuers that were created or changed since a time that the operator has given. If Changed
+	// is not nil, the offboarding keeps all credentials that are not in it.
 	Changed map[string]bool
 
 	// Set by [Tables.PlanOffboarding].
 
-	// old contains the credentials that are not in Changed, and kept those that Keep selects. They remain, and so do the
-	// credentials that they have created.
+	// old contains the credentials that are not in the field Changed. kept contains the credentials that the field Keep selects. The
+	// offboarding keeps both groups, and also the credentials that they have created.
 	old, kept map[string]bool
-	// redirected contains the changed issuers and their rules.
+	// redirected contains the JWT issuers that are in the field Changed, and the rules of these issuers; see isRedirected.
 	redirected map[string]bool
 }
 
-// lineageEntries returns the entries of a lineage that a name or the ID of a token selects.
+// lineageEntries converts a name or a token ID to the matching names in the form that a lineage uses, such as "user:alice".
 func (t *Tables) lineageEntries(name string) []string {
 	prefix := name[:strings.Index(name, ":")+1] // empty if name has no colon
 	if slices.Contains([]string{userPrefix, machinePrefix, issuerPrefix, rulePrefix}, prefix) {
@@ -78,8 +80,8 @@ func (t *Tables) lineageEntries(name string) []string {
 	return []string{userPrefix + name, tokenPrefix + name, machinePrefix + name}
 }
 
-// PlanOffboarding returns a step for each credential of o.Who, for each credential that o.Who has created directly or
-// indirectly, and for each credential of unknown origin. It changes nothing.
+// PlanOffboarding returns a step for each credential of o.Who, for each credential that o.Who has created directly or indirectly, and
+// for each credential of unknown origin. It only plans these steps, and does not execute them.
 func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	who, find := t.lineageEntries(o.Who), t.tokenFinder()
 	o.redirected = t.redirected(o.Changed)
@@ -133,7 +135,7 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// The token of a machine never counts as old: a machine stores the secret itself, and not only its hash.
+		// The token of a machine never counts as old, because the machine stores the token's secret itself, and not only a hash of it.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -146,7 +148,7 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the issuers in changed, also deleted ones, and their rules.
+// redirected returns the names of the JWT issuers in changed, including deleted issuers, and the names of their rules.
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -158,11 +160,11 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether an entry of a lineage is a changed issuer, or a rule of such an issuer. An attacker who has
-// changed the issuer can have logged in with its own JWTs, even if the rule itself is trustworthy.
+// isRedirected reports whether name, an entry of a lineage, is an issuer in o.Changed or a rule of such an issuer. This matters
+// because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
-// keptCredentials returns the existing credentials that o.Keep selects, and the rules of the caller.
+// keptCredentials returns the existing credentials that o.Keep selects, and the rules that the external login of o.Caller has matched.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
 	for _, name := range slices.Concat(o.Keep, o.Caller.ruleNames()) {
@@ -176,13 +178,14 @@ func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	return kept
 }
 
-// Ends reports whether the step changes its credential.
+// Ends reports whether the step ends the access of its credential: it revokes a token, removes the credential or disables a password.
 func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides about the credential with the lineage l. who contains the lineage entries of o.Who, and s.Action is the
-// action that would end the credential. The action of the result is empty if the credential is not related to o.Who.
+// step decides what the offboarding does with one credential, whose lineage is l. The argument who contains the names of o.Who as
+// they appear in a lineage. s.Action must be the action that would end the credential. In the result, Action is empty if the
+// credential is not related to o.Who.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -199,7 +202,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 			machine, isMachine := strings.CutPrefix(later, machinePrefix)
 			switch {
 			case isMachine && slices.Contains(o.Members, machine):
-				// The person who has invited a machine does not own the credentials that were later created on that machine.
+				// Keep the credential: the offboarded person has only invited this machine, and does not own the credentials that
+				// were later created on it.
 				s.Action = KeepCredential
 				s.Reason = "from the current member " + machine + ", which it has invited"
 			case o.kept[later]:
@@ -226,7 +230,8 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep changes the steps of the named credentials so that they remain. It reports whether one of them has a step.
+// keep changes the offboarding plan in steps so that the credentials with the given names are not ended. It reports whether the plan
+// contains at least one of these credentials.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
 		if s := &steps[i]; slices.Contains(names, s.Credential) {
@@ -259,7 +264,7 @@ func (t *Tables) keepLastRoot(steps []Step) {
 	}
 }
 
-// isPermanentRoot reports whether s is the step of the user root, or of a root token that neither expires nor is suspended.
+// isPermanentRoot reports whether the credential in s is the user root, or a root token that neither expires nor is suspended.
 func (t *Tables) isPermanentRoot(s *Step) bool {
 	switch {
 	case !s.Root:

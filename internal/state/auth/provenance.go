@@ -56,8 +56,8 @@ func (s *Subject) Origin() string {
 	return cmp.Or(token.MachineName(), token.Origin)
 }
 
-// CreateMachineToken is like [Tables.CreateAccessToken] for the root token of a machine. If the token exists
-// without a machine, it only records the machine.
+// CreateMachineToken is like [Tables.CreateAccessToken] for the root token of a machine. If a permanent root token with the ID n.ID
+// already exists and names no machine, CreateMachineToken only stores n.Machine in that token.
 func (t *Tables) CreateMachineToken(n *kv.AccessToken) (*Tables, error) {
 	validName := n.Machine != "" && checkLabel(n.Machine) == nil
 	permanentRoot := n.Expires == 0 && slices.Contains(n.Roles, kv.RootName)

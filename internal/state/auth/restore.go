@@ -11,17 +11,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Ending describes the access that has ended since a backup.
+// Ending tells [Tables.End] which access to remove from a restored backup, because that access has ended since the backup was made.
 type Ending struct {
-	// Later contains the tables of a later state of the same cluster, or is nil.
-	// Only the access that both states grant remains.
+	// Later contains the tables of a state of the same cluster that is newer than the backup, or is nil. If it is set, [Tables.End]
+	// keeps only the access that both the backup and this newer state grant.
 	Later *Tables
 	// Time is the cluster time of the backup, and Now the wall-clock time of the restore in milliseconds.
 	Time kv.Time
 	Now  int64
-	// Machines is true if the root tokens of machines and the join tokens must end.
+	// Machines is true if [Tables.End] must remove the root tokens of machines and the join tokens.
 	Machines bool
-	// Except can be nil. The tokens that exist in it are exempt from Machines.
+	// Except contains the tokens that are kept even if the field Machines is true. It can be nil.
 	Except *Tables
 }
 
@@ -29,7 +29,8 @@ type Ending struct {
 type Ended struct {
 	// Changes contains one line of text for each changed token, user and role.
 	Changes []string
-	// Root is true if the operator may have lost the way to act as root.
+	// Root is true if one of the changes affects a credential with the role root, or enables authentication. The operator may then be
+	// unable to log in as root.
 	Root bool
 }
 
@@ -40,12 +41,14 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End returns tables without the access that has ended. It never adds access, and can remove the last root credential.
+// End returns a copy of t without the access that e describes as ended, and a report of the changes. End never adds access. It can
+// remove the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
 	if e.Later != nil {
-		// A JWT of the old cluster contains an auth revision. The new revision is above all of these, so such a JWT is outdated.
+		// Each JWT that the old cluster has issued contains an auth revision. Choose a higher revision than the old cluster is known
+		// to have used, so that these JWTs count as outdated.
 		next.revision = max(t.revision, e.Later.revision) + 1
 		next.limitRoles(e.Later, &ended)
 		next.limitUsers(e.Later, &ended)
@@ -69,7 +72,8 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 	return result, ended
 }
 
-// limitToken removes the ended access from a. It returns a description of the change, and whether the token remains.
+// limitToken removes from the access token a all access that has ended according to e. It returns a description of the change. keep is
+// false if the whole token must be deleted.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
 	if a.deadline != 0 {
 		if a.deadline <= e.Now {
@@ -101,7 +105,7 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers keeps only the users, passwords and roles of users that a later state also has.
+// limitUsers removes each user, password and role assignment from t that the newer tables in later no longer contain.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -111,7 +115,8 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 			ended.add(old.grants.root, "user %q: removed", u.name)
 			continue
 		}
-		// Neither password is safe: the old one was withdrawn, and an attacker may have set the new one.
+		// If the password has changed since the backup, disable it, because neither password is safe: the old one was withdrawn, and
+		// an attacker may have set the new one.
 		passwordChanged := l.credentialsRevision != u.credentialsRevision || l.hash != u.hash
 		if passwordChanged && u.hash != "" {
 			u.hash = ""
@@ -128,7 +133,7 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	t.users = users
 }
 
-// limitTrust keeps only the issuers and rules that a later state also has.
+// limitTrust removes each JWT issuer and rule from t that the newer tables in later no longer contain.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
@@ -159,9 +164,10 @@ func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	})
 }
 
-// commonWith returns an issuer that admits only the callers that both i and later admit. Only their keys and scopes may
-// differ, because a scope only adds claims. If another setting differs, the result is nil. Such a setting decides whose JWTs
-// are accepted, and neither value is safe: the old one may be withdrawn, and an attacker may have set the later one.
+// commonWith returns an issuer that accepts only the callers that both i and its newer version later accept. The two versions may
+// differ in their keys, and in their scopes, because a scope only adds claims. If any other setting differs, commonWith returns nil,
+// because that setting decides whose JWTs are accepted and neither value is safe: the old value may have been withdrawn, and an
+// attacker may have set the new one.
 func (i *issuer) commonWith(later *issuer) *issuer {
 	if later == nil {
 		return nil
@@ -177,8 +183,9 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks returns one line of text for each credential and role that grants more in a later state than in t. It omits the
-// tokens of machines, because a join creates them again. It also omits tokens that have expired at the wall-clock time now.
+// Lacks lists the access that t lacks in comparison with the newer tables in later, as one line of text per credential or
+// role. It omits the tokens of machines, because a machine gets a new token when it joins. It also omits tokens that have
+// expired at the wall-clock time now.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -228,8 +235,9 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns t with additional roles, users, tokens, issuers and rules from former: those that exist neither in t nor
-// in any of the tables in seen. It also returns their names. It adds no revoked tokens, and no tokens of machines.
+// WithUnseen returns a copy of t to which it has added roles, users, tokens, issuers and rules from the tables in former. It adds
+// only items that exist neither in t nor in any of the tables in seen, and returns their names in added. It never adds revoked
+// tokens or tokens of machines.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
@@ -295,7 +303,7 @@ func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, se
 	return &next, added
 }
 
-// SharesCredential reports whether both tables have the same access token or the same hash of a password.
+// SharesCredential reports whether t and other have at least one access token or password hash in common.
 func (t *Tables) SharesCredential(other *Tables) bool {
 	hasToken := func(a *accessToken) bool { return other.findAccessToken(a.id) != nil }
 	hasPassword := func(u *user) bool {
@@ -305,7 +313,8 @@ func (t *Tables) SharesCredential(other *Tables) bool {
 	return slices.ContainsFunc(t.accessTokens.list, hasToken) || slices.ContainsFunc(t.users, hasPassword)
 }
 
-// Shifted returns the tables for a state whose cluster time is greater by offset. Tokens keep their age and their remaining time.
+// Shifted returns a copy of t in which offset is added to the creation and expiry time of each access token. In a state whose cluster
+// time is greater by offset, the tokens therefore have the same age and remaining lifetime as before.
 func (t *Tables) Shifted(offset kv.Time) *Tables {
 	return t.editAccessTokens(func(a *accessToken) bool {
 		a.created = max(a.created+offset, 1)
@@ -331,7 +340,7 @@ func commonRoles(a, b []string) []string {
 	})
 }
 
-// limitRoles keeps only the roles and permissions that a later state also has.
+// limitRoles removes each role and permission from t that the newer tables in later no longer contain.
 func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	var roles []*role
 	for _, r := range t.roles {
@@ -348,7 +357,8 @@ func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	t.roles = roles
 }
 
-// limit returns the parts of the permissions that g also grants.
+// limit returns the intersection of the permissions in list with the access that g grants. changed is true if g does
+// not cover the whole list.
 func (g *grants) limit(list []kv.Permission) (kept []kv.Permission, changed bool) {
 	for _, p := range list {
 		reads, writes := p.Access != kv.WriteAccess, p.Access != kv.ReadAccess

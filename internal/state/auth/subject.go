@@ -37,9 +37,8 @@ func (t *Tables) Subject(name []byte, revision uint64) Subject {
 	return Subject{tables: t, user: t.findUser(name), revision: revision, named: true}
 }
 
-// Credentials identify a caller that uses a token. Name is the caller's name and
-// Mark the [kv.TokenID.Mark] of the token. Revision is the auth revision at which
-// the password was checked, or 0 if it is not known.
+// Credentials identify a caller that uses a token. Name is the caller's name, and Mark is the short ID of the token
+// ([kv.TokenID.Mark]). Revision is the auth revision at which the password was checked, or 0 if it is not known.
 type Credentials struct {
 	Name     []byte
 	Revision uint64
@@ -186,8 +185,8 @@ func (s *Subject) IsRoot() bool {
 	return s.user != nil && s.user.grants.root && s.CheckRight(kv.AnyUser) == nil
 }
 
-// CheckReadUser returns nil if the caller may read the roles of a user. Every user may read
-// its own roles. Other users require [kv.ManageAuth].
+// CheckReadUser returns nil if the caller may read the roles of a user. Every user may read its own roles. To read the roles of
+// another user, the caller needs [kv.ManageAuth].
 func (s *Subject) CheckReadUser(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
 	isUser := s.accessToken == nil && s.external == nil
@@ -212,8 +211,8 @@ func (s *Subject) CheckReadAccessTokens() (own *kv.AccessToken, err error) {
 	return nil, err
 }
 
-// CheckExplain returns nil if the caller may call [Tables.Explain] with q. Every caller may
-// request its own permissions. The permissions of other callers require [kv.ManageAuth].
+// CheckExplain returns nil if the caller may call [Tables.Explain] with q. Every caller may request its own permissions. To request
+// those of someone else, the caller needs [kv.ManageAuth].
 func (s *Subject) CheckExplain(q *kv.AccessQuery) error {
 	if q.User == "" && s.accessToken != nil && s.accessToken.id == q.Token {
 		return nil
@@ -221,8 +220,8 @@ func (s *Subject) CheckExplain(q *kv.AccessQuery) error {
 	return s.CheckReadUser(q.User)
 }
 
-// CheckReadRole returns nil if the caller may read a role. Every caller may read the roles
-// that it has. Other roles require [kv.ManageAuth].
+// CheckReadRole returns nil if the caller may read a role. Every caller may read the roles that it has. To read any other role, the
+// caller needs [kv.ManageAuth].
 func (s *Subject) CheckReadRole(name string) error {
 	err := s.CheckRight(kv.ManageAuth)
 	if s.hasValidCredentials() && slices.Contains(s.user.roles, name) {

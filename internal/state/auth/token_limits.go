@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Limits returns the limits of the caller's access token. Other callers have none.
+// Limits returns the limits of the caller's access token. A caller without an access token has no limits.
 func (s *Subject) Limits() kv.TokenLimits {
 	if s.accessToken == nil {
 		return kv.TokenLimits{}
@@ -17,7 +17,8 @@ func (s *Subject) Limits() kv.TokenLimits {
 	return s.accessToken.limits
 }
 
-// TokenLimits returns the limits of the access token with a [kv.TokenID.Mark]. It has none while authentication is off.
+// TokenLimits returns the limits of the access token whose short ID ([kv.TokenID.Mark]) is mark, and whether this token exists. While
+// authentication is disabled, no limits apply, so the returned limits are zero.
 func (t *Tables) TokenLimits(mark uint64) (_ kv.TokenLimits, exists bool) {
 	a := t.accessTokenByMark(mark)
 	if a == nil || !t.enabled {
@@ -26,7 +27,7 @@ func (t *Tables) TokenLimits(mark uint64) (_ kv.TokenLimits, exists bool) {
 	return a.limits, true
 }
 
-// LimitedTokens yields the [kv.TokenUser] and the limits of each access token that has limits.
+// LimitedTokens yields the name ([kv.TokenUser]) and the limits of each access token that has limits.
 func (t *Tables) LimitedTokens() iter.Seq2[string, kv.TokenLimits] {
 	return func(yield func(string, kv.TokenLimits) bool) {
 		for _, a := range t.accessTokens.list {
@@ -39,7 +40,8 @@ func (t *Tables) LimitedTokens() iter.Seq2[string, kv.TokenLimits] {
 
 var errSuspendsItself = kv.Errorf(kv.FailedPrecondition, "an access token cannot suspend itself; use another token")
 
-// LimitAccessToken returns new tables in which the caller by has set the limits of an access token.
+// LimitAccessToken returns new tables in which the access token id has the given limits. The argument by is the caller
+// that requests the change.
 func (t *Tables) LimitAccessToken(by *Subject, id kv.TokenID, limits kv.TokenLimits) (*Tables, error) {
 	old := t.findAccessToken(id)
 	if old == nil {

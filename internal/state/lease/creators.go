@@ -13,7 +13,7 @@ type creator struct {
 	leases int64
 }
 
-// SetCreator records the creator of a lease. It reports whether the lease exists and had no creator.
+// SetCreator records name as the creator of the lease id. It returns true if the lease exists and had no creator before.
 func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
 	r, ok := t.leases.Get(id)
 	if !ok || r.creator != "" {
@@ -24,7 +24,8 @@ func (t *Table) SetCreator(id kv.LeaseID, name string) bool {
 	return true
 }
 
-// countLeases adds n to the number of leases of a creator, and returns the shared copy of its name.
+// countLeases adds n to the number of leases that the creator with this name has. It returns a string equal to name, whose memory all
+// leases of this creator share.
 func (t *Table) countLeases(name string, n int64) string {
 	if name == "" {
 		return ""

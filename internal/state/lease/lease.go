@@ -59,7 +59,7 @@ type Table struct {
 	attached *set
 	// ttls has one element per key with a TTL: the expiry time (big endian), then the key.
 	ttls *set
-	// creators contains the callers that have leases, by name.
+	// creators maps the name of each caller that has created an existing lease to the number of its leases.
 	creators *btree.Map[string, creator]
 	// scratch is the memory for the strings that deadlineEntry and keyEntry return.
 	scratch []byte

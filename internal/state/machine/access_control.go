@@ -99,7 +99,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// A suspension is temporary, so it is checked before anything is stored for the request ID of a transaction.
+	// Reject a suspended token here, before anything is stored for the request ID of a transaction, because a
+	// suspension is only temporary.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}
@@ -195,7 +196,8 @@ func (m *Machine) ViewAs(c *kv.Caller) View {
 	if c == nil {
 		return m.View()
 	}
-	// The keys and the permissions must belong together. Start again if the permissions change while the view is opened.
+	// The view must combine keys and permissions from the same state. Therefore, try again if the permissions change while
+	// the view is being opened.
 	for {
 		before := m.AuthTables()
 		v := m.View()

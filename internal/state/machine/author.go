@@ -9,9 +9,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagAuthor is set if a command has an author trailer, which needs cluster level 2. The trailer follows
-// that of the caller, and ends with the length of the preceding part (2 bytes, little endian). Each bit
-// in the first byte means that one of the other fields exists.
+// flagAuthor is set if a command has an author trailer, which needs feature level 2. This trailer describes who made the change. It
+// follows the caller trailer, and ends with the length of its other fields (2 bytes, little endian). Each bit in the first byte means
+// that one of the other fields exists.
 //
 //	trailer = bits (1 byte) [interface] [address] [name] [message] [reverts] [restores] [continues] length
 //

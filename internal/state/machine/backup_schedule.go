@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The backup schedule needs cluster level 3. A command with an empty destination removes it. From level 4, its
-// other fields remain for the next schedule.
+// The backup schedule needs feature level 3. A command with an empty destination removes the schedule. From feature level 4 on, the
+// other fields of the removed schedule stay stored for the next schedule.
 //
 //	command  = schedule                  version is that of the schedule which the command replaces
 //	section  = paused (1 byte) string    in a snapshot; the string contains a schedule
@@ -25,8 +25,8 @@ var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has c
 // BackupSchedule returns the stored schedule. The caller must not modify the recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
-// PauseBackups pauses the schedule, if there is one. Call it after a change of the state outside of the Raft log,
-// such as a restore: the original cluster may still write its backups to the same destination.
+// PauseBackups pauses the backup schedule, if there is one. Call it after a change of the state outside of the Raft log, such as a
+// restore, because the original cluster may still write its backups to the same destination.
 func (m *Machine) PauseBackups() {
 	if c := *m.config.Load(); c.backups.Destination != "" {
 		c.backups.Paused = true
@@ -34,8 +34,9 @@ func (m *Machine) PauseBackups() {
 	}
 }
 
-// ExtendBackupRetention lets a restored schedule keep backups at least as long as a later schedule of the same cluster does.
-// It does not copy the later recipients, because an attacker may have set them.
+// ExtendBackupRetention extends the retention periods of a restored backup schedule, so that they are at least as long as
+// those in later, a newer schedule of the same cluster. It does not copy the encryption recipients from later, because an
+// attacker may have set them.
 func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	if c := *m.config.Load(); c.backups.Interval != 0 {
 		c.backups.KeepAtLeast(later)
@@ -43,12 +44,13 @@ func (m *Machine) ExtendBackupRetention(later *kv.BackupSchedule) {
 	}
 }
 
-// EncryptedMarker is a suffix of the marker of a restored schedule. It means that the restored backup was encrypted, but
-// that the schedule does not have the recipients of that backup.
+// EncryptedMarker is a suffix for the field Marker of a restored backup schedule. The suffix means that the restored backup was
+// encrypted, but that the schedule does not contain the recipients for whom it was encrypted.
 const EncryptedMarker = ".encrypted"
 
-// NoteEncryptedSource removes the recipients from a restored schedule, because they may have been replaced since then.
-// It adds [EncryptedMarker], so that the operator must choose new recipients.
+// NoteEncryptedSource records that the state was restored from an encrypted backup. It removes the encryption recipients from the
+// backup schedule, because they may have been replaced since the backup. It also adds [EncryptedMarker] to the schedule, so that the
+// operator must choose new recipients. It does nothing below feature level 4.
 func (m *Machine) NoteEncryptedSource() {
 	if c := *m.config.Load(); c.settings.Level >= Level4 {
 		c.backups.Recipients = nil
@@ -62,8 +64,8 @@ func (m *Machine) setBackupSchedule(c *config) {
 	m.applied.hash.bytes(appendSchedule([]byte{boolByte(c.backups.Paused)}, &c.backups))
 }
 
-// EncodeBackupSchedule encodes a command that stores s, if the stored schedule still has the version of s.
-// The new schedule is not paused.
+// EncodeBackupSchedule encodes a command that replaces the backup schedule by s. The command takes effect only if the version of the
+// stored schedule still equals the version in s. The new schedule is not paused.
 func EncodeBackupSchedule(dst []byte, s *kv.StoredBackupSchedule) []byte {
 	return appendSchedule(append(dst, byte(kindBackupSchedule), 0), s)
 }

@@ -14,8 +14,8 @@ import (
 //	trailer = auth-revision name length                            flagCaller
 //	trailer = mark (8 bytes, little endian) name length            flagToken
 //
-// The trailer of a caller with a token contains only the token's mark. Whether the
-// token is valid is decided when the command is applied.
+// The trailer of a caller with a token identifies the token only by its short ID ([kv.TokenID.Mark]). Whether the token is valid is
+// decided when the command is applied.
 //
 // A command without a caller flag comes from the cluster itself or from the embedding
 // program, and is always allowed.

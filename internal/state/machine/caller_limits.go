@@ -29,7 +29,7 @@ func EncodeTokenChange(dst []byte, id kv.TokenID, c kv.TokenChange) []byte {
 	return append(dst, 1, boolByte(*c.Suspended))
 }
 
-// tokenChange decodes a change, and returns the changed limits.
+// tokenChange decodes a change of the limits of an access token, and returns l with this change applied.
 func (d *decoder) tokenChange(l kv.TokenLimits) kv.TokenLimits {
 	for _, n := range [...]*int64{&l.Rate, &l.Watches, &l.Leases} {
 		if d.byte() == 1 {
@@ -77,8 +77,8 @@ func (m *Machine) auditTokenLimits(token string, old, now kv.TokenLimits) {
 	}
 }
 
-// checkLeaseLimit returns an error if the caller may not create another lease. It accepts the ID of an existing
-// lease, because a client that repeats its request relies on [kv.ErrLeaseExists].
+// checkLeaseLimit returns an error if the caller has reached its maximum number of leases. If the lease id already exists, it returns
+// nil even at the limit, because a client that repeats its request must receive [kv.ErrLeaseExists].
 func (m *Machine) checkLeaseLimit(id kv.LeaseID) error {
 	limit := m.access.caller.Limits().Leases
 	if limit == 0 || m.leaseExists(id) {

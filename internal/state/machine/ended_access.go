@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// From level 4, the state contains the wall-clock deadlines of access tokens, and the retired cluster secrets and certificate
+// From feature level 4, the state contains the wall-clock deadlines of access tokens, and the retired cluster secrets and certificate
 // authorities. Without these records, an expired token or a replaced key could be valid again after downtime or a restore.
 //
 //	command = n fingerprint (32 bytes)…
@@ -18,13 +18,15 @@ import (
 // Fingerprint is the SHA-256 that identifies a cluster secret or a certificate authority.
 type Fingerprint = [32]byte
 
-// maxRetiredKeys is enough for a daily replacement of both keys during 20 years.
+// maxRetiredKeys is the maximum length of [Machine.RetiredKeys]. It is enough to replace both the cluster secret and the certificate
+// authority every day for 20 years.
 const maxRetiredKeys = 1 << 14
 
-// RetiredKeys returns the keys that the cluster has replaced. The caller must not modify the result.
+// RetiredKeys returns the fingerprints of the cluster secrets and certificate authorities that the cluster has replaced. The caller
+// must not modify the result.
 func (m *Machine) RetiredKeys() []Fingerprint { return m.config.Load().retired }
 
-// EncodeRetireKeys encodes a command that adds to [Machine.RetiredKeys].
+// EncodeRetireKeys encodes a command that adds the given fingerprints to [Machine.RetiredKeys].
 func EncodeRetireKeys(dst []byte, keys []Fingerprint) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(kindRetireKeys), 0), uint64(len(keys)))
 	for _, key := range keys {
@@ -48,8 +50,8 @@ func (m *Machine) runRetireKeys(d *decoder) any {
 	return m.headerResult()
 }
 
-// retire adds to [Machine.RetiredKeys]. Above maxRetiredKeys, it drops the oldest keys instead of returning an error,
-// because the replacement of a key must never fail.
+// retire adds the given fingerprints to [Machine.RetiredKeys]. If the list exceeds maxRetiredKeys, retire drops the oldest
+// fingerprints instead of returning an error, because the replacement of a key must never fail.
 func (m *Machine) retire(keys []Fingerprint) {
 	c := *m.config.Load()
 	c.retired = slices.Clone(c.retired)
@@ -63,8 +65,8 @@ func (m *Machine) retire(keys []Fingerprint) {
 	m.setConfig(&c)
 }
 
-// setDeadlines gives a wall-clock deadline to each access token that has a TTL, but no deadline yet. These are the tokens
-// that the current entry has created, or all tokens if the entry has raised the cluster level to 4.
+// setDeadlines gives a wall-clock deadline to each access token that has a TTL, but no deadline yet. These are the tokens that the
+// current entry has created, or all tokens if the entry has raised the cluster's feature level to 4.
 func (m *Machine) setDeadlines() {
 	if m.ClusterLevel() < Level4 {
 		return
@@ -76,15 +78,17 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
-// recordLineage stores the current caller as the creator of the token id in next, unless old already has this token.
+// recordLineage records in the tables next that the current caller has created the token id. It does nothing if the token already
+// exists in the tables old.
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
 	}
 }
 
-// EndAccess removes access from the state of a backup, and adds retired keys. It sets e.Time. It may only be called
-// after Restore and before Bootstrap.
+// EndAccess removes the access that e describes from a restored backup; see [auth.Tables.End]. It also adds the fingerprints
+// in retired to [Machine.RetiredKeys]. It overwrites e.Time with the cluster time of the backup. It may only be called after
+// Restore and before Bootstrap.
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
@@ -94,8 +98,8 @@ func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	return ended
 }
 
-// DatedAuthTables is like [Machine.AuthTables], but also gives the tokens their deadlines below feature level 4. It cannot
-// do so if the state has no wall-clock time.
+// DatedAuthTables is like [Machine.AuthTables], but the access tokens with a TTL have wall-clock deadlines even below feature level 4.
+// If the state contains no wall-clock time, these deadlines cannot be computed and are missing.
 func (m *Machine) DatedAuthTables() *auth.Tables {
 	return m.AuthTables().WithDeadlines(m.applied.time, m.recorder.wall)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless it has only one key. A command of
-// 1 MiB is always permitted, whatever the request limit is. The leader could fail forever to propose a larger command, and
+// maxExpiredKeyBytes limits the total length of the keys in one expiry command, unless the command has only one key. This keeps the
+// command below 1 MiB, a size that every request limit permits. With a larger command, the leader's proposal could fail forever, and
 // then no lease or key would expire.
 const maxExpiredKeyBytes = 512 << 10
 
@@ -47,9 +47,9 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota returns the keys with a quota if the first key has one, and otherwise the keys without a quota. The keys
-// of one command expire at one revision. The journal stores a revision with both kinds in the series of ordinary keys,
-// where the values from a prefix with a quota would displace the history of other keys.
+// selectByQuota filters expired keys, so that either all returned keys have a quota or none has. The first key decides which kind is
+// returned. The kinds are separated because all keys of one command expire at one revision, and the journal stores a revision with
+// both kinds among the ordinary changes. There, the values from a prefix with a quota would displace the history of other keys.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil

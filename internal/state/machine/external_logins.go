@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The commands for external identities need level 4.
+// The commands for external identities need feature level 4.
 //
 //	trust  = string                                   in the format of package auth
 //	login  = id (32 bytes) name issued-at renews (1 byte) n serial…
@@ -23,7 +23,8 @@ func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
 	return appendBytes(append(dst, byte(kindTrust), 0), c.Append(nil))
 }
 
-// EncodeExternalLogin encodes a command that adds or renews a login. Only a member may propose it, without a caller.
+// EncodeExternalLogin encodes a command that adds or renews the login of an external identity. The command is valid only if a member
+// proposes it on its own behalf, without a caller trailer.
 func EncodeExternalLogin(dst []byte, l *trust.Login) []byte {
 	dst = appendBytes(append(append(dst, byte(kindExternalLogin), 0), l.Token[:]...), l.Name)
 	dst = binary.AppendUvarint(dst, uint64(l.IssuedAt))
@@ -113,8 +114,8 @@ func (m *Machine) WallDeadline(mark uint64) int64 {
 	return m.AuthTables().Deadline(mark)
 }
 
-// TimeAt estimates the cluster time that corresponds to a wall-clock time after the last entry. It returns 0 below level 4,
-// and if no entry has had a wall-clock time.
+// TimeAt estimates the cluster time at the given wall-clock time, which is later than the last log entry. It returns 0 below feature
+// level 4, and also if no log entry has contained a wall-clock time yet.
 func (m *Machine) TimeAt(wall time.Time) kv.Time {
 	offset := m.wallOffset.Load()
 	if offset == 0 || m.ClusterLevel() < Level4 {

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The commands of the history need cluster level 2:
+// The commands of the history need feature level 2:
 //
 //	history = wall bits [enabled (1 byte)] [maxAge] [maxBytes] n prefix… n prefix…     removed, then added prefixes
 //	purge   = key end
@@ -24,41 +24,44 @@ const (
 	historyNewer // the first unknown bit
 )
 
-// HistoryLevel is the cluster level that the history needs.
+// HistoryLevel is the feature level that a cluster needs in order to record its history.
 const HistoryLevel = 2
 
-// History contains the replicated settings of the journal, and the events that affect all its records.
-// It is immutable; a change replaces it.
+// History contains the replicated settings of the journal (the record of changes on disk), and the events that affect its existing
+// records, such as purges. It is immutable; a change replaces it.
 type History struct {
 	kv.HistorySettings
-	// ID changes whenever the history starts again. Records with different IDs must not be mixed.
+	// ID changes whenever the recorded history is discarded and starts again. Journal records from histories with
+	// different IDs must not be mixed.
 	ID uint64
 	// Start is the revision, and Started the wall-clock time in milliseconds, at which the history started.
 	// Started is 0 until an entry has had a wall-clock time.
 	Start   kv.Revision
 	Started int64
-	// Purges contains the newest purges, oldest first. PurgeCount is the number of all purges, and Forgotten is the
-	// revision of the newest purge that is no longer in the list.
+	// Purges contains the most recent purges, oldest first. PurgeCount counts all purges, including those that were dropped from this
+	// list. Forgotten is the revision of the newest dropped purge.
 	Purges     []Purge
 	PurgeCount uint64
 	Forgotten  kv.Revision
 	// Losses contains an element for each recovery that has removed members, oldest first.
 	Losses []Loss
-	// Quotas contains the periods of all quotas since the start, oldest first.
+	// Quotas records, for each prefix that has had a quota since the history started, the revisions in which the quota existed. The
+	// oldest period comes first.
 	Quotas []QuotaPeriod
 }
 
-// Loss is a period in which members that no longer exist may have changed keys. The cluster has skipped from the
-// revision After to the revision Next, which can be equal. Since and Until are wall-clock times in milliseconds.
+// Loss records a period whose changes may be lost, because only members that a recovery has removed could know them. At the recovery,
+// the cluster has skipped from the revision After to the revision Next; the two can be equal. Since and Until are the wall-clock times
+// of the period, in milliseconds.
 type Loss struct {
 	After, Next  kv.Revision
 	Since, Until int64
 }
 
-// maxLosses limits [History.Losses]. Beyond it, the two oldest are merged.
+// maxLosses is the maximum length of [History.Losses]. If the list grows longer, its two oldest elements are merged into one.
 const maxLosses = 64
 
-// Purge removes the values of a range of keys from the records up to Revision.
+// Purge is a request to erase the values of the keys from Key to End from all journal records up to Revision.
 type Purge struct {
 	Key, End []byte
 	Revision kv.Revision
@@ -70,8 +73,8 @@ const (
 	maxPurgeBytes = 1 << 20
 )
 
-// PurgesAfter returns the purges that follow the first count ones. If some of them are no longer known, complete
-// is false, and the records up to h.Forgotten must be discarded.
+// PurgesAfter returns all purges except the oldest count purges. If some of the requested purges were already dropped from h.Purges,
+// complete is false. The caller must then discard the journal records up to the revision h.Forgotten.
 func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	if count >= h.PurgeCount {
 		return nil, true
@@ -82,7 +85,7 @@ func (h *History) PurgesAfter(count uint64) (purges []Purge, complete bool) {
 	return h.Purges, false
 }
 
-// Excludes reports whether the values of key are not recorded.
+// Excludes reports whether the journal omits the values of key.
 func (h *History) Excludes(key []byte) bool {
 	for _, prefix := range h.Exclude {
 		if hasPrefix(key, prefix) {
@@ -96,7 +99,7 @@ func defaultHistory() *History {
 	return &History{HistorySettings: kv.HistorySettings{MaxAge: kv.DefaultHistoryAge, MaxBytes: kv.DefaultHistoryBytes}}
 }
 
-// History returns the current description of the journal. The caller must not modify it.
+// History returns the current replicated settings and state of the journal. The caller must not modify the result.
 func (m *Machine) History() *History { return m.config.Load().history }
 
 // EnableHistory makes history a part of the initial state of a new cluster. Call it before [Machine.Bootstrap].
@@ -112,14 +115,16 @@ func (m *Machine) EnableHistory() {
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// The old samples would map a time between the backup and the restore to an earlier revision.
+		// Discard the samples that map times to revisions. Otherwise, a time between the backup and the restore would be
+		// mapped to an earlier revision.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}
 }
 
-// RecordLoss adds a [Loss] to the history: between the last entry and now, other members may have changed keys at
-// revisions before next. A recovery calls it before it removes these members and calls [Machine.AdvanceRevision].
+// RecordLoss adds a [Loss] to the history. The loss states that other members may have changed keys between the last applied entry and
+// now, at revisions below next. A recovery calls RecordLoss before it removes those members, and before it calls
+// [Machine.AdvanceRevision].
 func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	h := *m.History()
 	if !h.Enabled {
@@ -150,7 +155,7 @@ func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	}
 }
 
-// firstMarks returns the marks before the first records.
+// firstMarks returns the initial [Mark] of each series, which is the position before the first journal record of that series.
 func (h *History) firstMarks() (marks Marks) {
 	for i := range marks {
 		marks[i].Revision = h.Start

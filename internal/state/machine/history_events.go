@@ -8,19 +8,21 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Series is a class of records with its own share of the journal, and its position in [Marks].
+// Series is a class of journal records. Each series has its own share of the journal's space. The value of a Series is
+// also its index in [Marks].
 type Series uint8
 
 // The series.
 const (
-	// Main contains the revisions with an ordinary change of a key.
+	// Main is the series of the revisions that contain at least one ordinary change of a key, as opposed to the
+	// frequent changes in Busy.
 	Main Series = iota
-	// Busy contains the revisions that have only frequent changes, such as heartbeats and locks. They have their own share,
-	// so that they do not displace the records of Main.
+	// Busy is the series of the revisions that contain only frequent changes, such as heartbeats and locks. It has its own share of
+	// the journal's space, so that these revisions do not displace the records of Main.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy contain the revisions of Main and Busy that change only prefixes with quotas.
+	// QuotaMain and QuotaBusy replace the series Main and Busy for a revision that changes only keys in prefixes with a quota.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -43,8 +45,8 @@ func (s Series) String() string {
 // KeySeries returns the series that contain changes of keys.
 func KeySeries() []Series { return []Series{Main, Busy, QuotaMain, QuotaBusy} }
 
-// Mark identifies a record. The records of each series have consecutive numbers from 1, which are equal on all
-// members. A member therefore knows exactly which records it lacks.
+// Mark identifies a journal record. Within each [Series], the records are numbered consecutively from 1, and a record has the same
+// number on all members. A member therefore knows exactly which records it lacks.
 type Mark struct {
 	Seq      uint64
 	Revision kv.Revision
@@ -56,14 +58,15 @@ type Mark struct {
 // Marks contains a mark for each series.
 type Marks [SeriesCount]Mark
 
-// Event announces a record to the journal. Its slices are valid as long as its [Batch].
+// Event tells the journal to write one record. The slices in an Event are valid as long as the [Batch] that contains the event.
 type Event struct {
 	Series Series
-	// Prev is the mark of the previous record of the series.
+	// Prev identifies the previous journal record in the same series, and Mark identifies the record of this event.
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
-	// Admin is the input of [DecodeAdmin] in the series Admin, and otherwise empty.
+	// Admin is the encoded administrative change, which [DecodeAdmin] decodes. It is empty unless the event
+	// belongs to the series Admin.
 	Admin []byte
 }
 
@@ -79,15 +82,16 @@ const (
 const (
 	// maxWall is the last millisecond of the year 9999.
 	maxWall = 253402300799999
-	// ignoredStep applies if an entry has an earlier wall-clock time than the state. A step back of fewer milliseconds is
-	// ignored. A larger step is accepted, because one clock that is far ahead would otherwise freeze all later times.
+	// ignoredStep is a threshold in milliseconds for a wall clock that goes backwards. If the wall-clock time of an entry is earlier
+	// than the stored time by less than ignoredStep, the stored time stays. A larger jump back is accepted, because otherwise one
+	// clock that was far ahead would freeze the stored time.
 	ignoredStep = 60_000
-	// busyVersion is the version of a key above which each put counts as a heartbeat. This rule finds the Lease objects of
-	// Kubernetes, which are rewritten all the time, but are not attached to a lease.
+	// busyVersion is a threshold for the version of a key. Above it, each put of the key counts as a heartbeat; see [Busy]. This rule
+	// detects the Lease objects of Kubernetes, which are rewritten all the time, but are not attached to a lease.
 	busyVersion = 1000
 )
 
-// recorder describes the changes for the journal. Only the goroutine that applies entries uses it.
+// recorder creates the events that tell the journal about applied changes. Only the goroutine that applies entries uses it.
 type recorder struct {
 	// Replicated state.
 	wall int64
@@ -95,11 +99,11 @@ type recorder struct {
 
 	// enabled is a copy of History.Enabled.
 	enabled bool
-	// user and trailer are the author of the current command.
+	// user and trailer identify the author of the current command: they are the name of the caller and the encoded author trailer.
 	user, trailer []byte
 	// shownUser is user as the journal stores it; see [trust.UserName]. The state does not depend on it.
 	shownUser []byte
-	// open describes the changes that the current transaction has made so far.
+	// open records which kinds of changes the current transaction has made so far.
 	open changeKinds
 
 	// pending contains the events that the feed has not received yet.
@@ -130,7 +134,8 @@ func (m *Machine) advanceWall(wall int64, elapsed kv.Time) {
 	}
 }
 
-// setAuthor removes the author trailer from d, if flags announce one.
+// setAuthor resets the recorded author for a new command. If flags contains flagAuthor, it moves the author
+// trailer from d to r.trailer.
 func (r *recorder) setAuthor(d *decoder, flags byte) {
 	r.user = nil
 	r.shownUser = nil
@@ -146,7 +151,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether a change of the series Busy can have created or deleted the key k.
+// MayBeBusy reports whether the journal may have stored the creation or deletion of the key k in the series [Busy]. This is possible
+// for temporary keys and for reserved keys.
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -208,7 +214,8 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent appends an event for the current command to the pending batch, and advances the mark of its series.
+// addEvent appends a journal event for the current command to the pending batch. The event gets the next record
+// number of the given series.
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))

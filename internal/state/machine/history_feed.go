@@ -9,16 +9,20 @@ import (
 )
 
 const (
-	// A batch receives no more events if it has this many bytes of events, or of changed keys and values.
+	// A batch is full when its events have batchEventBytes bytes, or when the keys and values that they change
+	// have batchWrittenBytes bytes.
 	batchEventBytes   = 256 << 10
 	batchWrittenBytes = 8 << 20
-	// maxFeedBytes limits the memory for events. The feed drops further events.
+	// maxFeedBytes limits the total size of the events that wait in a [Feed]. Above this size, the feed drops new events.
 	maxFeedBytes = 12 << 20
-	// maxRetainedBytes limits the size of the compacted changes that the views of waiting batches retain.
+	// maxRetainedBytes limits the memory that a slow journal keeps in use. Before a compaction, each waiting batch opens a
+	// view of the store, which keeps the batch's changes in memory. If these changes exceed maxRetainedBytes in total, the
+	// feed drops the oldest batches.
 	maxRetainedBytes = 256 << 20
 )
 
-// FeedPosition is the state of the history between two events.
+// FeedPosition is a position between two events of a [Feed]. It contains the history settings, the newest record of each series and
+// the revision at that point.
 type FeedPosition struct {
 	History *History
 	// Last contains the marks of the newest records.
@@ -66,7 +70,7 @@ type Feed struct {
 // Backlog describes the events that wait in a [Feed].
 type Backlog struct{ Events, EventBytes, WrittenBytes int64 }
 
-// Large reports whether the feed is so full that its reader must hurry.
+// Large reports whether so much data waits in the [Feed] that the journal should read it without delay.
 func (b Backlog) Large() bool {
 	return b.EventBytes > maxFeedBytes/8 || b.WrittenBytes > 4*batchWrittenBytes
 }
@@ -84,7 +88,7 @@ func (m *Machine) OpenFeed() *Feed {
 	return m.feed
 }
 
-// add copies the events of b, which can be nil. after is the position after them.
+// add copies the events of b into the feed. b can be nil. The argument after is the position of the feed after these events.
 func (f *Feed) add(b *Batch, after FeedPosition) {
 	if f == nil {
 		return
@@ -126,7 +130,8 @@ func (b *Batch) canAppend(next *Batch) bool {
 	return consecutive && !full
 }
 
-// retainChanges opens a view for all waiting events. It must be called before their revisions become unreadable.
+// retainChanges opens a view of the store for each batch that waits in the feed, so that the journal can still read the changed keys.
+// Call it before a compaction or a restore makes their revisions unreadable.
 func (m *Machine) retainChanges() {
 	m.flushEvents()
 	f := m.feed
@@ -145,7 +150,8 @@ func (m *Machine) retainChanges() {
 	f.Shed(maxRetainedBytes)
 }
 
-// Shed drops the oldest batches until the others retain at most limit bytes of compacted changes.
+// Shed frees memory by dropping the oldest waiting batches. A batch with an open view of the store keeps its changes in memory, even
+// after a compaction. Shed stops when the total size of such changes is at most limit bytes.
 func (f *Feed) Shed(limit int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -178,7 +184,8 @@ func (f *Feed) removeFirst() *Batch {
 	return b
 }
 
-// Ready returns a channel that receives a value if the position changes while no events wait.
+// Ready returns a channel that wakes the reader of the feed. The channel receives a value when an empty feed gets new
+// events or a new [FeedPosition].
 func (f *Feed) Ready() <-chan struct{} { return f.ready }
 
 // Waiting returns the number of waiting batches, and their size.
@@ -188,8 +195,8 @@ func (f *Feed) Waiting() (batches int, b Backlog) {
 	return len(f.batches), f.backlog
 }
 
-// Take removes the oldest batch, which the caller must close, or returns nil. It also returns the position that
-// the caller has reached after this batch, including dropped events.
+// Take removes and returns the oldest batch, or returns nil if no batch waits. The caller must close the batch. Take also returns the
+// position in the feed after this batch. If no other batch waits, this position is also after all events that the feed has dropped.
 func (f *Feed) Take() (*Batch, FeedPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -209,8 +216,8 @@ func (f *Feed) Take() (*Batch, FeedPosition) {
 	return b, b.After
 }
 
-// Disable describes a command that has deleted the history. It is not part of the replicated state.
-// The journal stores it as JSON.
+// Disable records when and by whom the history was disabled, which deletes it. This record is not part of the replicated state. The
+// journal stores it as JSON.
 type Disable struct {
 	Index    kv.Index    `json:"index"`
 	Revision kv.Revision `json:"revision"`
@@ -227,7 +234,7 @@ func (m *Machine) announceDisable() {
 	}
 }
 
-// TakeDisables returns the commands that have deleted the history since the last call.
+// TakeDisables returns a record for each command that has disabled the history since the last call of TakeDisables.
 func (f *Feed) TakeDisables() (all []Disable) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -7,26 +7,27 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The part of the section of the quotas that belongs to the history:
+// In a snapshot, the section for quotas ends with this data about the history:
 //
 //	history = n (prefix after last)… 2 × (seq revision wall time)
 
-// QuotaPeriod contains the revisions in which a prefix has had a quota: from After+1 to Last. A gap in the series
-// [QuotaMain] or [QuotaBusy] hides only changes of such prefixes, and of reserved keys.
+// QuotaPeriod records that a prefix had a quota in the revisions from After+1 to Last. If journal records are missing in the series
+// [QuotaMain] or [QuotaBusy], they can only have changed reserved keys, or keys in prefixes that had a quota.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision
 }
 
 const (
-	// ongoing is the last revision of a quota that still exists.
+	// ongoing is the value of QuotaPeriod.Last while the quota still exists.
 	ongoing kv.Revision = math.MaxInt64
 	// maxQuotaPeriods limits [History.Quotas]. Beyond it, the two oldest periods that have ended are merged into one period
 	// with an empty prefix, which covers all keys.
 	maxQuotaPeriods = 2 * kv.MaxQuotas
 )
 
-// currentQuotaPeriods returns the periods of a history that starts now.
+// currentQuotaPeriods returns the initial [History.Quotas] for a new history: one period per existing quota, which
+// starts at the current revision.
 func (m *Machine) currentQuotaPeriods() (all []QuotaPeriod) {
 	for _, prefix := range m.config.Load().quotas.prefixes {
 		all = append(all, QuotaPeriod{Prefix: prefix, After: m.store.Revision(), Last: ongoing})

@@ -132,15 +132,16 @@ func (m *Machine) runExpire(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// The command of an earlier leader has no effect, because a new leader first gives the clients time to renew their leases.
+	// Ignore a command that the leader of an earlier term has proposed, because a new leader first gives the clients
+	// time to renew their leases.
 	if term != m.applied.term || m.expirySuspended() {
 		return m.headerResult()
 	}
 	m.lock()
 	before := m.store.Revision()
 	for _, e := range leases {
-		// A renewal can be committed between the leader's list and this command. Without this check, the lease would
-		// expire although its holder has received a confirmation.
+		// A renewal can be committed after the leader has listed the lease as expired, but before this command. Without the following
+		// check, the lease would expire although its holder has received a confirmation of the renewal.
 		l, ok := m.shared.leases.Get(e.ID)
 		unchanged := ok && l.Generation == e.Generation
 		if unchanged && l.Deadline <= m.applied.time {

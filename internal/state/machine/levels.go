@@ -6,23 +6,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A feature level is a generation of commands and formats. Each member record contains
-// the level of the member's program. The cluster level is a replicated setting, which
-// rises when an operator enables a feature that needs it, and only if all members support
-// it. A member does not propose a command that needs a higher level. So members can be
+// A feature level is a generation of commands and formats. Each member record contains the level of the member's program. The feature
+// level of the cluster (the cluster level) is a replicated setting. It rises when an operator enables a feature that needs a higher
+// level, and only if all members support that level. A member does not propose a command that needs a higher level. So members can be
 // upgraded one at a time, and downgraded until the cluster level rises.
 
 // ProgramLevel is the highest feature level that this program supports. All new commands and
 // formats of one release share one level. Set the level of a command in kindLevels.
 const ProgramLevel = Level4
 
-// Level4 is the cluster level that writes snapshot format 8.
+// Level4 is feature level 4. A cluster at this level writes snapshots in format version 8.
 const Level4 = 4
 
-// Level3 is the cluster level that writes snapshot format 7.
+// Level3 is feature level 3. A cluster at this level writes snapshots in format version 7.
 const Level3 = 3
 
-// kindLevels maps each kind of command to the cluster level that it needs. 0 means an unknown kind.
+// kindLevels maps each kind of command to the feature level that the cluster needs for such a command. 0 means an unknown kind.
 var kindLevels = [256]uint8{
 	kindPut:         1,
 	kindTxn:         1,
@@ -58,7 +57,7 @@ var kindLevels = [256]uint8{
 	kindExternalLogout: Level4,
 }
 
-// LevelError reports that a program does not support the cluster level.
+// LevelError reports that a program does not support the feature level of the cluster.
 type LevelError struct{ Cluster, Program uint32 }
 
 func (e *LevelError) Error() string {
@@ -72,14 +71,15 @@ func (e *LevelError) Unwrap() error { return kv.ErrUnsupported }
 // ClusterLevel returns the cluster level.
 func (m *Machine) ClusterLevel() uint32 { return m.config.Load().settings.Level }
 
-// SetInitialLevel raises the cluster level in the initial state of a new cluster. Call it before [Machine.Bootstrap].
+// SetInitialLevel raises the feature level in the initial state of a new cluster. Call it before [Machine.Bootstrap].
 func (m *Machine) SetInitialLevel(level uint32) {
 	c := *m.config.Load()
 	c.settings.Level = max(c.settings.Level, level)
 	m.setConfig(&c)
 }
 
-// RequireLevel returns [kv.ErrLevelTooLow] unless the cluster has the level. feature is the subject of the message.
+// RequireLevel returns [kv.ErrLevelTooLow] if the cluster's feature level is below level. The argument feature names the requested
+// feature in the error message.
 func (m *Machine) RequireLevel(level uint32, feature string) error {
 	return requireLevel(m.ClusterLevel(), level, feature)
 }
@@ -92,8 +92,8 @@ func requireLevel(has, level uint32, feature string) error {
 	return nil
 }
 
-// CheckProposable returns an error unless the cluster level guarantees that all members
-// support the command. Call it before each proposal: a committed command that a member does not support stops that member.
+// CheckProposable returns an error unless the cluster's feature level guarantees that all members support the command. Call it before
+// each proposal: a committed command that a member does not support stops that member.
 func (m *Machine) CheckProposable(command []byte) error {
 	needs, level := m.kindLevels[command[0]], m.ClusterLevel()
 	if needs != 0 && uint32(needs) <= level {
@@ -108,8 +108,8 @@ func (m *Machine) CheckProposable(command []byte) error {
 // LowestMemberLevel returns the highest feature level that all members support.
 func (m *Machine) LowestMemberLevel() uint32 { return m.config.Load().membership.lowestLevel() }
 
-// lowestLevel returns the lowest feature level of all members that have started. Members that have
-// not started do not count: they cannot start if they do not support the cluster level.
+// lowestLevel returns the lowest feature level among the members that have started at least once. It ignores the other members,
+// because they cannot start unless they support the cluster's feature level.
 func (s *membership) lowestLevel() uint32 {
 	lowest := uint32(0)
 	for i := range s.members {
@@ -125,7 +125,7 @@ func (s *membership) lowestLevel() uint32 {
 	return max(lowest, 1)
 }
 
-// checkLevel returns an error if the program of member m does not support the cluster level.
+// checkLevel returns an error if the program of member m does not support the cluster's feature level.
 func checkLevel(m *kv.Member, level uint32) error {
 	if m.Level != 0 && m.Level < level {
 		return kv.Errorf(kv.Unsupported, "member %q: %w", m.Name, &LevelError{Cluster: level, Program: m.Level})

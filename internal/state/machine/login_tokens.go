@@ -113,7 +113,7 @@ func (m *Machine) checkNewLoginToken(token *auth.LoginToken) error {
 	return nil
 }
 
-// LoginToken returns the login token with a [kv.TokenID.Mark], or nil.
+// LoginToken returns the login token whose short ID ([kv.TokenID.Mark]) is mark, or nil.
 func (m *Machine) LoginToken(mark uint64) *auth.LoginToken {
 	return m.access.published.Load().tokens.ByMark(mark)
 }

@@ -24,16 +24,17 @@ type Options struct {
 	// ProgramLevel is the feature level of this program; 0 means the constant
 	// [ProgramLevel]. Tests set the field to simulate another version.
 	ProgramLevel uint32
-	// Prefix is the prefix for [Machine.PrefixWritten]. It can be empty.
+	// Prefix is the key prefix whose first write [Machine.PrefixWritten] reports. It can be empty.
 	Prefix string
 	// MemoryLimit is the memory limit of the process in bytes; 0 means no limit.
 	MemoryLimit int64
-	// Await waits until its argument returns true, or until a timeout. It is required if MemoryLimit is set.
+	// Await blocks until the function that it receives returns true, or until a timeout. The machine uses it to wait for open views to
+	// release memory. Await is required if MemoryLimit is set.
 	Await func(func() bool)
 }
 
-// limitPerLoader limits the goroutines of Restore to one per 128 MiB of the memory limit, because each goroutine leaves up
-// to 4 MiB of its memory unused.
+// limitPerLoader is the part of the memory limit that is required per goroutine of Restore. The number of these goroutines is limited
+// because each of them leaves up to 4 MiB of its memory unused.
 const limitPerLoader = 128 << 20
 
 func (o *Options) loadGoroutines() int {
@@ -200,9 +201,9 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see
-// [mvcc.Store.AdvanceRevision]. It may only be called after Restore, and before Bootstrap or after
-// [Machine.RecordLoss], so that the history has a gap.
+// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see [mvcc.Store.AdvanceRevision]. It may only
+// be called after Restore, and only if the history will show the skipped revisions: either Bootstrap must follow, or
+// [Machine.RecordLoss] must have been called.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)

@@ -133,8 +133,8 @@ func hasPut(t *kv.Txn) bool {
 // expirySuspended reports whether the alarm CORRUPT is active. Leases and keys then do not expire.
 func (m *Machine) expirySuspended() bool { return m.config.Load().isRaised(kv.AlarmCorrupt) }
 
-// ClearMismatchAlarms clears the alarms about members with different data. A recovery calls it, because the operator has
-// chosen this data. The alarms would otherwise never end: the only remaining member cannot be compared with others.
+// ClearMismatchAlarms clears the alarms that report different data on different members. A recovery calls it, because the operator has
+// chosen to keep the data of this member. The alarms would otherwise stay forever, because no other member remains for a comparison.
 func (m *Machine) ClearMismatchAlarms() {
 	c := *m.config.Load()
 	c.alarms = slices.DeleteFunc(slices.Clone(c.alarms), func(a kv.Alarm) bool {

@@ -17,8 +17,8 @@ type MemberOp uint8
 const (
 	// AddMember adds a member with a new ID.
 	AddMember MemberOp = iota + 1
-	// PromoteMember makes a learner a voter. It uses the field Member.ID. If an operator has demoted the
-	// learner, Member.Demoted must be true, so that a late change of the autopilot cannot reverse this.
+	// PromoteMember makes a learner a voter. It uses the field Member.ID. To promote a learner that an operator has demoted, the
+	// change must also set Member.Demoted. Otherwise, a delayed promotion by the autopilot could undo the operator's demotion.
 	PromoteMember
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
@@ -30,7 +30,7 @@ const (
 
 	// The following types need [Level3].
 
-	// DemoteMember makes the member Member.ID a learner. Member.Demoted is true if an operator requests this.
+	// DemoteMember turns the voter Member.ID into a learner. Member.Demoted is true if an operator has requested the demotion.
 	DemoteMember
 	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It can be an ordinary log entry.
 	PlaceMember
@@ -82,7 +82,7 @@ func EncodePlaceMember(dst []byte, id kv.MemberID, zone string, neverVote bool) 
 	return EncodeMembers(dst, MemberChange{Op: PlaceMember, Member: kv.Member{ID: id, Zone: zone, NeverVote: neverVote}})
 }
 
-// Level returns the cluster level that all members need to decode the change.
+// Level returns the feature level that every member must support in order to decode the change.
 func (c *MemberChange) Level() uint32 {
 	m := &c.Member
 	hasLevel3Field := m.Zone != "" || m.NeverVote || m.Demoted
@@ -92,7 +92,7 @@ func (c *MemberChange) Level() uint32 {
 	return 1
 }
 
-// Bits of an encoded member. Those after memberHasVersion need [Level3].
+// Flag bits in the first byte of an encoded member. The flags after memberHasVersion need [Level3].
 const (
 	memberIsLearner = 1 << iota
 	memberHasVersion

@@ -13,7 +13,8 @@ type Removal uint8
 const (
 	// NotRemoved means that the ID belongs to a member, or is unknown.
 	NotRemoved Removal = iota
-	// RemovedForUnknownCause means that the cluster level was below [Level3].
+	// RemovedForUnknownCause means that the member was removed while the cluster's feature level was below [Level3],
+	// so no cause was recorded.
 	RemovedForUnknownCause
 	// RemovedPermanently is the result of [RemoveMember].
 	RemovedPermanently
@@ -81,7 +82,8 @@ func (m *Machine) RemovalOf(id kv.MemberID) Removal {
 // LastPromoted returns the member that was promoted last, or 0. It is 0 below [Level3].
 func (m *Machine) LastPromoted() kv.MemberID { return m.config.Load().membership.log.lastPromoted }
 
-// AbsentRemoval returns the change that removes an absent member at the current cluster level.
+// AbsentRemoval returns the change with which the autopilot removes a member that has been unreachable for too long. The change is a
+// [RemoveAbsentMember] if the cluster's feature level is at least 3, and otherwise a [RemoveMember].
 func (m *Machine) AbsentRemoval(id kv.MemberID) MemberChange {
 	if m.ClusterLevel() < Level3 {
 		return MemberChange{Op: RemoveMember, Member: kv.Member{ID: id}}

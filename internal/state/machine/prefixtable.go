@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// prefixTable maps prefixes that do not contain each other to rules. It is immutable; the zero value is empty.
+// prefixTable maps key prefixes to rules, such as quotas or schemas. No prefix in the table starts with another prefix in the table. A
+// table is immutable; the zero value is empty.
 type prefixTable[T any] struct {
 	prefixes []string // sorted
 	rules    []*T

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Quotas need cluster level 3. A command without limits removes the quota. A snapshot does not contain the current use
-// of a quota; a member counts it from the keys when it restores the snapshot.
+// Quotas need feature level 3. A command without limits removes the quota. A snapshot does not contain how much of a quota is in use;
+// a member computes this from the keys when it restores the snapshot.
 //
 //	command = prefix limit limit                         bytes and keys
 //	limit   = changed (1 byte) [number]
@@ -30,7 +30,7 @@ func (q *quota) export() kv.Quota {
 	return kv.Quota{Prefix: q.prefix, MaxBytes: q.maxBytes, MaxKeys: q.maxKeys, Bytes: q.bytes.Load(), Keys: q.keys.Load()}
 }
 
-// Quotas returns all quotas with their use, sorted by prefix.
+// Quotas returns all quotas with their current usage, sorted by prefix.
 func (m *Machine) Quotas() (all []kv.Quota) {
 	for _, q := range m.config.Load().quotas.rules {
 		all = append(all, q.export())
@@ -81,7 +81,7 @@ func EncodeQuota(dst []byte, c *kv.QuotaChange) []byte {
 	return dst
 }
 
-// ErrNoQuotaLimit is the result of a change after which a quota would limit nothing.
+// ErrNoQuotaLimit is returned for a change that would leave a quota with neither a limit on bytes nor a limit on keys.
 var ErrNoQuotaLimit = kv.Errorf(kv.InvalidArgument, "a quota needs a limit above 0 for bytes or for keys; 0 means no limit")
 
 func (m *Machine) runQuota(d *decoder) any {

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// weight contains the properties of a key that determine its use of a quota. size is the length of the key and its value.
-// It is 0 only for a key that does not exist.
+// weight contains the properties of a key that determine how much of a quota the key uses. size is the total length of the key and its
+// value, and is 0 only for a key that does not exist.
 type weight struct {
 	size  int64
 	lease kv.LeaseID
@@ -21,11 +21,12 @@ func weightOf(r *mvcc.Record) weight {
 	return weight{size: int64(len(r.Key) + len(r.Value)), lease: r.Lease}
 }
 
-// maxIdleBytes limits the total size of the keys of idle queue workers in one prefix. These keys do not count as use of
-// the quota. Idle workers could otherwise fill the quota, and no client could add the jobs for which they wait.
+// maxIdleBytes limits the total size of the lock keys that idle queue workers hold in one prefix. These keys do not count against the
+// quota of the prefix. Otherwise, idle workers could fill the quota, and no client could add the jobs for which they wait.
 const maxIdleBytes = 128 << 10
 
-// isIdleWorker reports whether key belongs to the lock for which the idle workers of a queue wait.
+// isIdleWorker reports whether key is a lock key of an idle queue worker. The idle workers of a queue wait for a common lock, and each
+// of them has one such key, which is attached to its lease.
 func isIdleWorker(key []byte, lease kv.LeaseID) bool {
 	return lease != 0 && bytes.HasSuffix(key, strconv.AppendInt([]byte(queuekey.Waiting+"/"), int64(lease), 16))
 }
@@ -47,7 +48,8 @@ func (g *growth) add(key []byte, before, after weight) {
 	count(after, 1)
 }
 
-// updateQuotaUse adds an executed change of a key to the use of its quota, and reports whether the key has a quota.
+// updateQuotaUse updates the usage of a quota after one of its keys has changed from before to after. It reports
+// whether the key has a quota.
 func (m *Machine) updateQuotaUse(key []byte, before, after weight) (hasQuota bool) {
 	q := m.config.Load().quotas.of(key)
 	if q == nil {
@@ -61,26 +63,30 @@ func (m *Machine) updateQuotaUse(key []byte, before, after weight) (hasQuota boo
 	return true
 }
 
-// Allowance states how far a transaction may exceed a quota. Workers must write to finish a job. Without an allowance,
-// they could never empty a queue whose quota is full.
+// Allowance states how far a transaction may exceed a quota. It exists because the workers of a queue must write keys to finish a job.
+// Without an allowance, they could never empty a queue whose quota is full.
 type Allowance uint8
 
 const (
 	// WithinQuota is the allowance of ordinary writes.
 	WithinQuota Allowance = iota
-	// StoresReason is for a worker that stores why a job has failed. It permits twice the limit, or twice the use at the time
-	// when the quota was set, if that is more. If the reason does not fit, the worker omits it.
+	// StoresReason is the allowance for a queue worker that stores why a job has failed. The usage may grow to twice the quota's
+	// limit. If the usage already exceeded the limit when the quota was set, it may grow to twice that initial usage. If the reason
+	// does not fit even then, the worker omits it.
 	StoresReason
-	// WorksOnJob is for the other writes of a worker. It permits three times the same amount, because a delayed job also has
-	// an empty claim, which can be as large as the job. It adds claimKeys and claimBytes for the claims of running jobs.
+	// WorksOnJob is the allowance for all other writes of a queue worker. It is like StoresReason, but with the factor three, because
+	// a delayed job also has an empty claim key, which can be as large as the job. In addition, it permits claimKeys keys and
+	// claimBytes bytes for the claim keys of running jobs.
 	WorksOnJob
-	// AnySize is for the writes of the cluster itself, such as the results of health checks.
+	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
+	// results of health checks.
 	AnySize
 )
 
 const claimKeys, claimBytes = 1000, 1 << 20
 
-// admit returns an error if g increases a use beyond the allowance.
+// admit returns an error if the growth g would raise the number of keys or bytes in the prefix above what the quota
+// permits with the allowance a.
 func (q *quota) admit(g growth, a Allowance) error {
 	if g.idleBytes > 0 && q.idleBytes.Load()+g.idleBytes > maxIdleBytes {
 		return kv.Errorf(kv.ResourceExhausted, "%w: the locks named \"waiting\" in the prefix %q may use %d bytes",
@@ -108,7 +114,7 @@ type quotaUse struct {
 	claims  int64 // claimKeys or claimBytes
 }
 
-// exceeds reports whether the transaction increases the use beyond the allowance a.
+// exceeds reports whether the transaction increases the usage of the quota to more than the allowance a permits.
 func (u *quotaUse) exceeds(a Allowance) bool {
 	if u.limit <= 0 || u.added <= 0 {
 		return false
@@ -126,8 +132,8 @@ func (u *quotaUse) exceeds(a Allowance) bool {
 	return u.used+u.added > max(u.limit, allowed)
 }
 
-// CheckUpload returns an error if t certainly executes a put whose value can never fit into its quota. Such a
-// value would otherwise take the memory of all members until its upload is complete.
+// CheckUpload returns an error if t has no comparisons, and puts a value that can never fit into the quota of its key. Without this
+// early check, such a value would occupy memory on all members until its upload is complete.
 func (m *Machine) CheckUpload(t *kv.Txn) error {
 	if len(t.Compare) > 0 {
 		return nil
@@ -160,7 +166,7 @@ func (m *Machine) checkQuotas(tx *mvcc.Tx, writes []*kv.Op) error {
 	return nil
 }
 
-// forecast contains the effect of writes on the quotas.
+// forecast contains the effect that the writes of a transaction will have on the quotas, computed before the writes are executed.
 type forecast struct {
 	tx     *mvcc.Tx
 	quotas *prefixTable[quota]

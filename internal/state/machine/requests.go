@@ -146,7 +146,8 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {
-		// A new client must not replace one that may still retry. That retry would look new, and run a second time.
+		// A new client must not replace a client that may still retry a request. Otherwise, the retry would look like a new request,
+		// and would run a second time.
 		oldest := r.ring[0].newer
 		full := r.clientCount() >= r.maxClients
 		if full && now-r.windows[oldest].lastUpdate < resultLifetime {

@@ -13,8 +13,8 @@ import (
 // Restore replaces the state by a snapshot. Readers see the old state until Restore returns. Views
 // of the old state remain valid until they are closed. After an error, the state is unchanged.
 //
-// If both states may not fit into the memory, Restore first frees the old keys. Their readers then wait, and after an error the
-// machine is closed.
+// There is one exception: if the old and the new state together might exceed the memory limit, Restore first frees the old keys.
+// Readers of keys then wait for Restore, and an error leaves the machine closed.
 //
 // Even for a damaged snapshot, Restore allocates at most the size of the snapshot data plus
 // MaxUploadBytes plus maxTotalResultBytes.
@@ -68,11 +68,12 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-// LimitRestore lets later calls of Restore fail if the keys exceed Options.MemoryLimit by more than an eighth. This margin
-// is for a state that just fitted into the limit on the member that wrote the snapshot. It must not run during a Restore.
+// LimitRestore makes later calls of Restore fail if the loaded keys exceed Options.MemoryLimit by more than an eighth.
+// This margin admits a state that only just fitted into the limit on the member that wrote the snapshot. Do not call
+// LimitRestore while Restore runs.
 func (m *Machine) LimitRestore() { m.maxLoad = m.options.MemoryLimit + m.options.MemoryLimit/8 }
 
-// dropKeys frees the keys, and blocks their readers until resume is called.
+// dropKeys frees the memory of all keys. Goroutines that want to read keys then block until resume is called.
 func (m *Machine) dropKeys() (resume func()) {
 	m.retainChanges()
 	m.storeMu.Lock()
@@ -88,8 +89,8 @@ func (m *Machine) dropKeys() (resume func()) {
 	}
 }
 
-// lockKeys locks storeMu for reading. If Restore has freed the keys, lockKeys first waits for the new ones. A reader of
-// statistics does not need it, because the statistics of a closed store remain readable.
+// lockKeys locks storeMu for reading. If a running Restore has freed the old keys, lockKeys first waits until the new keys are loaded.
+// Code that reads only statistics need not call lockKeys, because the statistics of a closed store remain readable.
 func (m *Machine) lockKeys() {
 	m.storeMu.RLock()
 	for m.loading != nil {
@@ -159,8 +160,8 @@ func (m *Machine) readSnapshot(r *bufio.Reader) (*stateSnapshot, error) {
 	return c, nil
 }
 
-// hasSection reports whether the section with this tag must be read next. The format version decides this for the
-// sections up to tagBackups. The later sections are optional, so the next byte decides.
+// hasSection reports whether the next section of the snapshot is the one with this tag. For the sections up to tagBackups, the answer
+// follows from the format version. The later sections are optional, so hasSection compares the next byte with the tag.
 func (s *sectionReader) hasSection(tag byte) bool {
 	switch {
 	case tag == tagAuth:

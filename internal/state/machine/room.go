@@ -4,7 +4,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roomInterval is the total size of commands, in bytes, after which the machine compares its memory with the limit again.
+// roomInterval is the number of bytes of commands that the machine applies between two checks of its memory usage against the limit.
 const roomInterval = 4 << 20
 
 // memoryCheck is the state of [Machine.makeRoom].
@@ -13,8 +13,9 @@ type memoryCheck struct {
 	awaited   kv.Revision // the last compacted revision for which the machine has waited until old views are closed
 }
 
-// makeRoom frees compacted versions before a full member applies more data. The leader refuses writes until its own cleanup
-// has made room. A member that catches up cannot refuse entries, and would apply them faster than Maintain cleans up.
+// makeRoom frees the memory of compacted versions before the commands are applied, if the member is close to its memory limit. The
+// leader can refuse writes until it has freed enough memory, but a member that catches up cannot refuse entries. Without makeRoom,
+// that member would apply entries faster than Maintain frees memory.
 func (m *Machine) makeRoom(commands [][]byte) {
 	for _, command := range commands {
 		m.room.unchecked += len(command)
@@ -24,7 +25,8 @@ func (m *Machine) makeRoom(commands [][]byte) {
 		return
 	}
 	m.room.unchecked = 0
-	// cleanUp frees compacted versions until there is room. It returns false if open views prevent further progress.
+	// cleanUp frees compacted versions until the store uses at most seven eighths of the memory limit, or nothing is left to free. It
+	// returns false if open views prevent it from freeing more.
 	cleanUp := func() bool {
 		for m.store.Stats().MemoryBytes > limit-limit/8 {
 			if !m.Maintain() {

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The state machine stores schemas, but never interprets them; see [Verdict]. They need cluster level 3.
-// A command with an empty document removes the schema. From level 4, transactions replace the command; see [Effect].
+// The state machine stores schemas, but never interprets them; see [Verdict]. Schemas need feature level 3. A command with an empty
+// document removes the schema. From feature level 4 on, ordinary transactions change schemas instead of this command; see [Effect].
 //
 //	command = prefix document warn (1 byte)
 //	section = revision n (prefix document mode (1 byte: enforce, warn, strict; plus 4 for since) revision [since])…
@@ -21,7 +21,7 @@ import (
 type Schema struct {
 	kv.Schema
 	revision uint64 // the value of [Schemas.Revision] after this schema was set
-	// since is the revision of the key space at which the prefix got its first schema, or 0 if that was before level 4.
+	// since is the revision of the key space at which the prefix got its first schema, or 0 if that was before feature level 4.
 	since uint64
 
 	// The result of Compiled, which is not part of the replicated state.
@@ -30,7 +30,7 @@ type Schema struct {
 	err   error
 }
 
-// Compiled returns the result of compile, which it calls only once.
+// Compiled compiles the schema with the function compile at the first call, and returns the cached result at all later calls.
 func (s *Schema) Compiled(compile kv.SchemaCompiler) (check func(*kv.Op) *kv.Violation, err error) {
 	s.once.Do(func() { s.check, s.err = compile(s.Schema) })
 	return s.check, s.err
@@ -52,8 +52,8 @@ func (s *Schemas) All() []*Schema { return s.table.rules }
 // Get returns the schema of exactly this prefix, or nil.
 func (s *Schemas) Get(prefix string) *Schema { return s.table.get(prefix) }
 
-// For returns the schema against which the single write op must be checked, or nil. It returns no strict schema,
-// because such a schema is checked against its whole prefix.
+// For returns the schema against which the single write op must be checked, or nil. It never returns a strict schema, because a strict
+// schema validates all keys of its prefix together, and not a single write.
 func (s *Schemas) For(op *kv.Op) *Schema {
 	deletesOneKey := op.Kind == kv.OpDelete && len(op.End) == 0
 	if !setsValue(op) && !deletesOneKey {
@@ -110,7 +110,8 @@ func (m *Machine) runSchema(d *decoder) any {
 	return m.headerResult()
 }
 
-// with returns the schemas after a change. An empty document removes a schema.
+// with returns a copy of s in which the schema in change is set. If change has an empty document, the schema of its
+// prefix is removed instead.
 func (s *Schemas) with(change *kv.Schema, now kv.Revision) (*Schemas, error) {
 	var rule *Schema
 	if change.Document != "" {

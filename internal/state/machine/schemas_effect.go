@@ -13,23 +13,26 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxSchemaChanges limits one transaction, because each change copies the table of schemas.
+// maxSchemaChanges is the maximum number of schemas that one transaction can change. The limit exists because each change
+// copies the table of schemas.
 const maxSchemaChanges = 100
 
-// Effect describes what a transaction does to schemas, and to prefixes with a strict schema. The proposing member computes it
-// from a view and validates it. The state machine computes it again, and follows the [Verdict] only if the Basis is the same.
+// Effect describes how a transaction changes schemas, and the keys in prefixes with a strict schema. The member that proposes the
+// transaction computes the effect from its current state, and validates it. The state machine later computes the effect again, and
+// accepts that member's [Verdict] only if both effects have the same Basis.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
 	Schemas *Schemas
 	Changes []kv.Schema
-	// Strict contains the strict schemas that are new, or whose keys the transaction writes.
+	// Strict contains each strict schema that the transaction sets, or in whose prefix the transaction writes a key.
 	Strict []*Schema
-	// Basis identifies the schemas, the selected branches, and the keys of Strict. It is 0 if Changes and Strict are empty.
+	// Basis is a hash of the state on which the effect depends: the revision of the schemas, the results of the transaction's
+	// comparisons, and the version of the keys in each prefix of Strict. It is 0 if Changes and Strict are empty.
 	Basis  uint64
 	writes []*kv.Op
 }
 
-// SetsValue reports whether the selected branches give a key a new value.
+// SetsValue reports whether one of the writes that the transaction will execute gives key a new value.
 func (e *Effect) SetsValue(key string) bool {
 	return slices.ContainsFunc(e.writes, func(op *kv.Op) bool { return setsValue(op) && string(op.Key) == key })
 }
@@ -61,8 +64,9 @@ func (s *Schemas) Concern(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.For(op) != nil || s.strictFor(nil, op) != nil
 }
 
-// CheckSchemaOwner returns nil if the caller may change the schema of a prefix. A permission for all keys is not enough,
-// because it did not include this right before level 4.
+// CheckSchemaOwner returns nil if the caller may change the schema of a prefix. The caller needs the right [kv.ManageCluster], or a
+// write permission specifically for schema keys. A permission for all keys is not enough, because such a permission did not allow
+// changes of schemas before feature level 4.
 func CheckSchemaOwner(caller *auth.Subject, prefix string) error {
 	err := caller.CheckRight(kv.ManageCluster)
 	if err == nil {
@@ -122,7 +126,8 @@ func (m *Machine) effectOf(t *kv.Txn, p *plan, caller *auth.Subject) (Effect, er
 	return e, nil
 }
 
-// versionOf returns the number of keys with a prefix, and their newest revision. Each write changes one of them.
+// versionOf returns two numbers: how many keys start with prefix, and the highest mod revision of these keys. Every write in the
+// prefix changes at least one of the two numbers.
 func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	keys.Ascend([]byte(prefix), kv.Prefix([]byte(prefix)), func(r mvcc.Record) bool {
 		version = [2]int64{version[0] + 1, max(version[1], int64(r.ModRevision))}
@@ -131,7 +136,7 @@ func versionOf(keys txnReader, prefix string) (version [2]int64) {
 	return version
 }
 
-// change adds op, which writes the key of a schema, to the effect.
+// change records in e the change of a schema that op makes. op is a put or a deletion of the key that stores the schema.
 func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) error {
 	s, err := schemakey.Parse(op)
 	if err != nil {
@@ -147,8 +152,9 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// A deletion with comparisons can be an undo to a revision at which the key of the schema did not exist. A schema from
-	// before level 4 is older than its key, so it did exist at that revision. The undo must not remove such a schema.
+	// A deletion with comparisons may be an undo that returns to a revision at which the schema's key did not exist. A schema
+	// that was set before feature level 4 got its key only later, so the schema itself did exist at that revision. The undo
+	// must not remove such a schema.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0
@@ -173,8 +179,8 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	return nil
 }
 
-// After returns the contents that a prefix will have after e, as one put per key, sorted by key. If the contents exceed the
-// limits of a strict schema, After stops as soon as its result exceeds these limits.
+// After returns the keys and values that prefix will contain after the transaction that e describes, as one put per key, sorted by
+// key. It stops early as soon as its result exceeds the size limits for a prefix with a strict schema.
 func (v View) After(e *Effect, prefix string) []kv.Op {
 	keys := map[string]kv.Op{}
 	gone := map[string]bool{}

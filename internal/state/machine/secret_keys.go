@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// From level 4, the state contains the rules for secret keys. Only clients evaluate them.
+// From feature level 4 on, the state contains the rules that define which keys hold secrets. Only clients evaluate these rules.
 //
 //	command = remove (1 byte) rules
 //	section = rules

@@ -26,8 +26,7 @@ type Settings struct {
 	// DeadAfter is how long a member must be unreachable before the autopilot
 	// replaces it. Default: 5 minutes.
 	DeadAfter time.Duration
-	// Level is the cluster level: a feature level that all members support. It never
-	// decreases. Default: 1.
+	// Level is the feature level of the cluster. All members support it, and it never decreases. Default: 1.
 	Level uint32
 	// RemoveAfter is how long a learner must be unreachable before the autopilot removes it.
 	// 0 means [DefaultRemoveAfter]. It needs [Level3].
@@ -38,7 +37,8 @@ type Settings struct {
 	ProtectLeases bool
 }
 
-// DefaultRemoveAfter is longer than a weekend, so that an operator sees the absent member.
+// DefaultRemoveAfter is the default of [Settings.RemoveAfter]. It is longer than a weekend, so that an operator can notice an
+// unreachable member before the autopilot removes it.
 const DefaultRemoveAfter = 72 * time.Hour
 
 // DefaultSettings returns the settings of a new cluster.
@@ -58,8 +58,8 @@ type SettingsChange struct {
 	Autopilot    *bool
 	Voters       *int
 	DeadAfter    *time.Duration
-	// Level is the requested cluster level. If a member does not support it, the cluster uses the
-	// highest level that all members support.
+	// Level is the requested feature level of the cluster. If a member does not support it, the cluster uses the highest level
+	// that all members support.
 	Level *uint32
 	// These fields need [Level3].
 	RemoveAfter   *time.Duration
@@ -186,7 +186,8 @@ func (m *Machine) runSettings(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// The level never decreases. It also never exceeds the level of a member, which would otherwise have to stop.
+	// The cluster's feature level never decreases. It also never exceeds the level that any member supports, because that
+	// member would have to stop.
 	c.settings.Level = max(level, min(c.settings.Level, c.membership.lowestLevel()))
 	if c.settings.Level > m.options.ProgramLevel {
 		panic(&LevelError{Cluster: c.settings.Level, Program: m.options.ProgramLevel})
@@ -232,7 +233,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// From this level, the autopilot demotes surplus voters. A lower target would shrink the cluster that the operator chose.
+		// From feature level 3 on, the autopilot demotes voters that exceed the target. Derive the target from the initial size,
+		// because a lower target would reduce the number of voters that the operator has chosen.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

@@ -32,10 +32,12 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// A client with a fingerprint sends only one request, which it may repeat; see package requestid.
+		// The sequence number is a fingerprint of the request; see package requestid. A client ID with such a number is used for only
+		// one request, although the client may retry that request.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
-			// The first attempt ran before level 4, without a fingerprint. Use its number, so that the retry does not run again.
+			// The first attempt of this request ran before feature level 4, so its result is stored under the sequence number 1
+			// instead of the fingerprint. Use that number, so that the retry finds the result and does not run again.
 			t.ID.Seq = 1
 		case used != 0 && used != t.ID.Seq:
 			return requestid.ErrReused
@@ -312,7 +314,8 @@ func (x *execution) delete(op *kv.Op, out *kv.OpResult) {
 	}
 }
 
-// listKeys sets Machine.keysToDelete to the first keys of a range. If the range has more keys, it returns the next one.
+// listKeys sets Machine.keysToDelete to the first keys of the range [from, end), up to a fixed number. If the range has more keys,
+// more is true and next is the first key that was not listed.
 func (x *execution) listKeys(from, end []byte) (next []byte, more bool) {
 	const batch = 1024 // a list of all keys could exceed the memory of a full member
 	m := x.m

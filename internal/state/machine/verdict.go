@@ -11,42 +11,44 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs cluster level 3.
+// flagVerdict is set if the body of a put or a transaction ends with a [Verdict], which needs feature level 3.
 //
 //	verdict = bits allowance (1 byte each) schemas n position… [basis]
 //
 // The constants below define the bits.
 const flagVerdict = 1 << 6
 
-// The bits of an encoded verdict. Those after verdictOverride need level 4.
+// The flag bits of an encoded [Verdict]. The bits after verdictOverride need feature level 4.
 const (
 	verdictOverride = 1 << iota
 	verdictRejected
 	verdictHasBasis
 )
 
-// Verdict is the result of the checks by the member that proposes a transaction. All members follow it, so their
-// states stay equal even if their validators differ.
+// Verdict is the result of validating a transaction against the schemas. Only the member that proposes the transaction validates it.
+// All members accept this result, so that their states stay equal even if their validators differ.
 type Verdict struct {
-	// Schemas is the [Schemas.Revision] that the member has used, or 0 if it has checked nothing.
+	// Schemas is the [Schemas.Revision] of the schemas against which the proposing member has validated the writes, or 0
+	// if it has validated nothing.
 	Schemas uint64
 	// Invalid contains the positions of the writes that violate their schema, in the order of [EachWrite].
 	Invalid []uint64
-	// Override accepts all writes. It needs the right [kv.ManageCluster], and is audited.
+	// Override accepts all writes, even those that violate a schema. The caller needs the right [kv.ManageCluster], and the audit
+	// log records the override.
 	Override  bool
 	Allowance Allowance
 	// Basis is the [Effect.Basis] of the effect that the member has validated.
 	Basis uint64
-	// Rejected is true if the member has found this effect invalid.
+	// Rejected is true if the proposing member has found that the [Effect] of the transaction is invalid.
 	Rejected bool
 }
 
-// ErrSchemasChanged is the result of a write if its schema, or a key in its strict prefix, has changed after the member
-// computed the [Verdict]. The member must check the write again.
+// ErrSchemasChanged is the result of a write whose [Verdict] is outdated. After the proposing member computed the verdict, the schema
+// has changed, or a key in the same prefix has changed and the schema is strict. The member must validate the write again.
 var ErrSchemasChanged = kv.Errorf(kv.Unavailable, "the schema has changed during the write; nothing was done, try again")
 
-// InvalidWrite is the result of a transaction that would execute an invalid write. Its value is the index of this write
-// in [Verdict.Invalid]. If the cause is [Verdict.Rejected], the value is the length of that list.
+// InvalidWrite is the error for a transaction that would execute a write that violates a schema. The integer is the index of this
+// write in [Verdict.Invalid]. If the transaction fails because of [Verdict.Rejected], the integer is the length of that list.
 type InvalidWrite int
 
 func (InvalidWrite) Error() string { return kv.ErrSchemaViolation.Message }
@@ -128,7 +130,8 @@ func (c *config) hasRule(key []byte) bool {
 	return c.quotas.of(key) != nil || c.schemas.table.of(key) != nil || schemakey.Is(key)
 }
 
-// checkSchemas applies the verdict to the writes that t will execute. It returns those that override a schema.
+// checkSchemas returns an error if the [Verdict] of the current command is outdated, or rejects a write that t will execute.
+// Otherwise, it returns the writes that bypass their schema because of [Verdict.Override].
 func (m *Machine) checkSchemas(tx *mvcc.Tx, t *kv.Txn, e *Effect) (overriding []*kv.Op, _ error) {
 	switch {
 	case e.Basis != m.verdict.Basis:
@@ -166,7 +169,7 @@ func (s *Schemas) affectsStrict(op *kv.Op) bool {
 	return schemakey.Changes(op) || s.strictFor(nil, op) != nil
 }
 
-// auditOverride records writes that were not checked.
+// auditOverride adds a record to the audit log for writes that have bypassed their schema because of [Verdict.Override].
 func (m *Machine) auditOverride(writes []*kv.Op, strict []*Schema) {
 	const listed = 10
 	var prefixes, keys []string

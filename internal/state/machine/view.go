@@ -63,7 +63,7 @@ func (v View) Changes(
 	return v.keys.Changes(from, to, w, limit, yield)
 }
 
-// SharedChanges is like Changes, but yields events that other callers can also receive.
+// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can receive the same event.
 func (v View) SharedChanges(from, to kv.Revision, w *kv.WatchRequest, limit mvcc.ChangeLimit, yield func(*kv.SharedEvent) bool) error {
 	if err := v.AuthorizeWatch(w); err != nil {
 		return err

@@ -46,7 +46,7 @@ func (v View) checkLimit(limit ChangeLimit, k keyRecord, c version, prev bool) (
 	return limit(c.mod(), size)
 }
 
-// SharedChanges is like Changes, but yields events that other callers can also receive.
+// SharedChanges is like Changes, but does not copy each event for each caller. Several callers can receive the same event.
 func (v View) SharedChanges(from, to kv.Revision, w *kv.WatchRequest, limit ChangeLimit, yield func(*kv.SharedEvent) bool) error {
 	return v.changes(from, to, w, func(r ref, k keyRecord, c version) bool {
 		if skip, more := v.checkLimit(limit, k, c, w.PrevKV); skip {

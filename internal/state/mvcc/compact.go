@@ -21,8 +21,8 @@ const (
 	// are moved under a steady load.
 	deadShare    = 7
 	minDeadBytes = 2 * pageSize
-	// tightDeadShare replaces deadShare if the store uses more than Options.TightBytes. Dead records would otherwise keep a
-	// full member from accepting writes.
+	// tightDeadShare replaces deadShare if the store uses more than Options.TightBytes, so that compaction frees dead records earlier.
+	// Otherwise, their memory could keep a member that is at its memory limit from accepting writes.
 	tightDeadShare = 40
 )
 
@@ -72,7 +72,8 @@ func (s *Store) SetCompacted(rev kv.Revision) {
 	s.advanceTarget()
 }
 
-// AwaitsViews reports whether an open view keeps CompactStep from freeing memory. Only the writer may call it.
+// AwaitsViews reports whether CompactStep must wait for open views to close before it can free more memory.
+// Only the writer may call it.
 func (s *Store) AwaitsViews() bool { return s.compact.pending != 0 || s.retired.pages > 0 }
 
 // advanceTarget sets compaction.target to the next compacted revision, so that removeHistory can

@@ -131,7 +131,8 @@ type oldCount struct {
 	n        int64
 }
 
-// contains reports whether c was counted at rev for a range that has the same end and contains key. c can be nil.
+// contains reports whether the cached count c can be reused for the range [key, end) at revision rev. This requires that c has the
+// same revision and range end, and that its range contains key. c can be nil.
 func (c *oldCount) contains(key, end []byte, rev kv.Revision) bool {
 	if c == nil || c.rev != rev {
 		return false

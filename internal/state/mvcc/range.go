@@ -69,7 +69,8 @@ func (v View) Range(r *kv.Range) (kv.RangeResult, error) {
 	return result, err
 }
 
-// countsFromTree reports whether r needs no scan of its whole range, if [Store.count] provides the number of keys.
+// countsFromTree reports whether the read r can take its number of keys from [Store.count], and thus avoid a scan of its whole range.
+// This is possible if r only counts keys, or if the scan can stop at r.Limit.
 func countsFromTree(r *kv.Range) bool {
 	if len(r.End) == 0 {
 		return false
@@ -84,7 +85,7 @@ const maxUnreservedKeys = 1 << 15
 func isFiltered(r *kv.Range) bool { return r.MinMod|r.MaxMod|r.MinCreate|r.MaxCreate != 0 }
 func isSorted(r *kv.Range) bool   { return r.Sort.By != kv.SortByKey || r.Sort.Order == kv.Descending }
 
-// selection contains the keys of a result, before [Store.sort].
+// selection contains the keys that a range read has found, before [Store.sort] puts them into the requested order.
 type selection struct {
 	keys    []keyVersion
 	more    bool // the limit has excluded keys
@@ -122,7 +123,8 @@ func (s *Store) find(r *kv.Range, rev kv.Revision, countAll bool, buffer []keyVe
 	return out
 }
 
-// applyLimit keeps the r.Limit keys that come first in the sort order. The others cannot be in the result, even if the scan continues.
+// applyLimit reduces found to the first r.Limit keys in the requested sort order. It may be called during a scan, because the dropped
+// keys cannot be in the result, whichever keys the scan finds later.
 func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	excess := int64(len(found.keys)) - r.Limit
 	switch {
@@ -137,8 +139,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	found.more = true
 }
 
-// findMany is like find without a maximum, and then reserves the memory for the result. Its lock ensures that only one read
-// at a time holds a long list for which no memory is reserved.
+// findMany is like find, but accepts any number of keys. Afterwards, it reserves the memory for the result. It holds s.longList, so
+// that only one read at a time has a long list of keys for which no memory is reserved yet.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
 	s.longList.Lock()
 	defer s.longList.Unlock()

@@ -7,7 +7,7 @@ type Change struct {
 	Key []byte
 	// Prev and New are the key before and after the revision. Their Version is 0 if the key does not exist.
 	Prev, New kv.KeyValue
-	// Total is the number of keys that the revision has changed.
+	// Total is the number of different keys that were changed in this revision.
 	Total int
 }
 

@@ -64,7 +64,7 @@ func (t *tree) walk(key, end []byte, yield func(b *leafKeys) bool) {
 	}
 }
 
-// trimToEnd removes the keys from end on, and reports whether b had such keys.
+// trimToEnd removes all keys that are greater than or equal to end from b, and reports whether it has removed any.
 func (t *tree) trimToEnd(b *leafKeys, end []byte) bool {
 	if len(end) == 0 || b.n == 0 || bytes.Compare(t.store.key(b.refs[b.n-1]).bytes(), end) < 0 {
 		return false

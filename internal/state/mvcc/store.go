@@ -12,7 +12,8 @@ type Options struct {
 	// Keys is the expected number of keys. It determines the initial size of the hash table,
 	// which grows if necessary.
 	Keys int
-	// TightBytes is the size from which the store spends more time to return unused memory; 0 means never.
+	// TightBytes is a threshold for the memory usage of the store, in bytes. Above it, compaction spends more CPU time to return
+	// unused memory to the system. 0 means no threshold.
 	TightBytes int64
 	// MaxLoadBytes is the memory above which [Store.Load] fails with code ResourceExhausted; 0 means no limit.
 	MaxLoadBytes int64

@@ -17,8 +17,9 @@ import (
 // Discard moves the data in dir to a new directory, whose path it returns. Afterwards, the data in dir consists only of a
 // member.json with the content next.
 //
-// Discard is a replacement, and does not first move the data and then write the file. After a crash between these two steps,
-// dir would look new, and the member could form a second cluster. With [FinishReplace], dir has either the old data or next.
+// Discard uses [Replace], so after a crash and [FinishReplace], dir contains either the old data or next. If Discard first
+// moved the data and then wrote the file, a crash between these two steps would leave a directory that looks new, and the
+// member could form a second cluster.
 func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err error) {
 	lock, err := fsys.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
@@ -39,16 +40,17 @@ func Discard(fsys vfs.FS, dir string, next memberfile.File) (aside string, err e
 	return Replace(fsys, dir)
 }
 
-// An empty file with this prefix marks the copy from an automatic discard. The rest of its name is the cluster ID and the
-// ID of the member that has replaced the data.
+// markPrefix starts the name of an empty marker file. The file shows that its directory contains old data that a member has discarded
+// automatically. The rest of the name is the cluster ID and the new ID that the member got when it discarded the data.
 const markPrefix = "superseded-"
 
 func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic marks the discarded data in the directory aside, so that it can be deleted after a later automatic discard.
-// successor is the new ID of the member. A copy without the mark is never deleted.
+// MarkAutomatic creates a marker file in the directory aside, which contains automatically discarded data. The marker allows
+// the member to delete this directory after a later automatic discard. A directory without a marker is never deleted.
+// successor is the new ID of the member.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -57,8 +59,8 @@ func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	return errors.Join(f.Close(), fsys.SyncDir(aside))
 }
 
-// OlderCopies returns the copies of dir that may be deleted: those from automatic discards in this cluster, except the
-// copy that this member has replaced.
+// OlderCopies returns the directories with discarded data of dir that may be deleted. These are the copies that [MarkAutomatic] has
+// marked for this cluster, except the copy that was discarded when the member got its current ID.
 //
 // If no copy names this member as its successor, the current data has another origin, such as a recovery. The copies
 // may then still be needed, and the result is empty.
@@ -97,8 +99,8 @@ func copiesOf(fsys vfs.FS, dir string) (paths []string) {
 	return paths
 }
 
-// RemoveCopy deletes a result of [OlderCopies], except for files that do not belong to the data of a member. It deletes the
-// mark last, so that the next start finds the copy again after a crash.
+// RemoveCopy deletes a directory that [OlderCopies] has returned, except for files that do not belong to the data of a member. It
+// deletes the marker file last, so that the next start finds the directory again if a crash interrupts the deletion.
 func RemoveCopy(fsys vfs.FS, aside string) error {
 	names, err := fsys.ReadDir(aside)
 	if err != nil {

@@ -18,11 +18,13 @@ import (
 // which resets the log to this snapshot. Before that write, no member may load the snapshot.
 const RecoveryDir = "recover"
 
-// stagedName matches the files that a recovery writes. An application can have a directory with the same name.
+// stagedName matches the names of the files that a recovery writes to RecoveryDir. Other files there are not Concord's, because an
+// application can have its own directory with that name.
 var stagedName = regexp.MustCompile(`^([0-9a-f]{16}\.snap|[0-9]+\.tmp)$`)
 
-// FinishRecovery completes a recovery that has reset the log, and removes the files of one that has not. It must be called
-// before member.json is read. It may be repeated after a crash. dir must be locked, and its log must be closed.
+// FinishRecovery completes an interrupted recovery if that recovery has already reset the log. Otherwise, it removes the
+// files of the recovery. It must be called before member.json is read. It may be repeated after a crash. dir must be
+// locked, and its log must be closed.
 func FinishRecovery(fsys vfs.FS, dir string) error {
 	staging := filepath.Join(dir, RecoveryDir)
 	names, err := fsys.ReadDir(staging)
@@ -44,7 +46,8 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// A recovery leaves the log without entries after its snapshot. installRecovered checks that this snapshot is the staged one.
+	// If a recovery has reset the log, the log has no entries after its snapshot. Other logs can look the same, so installRecovered
+	// also checks that RecoveryDir contains this snapshot.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
@@ -81,8 +84,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if slices.ContainsFunc(snaps.List(), matches) || !slices.ContainsFunc(staged.List(), matches) {
 		return nil
 	}
-	// After a failed sync, the reset of the log can be in the page cache only. Open makes it durable. Otherwise, a power
-	// failure could leave the old log together with the recovered snapshot.
+	// Open the log once, because that makes its last write durable. After a failed sync, the write that has reset the log may exist
+	// only in the page cache. A power failure could then leave the old log together with the recovered snapshot.
 	log, err := wal.Open(fsys, filepath.Join(dir, "wal"), wal.Options{Synchronous: true, SegmentSize: 1 << 20, Reserve: -1})
 	if err != nil {
 		return err
@@ -90,15 +93,16 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// The move is the last step. After it, a repeated call returns early, and would never clear the flags.
+	// Clear the flags in member.json before the snapshot is moved. Once the snapshot is moved, a call after a crash returns early, and
+	// would never clear the flags.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}
 	return staged.MoveTo(snaps, at.Index)
 }
 
-// clearOldClusterFlags clears what member.json records about the old cluster: a removal, lost entries and differing data.
-// A start would otherwise refuse or discard the recovered data.
+// clearOldClusterFlags clears the flags in member.json that describe the member's state before the recovery: that it was removed, has
+// lost log entries, or has data that differs from the cluster. Otherwise, the next start would refuse or discard the recovered data.
 func clearOldClusterFlags(fsys vfs.FS, dir string) error {
 	f, err := memberfile.Load(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); damaged || errors.Is(err, fs.ErrNotExist) {

@@ -28,7 +28,8 @@ const (
 // KeysDir contains the keys of this machine after a key rotation. It can be in a data directory, but is no part of the data.
 const KeysDir = "rotated-keys"
 
-// DiagnosisDir contains the record of events. It stays when the data is replaced, because the events explain the replacement.
+// DiagnosisDir contains the member's log of diagnostic events. It is kept when the data is replaced, because these events explain why
+// the replacement happened.
 const DiagnosisDir = "diagnosis"
 
 // isData reports whether name belongs to the data of a member. An application can keep other files in the directory.
@@ -65,8 +66,8 @@ func isAuxiliary(name string) bool {
 // Replace replaces the data in dir by the data in the subdirectory BuildingDir. It returns the new
 // path of the old data, or "" if there was none. dir must be locked.
 func Replace(fsys vfs.FS, dir string) (aside string, err error) {
-	// The rename declares the new data complete, so the names of its files must be durable first. The caller has synced
-	// their content.
+	// Sync the directory with the new data first. The following rename declares this data complete, so the names of its files must
+	// already be durable. The caller has synced the content of the files.
 	if err := fsys.SyncDir(filepath.Join(dir, BuildingDir)); err != nil {
 		return "", err
 	}
@@ -106,7 +107,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	mustInstallNew := mustMoveOld || slices.Contains(names, InstallingDir)
 	mustMoveAside := mustMoveOld || slices.Contains(names, replacedDir)
 
-	// Without this error, the directory would look new, and the member would start empty instead of with the backup.
+	// Report an error if dir contains only the incomplete data of an interrupted restore. Otherwise, the directory would look new, and
+	// the member would start empty instead of with the backup.
 	onlyIncompleteData := !mustInstallNew && len(data) == 0 && slices.Contains(names, BuildingDir)
 	if onlyIncompleteData {
 		return "", kv.Errorf(kv.FailedPrecondition, "%s has no data, because a backup restore was interrupted; "+
@@ -160,7 +162,8 @@ func moveFiles(fsys vfs.FS, from, to string, names []string) error {
 			return err
 		}
 	}
-	// The new names become durable before the old names vanish durably, so that a power failure leaves each file with a name.
+	// Sync the target directory before the source directory. In the opposite order, a power failure could leave a moved
+	// file in neither directory.
 	if err := fsys.SyncDir(to); err != nil {
 		return err
 	}

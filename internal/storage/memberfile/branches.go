@@ -14,29 +14,33 @@ import (
 // programs reject a member.json with unknown fields.
 const BranchesName = "branches.json"
 
-// Branches describes the history of a cluster that a member belongs to. Each recovery from one member starts a
-// new history. The file exists only after a recovery or a conflict.
+// Branches records which line of its cluster's history a member belongs to. Each recovery of the cluster from a single member
+// starts a new line. A conflict means that members of another line are still running. The file branches.json exists only after
+// a recovery or a conflict.
 type Branches struct {
 	// Recoveries are the recoveries that have led to the history of this member, oldest first.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
-	// Others are the members of other histories that have responded. Each of them means a conflict.
+	// Others lists the members that have responded to this member, but that a recovery has separated from it. Each such member is a
+	// conflict, because two parts of the cluster continue independently.
 	Others []Other `json:"others,omitempty"`
-	// Discardable is set if the member has found the conflict while it ran without the option to rejoin. Only then does a
-	// start with that option discard the data. An option that was set before the conflict must not decide it.
+	// Discardable is set if the member has detected the conflict while the option to rejoin was off. A start with that
+	// option discards the data only if Discardable is set. Otherwise, an option that was set before the conflict existed
+	// would decide which data is discarded.
 	Discardable bool `json:"discardable,omitempty"`
 	// Keepable is like Discardable, for the option to keep the data.
 	Keepable bool `json:"keepable,omitempty"`
 }
 
-// Recovery is the start of a history. Members also send it to each other.
+// Recovery describes one recovery of a cluster from a single member. Members store it in branches.json, and
+// also send it to each other.
 type Recovery struct {
 	// ID is random, and never 0.
 	ID uint64 `json:"id,string"`
 	// Member is the ID of the recovered member.
 	Member uint64 `json:"member,string"`
-	// OldCluster is the previous cluster ID if the recovery has changed it. Removed is then empty.
+	// OldCluster is the previous cluster ID if the recovery has given the cluster a new ID. In that case, the field Removed is empty.
 	OldCluster uint64 `json:"old_cluster,string,omitempty"`
-	// Removed and Addrs are the IDs and the peer addresses of the other members.
+	// Removed and Addrs are the IDs and the peer addresses of the members that the recovery has removed from the cluster.
 	Removed []uint64 `json:"removed"`
 	Addrs   []string `json:"addrs"`
 }
@@ -52,22 +56,24 @@ func Lineage(cluster uint64, recoveries []Recovery) []uint64 {
 	return ids
 }
 
-// Other is a member of another history. Members also send it to each other.
+// Other describes a member that a recovery has separated from this member, and that continues independently. Members also send
+// this record to each other.
 type Other struct {
 	Member uint64   `json:"member,string"`
 	Name   string   `json:"name"`
 	Addrs  []string `json:"addrs"`
-	// Older is true if a recovery has separated this history from the other one. Newer is true if a recovery has
-	// separated the other history from this one. Both are true after two recoveries from one cluster.
+	// Older is true if this member's data comes from a recovery in which the other member took no part. Newer is true if the
+	// other member's data comes from a recovery in which this member took no part. Both are true if each side was recovered
+	// separately from the same cluster.
 	Older bool `json:"older,omitempty"`
 	Newer bool `json:"newer,omitempty"`
 	// HadLeader is true if the other member has ever reported a leader.
 	HadLeader bool `json:"had_leader,omitempty"`
 }
 
-// Completed returns the recoveries that have taken effect. A recovery saves this file before it removes the other members,
-// so the last one in the file may have been interrupted. self is the ID of this member. removed reports whether the
-// state of this member records the removal of an ID.
+// Completed returns the recoveries that have taken effect. A recovery saves branches.json before it removes the other members, so the
+// last recovery in the file may have been interrupted. self is the ID of this member. removed reports whether the state of this member
+// records the removal of an ID.
 func (b *Branches) Completed(self uint64, removed func(id uint64) bool) []Recovery {
 	n := len(b.Recoveries)
 	if n == 0 {

@@ -43,8 +43,8 @@ type File struct {
 	// Left is set when the member has left the cluster or was removed. It cannot start
 	// again from this directory.
 	Left bool `json:"left,omitempty"`
-	// RejoinAt contains peer addresses of the cluster that has removed the member while it was absent. The
-	// member joins there with a new ID, and then clears the field.
+	// RejoinAt is set if the cluster has removed this member while the member was unreachable. It contains peer addresses of that
+	// cluster. The member contacts these addresses to join with a new ID, and then clears the field.
 	RejoinAt []string `json:"rejoin_at,omitempty"`
 	// JoinOnly is true from the moment at which a member discards its data until it has joined again. Its cluster
 	// still exists, so the member must not form a new one.
@@ -53,11 +53,11 @@ type File struct {
 	// state of another cluster with the same name. The member then discards the data in this
 	// directory when it rejoins.
 	DataMismatch bool `json:"divergent,omitempty"`
-	// LogLost is set if a leader has shown that acknowledged entries are missing in the log. It stays until the
-	// data is discarded or recovered.
+	// LogLost is set if a message from a leader has proved that the member's log lacks entries that the member had acknowledged. The
+	// flag stays set until the data is discarded or recovered.
 	LogLost bool `json:"lost,omitempty"`
-	// LossIsFinal equals LogLost; Save sets it. Releases up to 0.4.0 would clear LogLost and vote again. They do not know
-	// this field, so they treat the file as damaged instead.
+	// LossIsFinal equals LogLost; Save sets it. The field exists to stop releases up to 0.4.0, which would clear LogLost and vote
+	// again. Those releases do not know this field, so they treat the file as damaged.
 	LossIsFinal bool `json:"lost_final,omitempty"`
 	// HealedAt is when the member last discarded damaged data by itself, in seconds since 1970. It needs feature level 4.
 	HealedAt int64 `json:"healed_at,omitempty"`
@@ -118,7 +118,8 @@ func Load(fs vfs.FS, dir string) (File, error) {
 	return parse(path, b)
 }
 
-// LoadPrevious returns the content before the last [Save]. Only file systems that can exchange two files keep that version.
+// LoadPrevious returns the content that member.json had before the last [Save]. That version exists only on file systems that can
+// exchange two files atomically.
 func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 	path := filepath.Join(dir, Name+".tmp")
 	b, err := read(fs, path)
@@ -128,7 +129,7 @@ func LoadPrevious(fs vfs.FS, dir string) (File, error) {
 	return parse(path, b)
 }
 
-// ProbeDisk writes and syncs one byte of the file DIR/reserve. A full disk is no error.
+// ProbeDisk tests the disk: it writes and syncs one byte of the file DIR/reserve. It does not report a full disk as an error.
 func ProbeDisk(fs vfs.FS, dir string) error {
 	f, err := fs.OpenFile(filepath.Join(dir, ReserveName), os.O_RDWR|os.O_CREATE)
 	if err == nil {
@@ -242,8 +243,9 @@ func replace(fs vfs.FS, dir string, f File) error {
 		return err
 	}
 
-	// An exchange keeps the old file under the temporary name, for LoadPrevious and as the space for the next Save.
-	// It fails if there is no old file, or if the file system cannot exchange files.
+	// Exchange the two files instead of renaming one, so that the old file remains under the temporary name. LoadPrevious
+	// reads that file, and the next Save reuses its disk space. The exchange fails if there is no old file, or if the file
+	// system does not support it.
 	if err := vfs.Exchange(fs, temporary, path); err != nil {
 		if err := fs.Rename(temporary, path); err != nil {
 			return err

@@ -70,7 +70,7 @@ func Open(fs vfs.FS, dir string, o Options) (*Store, error) {
 			}
 		}
 	}
-	// An earlier process may have ended before it synced its last rename.
+	// Sync the directory, because an earlier process may have ended before it made its last rename durable.
 	if err := fs.SyncDir(dir); err != nil {
 		return nil, fmt.Errorf("sync snapshot directory: %w", err)
 	}
@@ -343,9 +343,9 @@ func isUnreadable(err error) bool {
 // Verify verifies the complete snapshot at index. If it is damaged, List no longer returns it.
 func (s *Store) Verify(index uint64) (Meta, error) { return s.Check(s.dir, index, nil) }
 
-// Check is like Verify, but reads the file in dir, which is a path of the store's directory. If w is not nil, Check copies
-// the file to w, and treats a missing or unreadable file as damage. The writer can limit the rate of the check, or end it
-// with an error.
+// Check is like Verify, but opens the snapshot file by its name in dir. dir must be a path of the store's directory. If w is not
+// nil, Check copies the file to w, and treats a missing or unreadable file as damage. w can slow the check down by blocking, or
+// abort it by returning an error.
 func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error) {
 	known, err := s.find(index)
 	if err != nil {
@@ -354,7 +354,8 @@ func (s *Store) Check(dir string, index uint64, w io.Writer) (m Meta, err error)
 	path := filepath.Join(dir, filepath.Base(known.path))
 	m, err = s.readFromDisk(path, w)
 	if _, damaged := errors.AsType[*CorruptError](err); damaged {
-		// Faulty memory can cause a checksum error, so read again. A repair would replace an intact file with data from that memory.
+		// Read the file again, because faulty RAM can also cause a checksum error. Otherwise, a repair could replace an intact file
+		// with data from the faulty RAM.
 		m, err = s.readFromDisk(path, w)
 	}
 	if w != nil && isUnreadable(err) {

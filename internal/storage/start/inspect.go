@@ -15,8 +15,8 @@ import (
 
 // Inspect collects the facts about dir, without reading the content of the log or the snapshots. It changes no file.
 //
-// A missing or damaged member.json is a fact, and identityErr describes it. Every other problem, such as a file with a newer
-// format, is returned in err and ends the start.
+// A missing or damaged member.json is not a failure of Inspect: the result f records it, and identityErr describes it. Every other
+// problem, such as a file with a newer format, is returned in err and ends the start.
 func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	f.File, identityErr = memberfile.Load(fsys, dir)
 	_, damaged := errors.AsType[*memberfile.CorruptError](identityErr)
@@ -29,7 +29,8 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 		return f, nil, identityErr
 	}
 	if f.Identity != Valid {
-		// The previous version names the cluster, so that the member can still heal. Not every file system keeps that version.
+		// Load the previous version of member.json. It contains the cluster ID, which the member needs to replace its data
+		// automatically. Not every file system keeps that version.
 		f.File, _ = memberfile.LoadPrevious(fsys, dir)
 		f.Used, err = wasUsed(fsys, dir, f.File)
 		if err != nil {
@@ -40,15 +41,16 @@ func Inspect(fsys vfs.FS, dir string) (f Facts, identityErr, err error) {
 	if err != nil {
 		return f, nil, err
 	}
-	// An unreadable file may record a conflict, so it counts as one. The member reports the error when it opens its state.
+	// If branches.json cannot be read, assume a conflict, because the file may record one. The member reports the read error
+	// later, when it opens its state.
 	branches, branchesErr := memberfile.LoadBranches(fsys, dir)
 	f.Conflict = branchesErr != nil || len(branches.Others) > 0
 	f.Discardable = branches.Discardable
 	return f, identityErr, nil
 }
 
-// wasUsed reports whether dir has a file that only a member of a cluster writes. previous is the previous version of
-// member.json. A crash during the first start can leave that file too, but without a cluster.
+// wasUsed reports whether dir shows that its member has belonged to a cluster. previous is the previous version of member.json. The
+// mere existence of that version proves nothing, because a crash during the first start can also leave it, without a cluster ID.
 func wasUsed(fsys vfs.FS, dir string, previous memberfile.File) (bool, error) {
 	if previous.ClusterID != 0 || hasDiscarded(previous) {
 		return true, nil

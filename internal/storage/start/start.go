@@ -14,19 +14,21 @@ type Facts struct {
 	// Conflict is true if the member has found another history of its cluster: members that have continued separately
 	// after a recovery. It is also true if branches.json, which records such conflicts, cannot be read.
 	Conflict bool
-	// Discardable is true if the member has found the conflict while it ran without Options.Rejoin. Only then does Rejoin
-	// discard the data. Otherwise, a setting that an operator has forgotten to remove would decide a later conflict.
+	// Discardable is true if the member has detected the conflict while Options.Rejoin was off. Rejoin discards the data only in this
+	// case. Otherwise, a Rejoin setting that an operator has forgotten to remove would discard the data in a later conflict.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
 
-	// OtherOwner is true if member.json names another cluster than the settings do, or another member of the list of peers.
+	// OtherOwner is true if the directory belongs to someone else: member.json names a different cluster than the settings do, or it
+	// names a different member from the list of peers.
 	OtherOwner bool
-	// HealedRecently is true if the member has discarded damaged data by itself within a day. Its disk is probably broken.
+	// HealedRecently is true if the member has automatically discarded damaged data within the last day. If the data is damaged again,
+	// the disk is probably broken.
 	HealedRecently bool
-	// Damage is known only after an attempt to read the log and the snapshots.
+	// Damage describes the damage in the log or the snapshots. It is known only after the member has tried to read them.
 	Damage Damage
-	// Answer is the response of the other members after the action [Wait].
+	// Answer states whether the other members can replace this member's data. The member asks them after [Decide] has returned [Wait].
 	Answer Answer
 }
 
@@ -68,7 +70,8 @@ type Options struct {
 	Rejoin bool
 	// Heal permits the member to discard damaged data without an operator, if the other members can replace it.
 	Heal bool
-	// KeepData is the request of an operator to prefer this data in a conflict. It disables Heal.
+	// KeepData is the request of an operator to keep this member's data, if the data conflicts with that of other members after a
+	// recovery. It disables Heal.
 	KeepData bool
 	// HasPeers is true if the member can find other members: it has a list of peers or a cluster name.
 	HasPeers bool
@@ -94,7 +97,7 @@ const (
 	Discard
 )
 
-// State is the kind of a directory. If several states apply, stateOf selects one.
+// State classifies a data directory at the start of a member. If several states apply, stateOf selects one.
 type State uint8
 
 // The states of a directory.
@@ -121,9 +124,9 @@ const (
 type Decision struct {
 	Action Action
 	State  State
-	// Automatic is true for a Discard that no operator has requested, unless the directory records a mismatch or a conflict,
-	// after which it can have writes that the cluster lacks. The member may delete such a copy after the next automatic Discard.
-	// All other copies stay until an operator deletes them.
+	// Automatic is true if the action is a Discard that no operator has requested, and the directory records neither a data mismatch
+	// nor a conflict. After a mismatch or a conflict, the data may contain writes that the cluster lacks. If Automatic is true, the
+	// member may delete the discarded data after the next automatic Discard. Otherwise, that data stays until an operator deletes it.
 	Automatic bool
 }
 
@@ -138,8 +141,8 @@ func Decide(f Facts, o Options) Decision {
 // mayBeUnique reports whether the directory may contain writes that the other members lack.
 func (f Facts) mayBeUnique() bool { return f.File.DataMismatch || f.Conflict }
 
-// stateOf returns the first state that applies. The cases for a loss precede Intact and New, because a member runs with
-// its stored ID in these two states.
+// stateOf returns the first state that applies to the directory. It checks for lost data before it considers Intact and New, because
+// in these two states the member would run with its stored ID.
 func stateOf(f Facts, o Options) State {
 	file := f.File
 	knownToDiffer := file.DataMismatch || f.Discardable
@@ -147,7 +150,8 @@ func stateOf(f Facts, o Options) State {
 	case f.Identity == Missing && !f.Used:
 		return New
 	case f.Identity != Valid:
-		// The directory has belonged to a cluster, or may have. As a new member, it could form a second cluster.
+		// The directory has belonged to a cluster, or may have. Do not treat the member as new, because a new member
+		// could form a second cluster.
 		return LostIdentity
 	case file.Left && len(file.RejoinAt) > 0:
 		return RemovedWhileAbsent
@@ -158,12 +162,12 @@ func stateOf(f Facts, o Options) State {
 	case o.Rejoin && knownToDiffer:
 		return Differs
 	case file.LogLost:
-		// The log itself looks intact, and the leader that has shown the loss may be gone. Only this flag keeps the member
-		// from voting again.
+		// The log lacks acknowledged entries, although it looks intact. The leader that has revealed this loss may no longer run, so
+		// only the flag LogLost keeps the member from voting again.
 		return LostEntries
 	case file.ClusterID != 0 && !f.HasLog:
-		// A member creates its log before it saves the cluster ID, so no crash leaves this state. An empty log in its place
-		// would lack the votes and the acknowledged entries of the member.
+		// The log was lost: a member creates its log before it saves the cluster ID, so a crash cannot cause this state. The member
+		// must not continue with an empty log, because that log would lack its votes and acknowledged entries.
 		return LostLog
 	case f.Damage == MixedFiles:
 		return Mixed
@@ -172,7 +176,7 @@ func stateOf(f Facts, o Options) State {
 	case file.ClusterID != 0:
 		return Intact
 	case hasDiscarded(file):
-		// The cluster of this member still exists. As a new member, it could form a second cluster.
+		// The cluster of this member still exists. Do not treat the member as new, because a new member could form a second cluster.
 		return Joining
 	}
 	return New
@@ -213,8 +217,8 @@ func actionFor(s State, f Facts, o Options) Action {
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss decides whether a member heals in the states LostIdentity, LostLog, LostEntries and Damaged. It never
-// returns Run, because the member may have lost a vote or an acknowledged entry.
+// actionAfterLoss decides whether a member replaces its data automatically in the states LostIdentity, LostLog, LostEntries and
+// Damaged. It never returns Run, because the member may have lost a vote or an acknowledged entry.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged
 	knowsCluster := f.File.ClusterID != 0

@@ -31,7 +31,8 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 	if err == nil { // without this sync before the rename, a power failure could leave the name with incomplete content
 		err = f.Sync()
 	}
-	// Another process can have replaced the temporary file by its own. The rename would then publish that incomplete file.
+	// Check that no other process has replaced the temporary file with its own. Otherwise, the rename would publish the
+	// incomplete file of that process.
 	if lostName(fsys, temporary, f) {
 		return errors.Join(fmt.Errorf("%s: another process writes the same file", name), f.Close())
 	}

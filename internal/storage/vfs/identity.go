@@ -6,7 +6,8 @@ import (
 	"path"
 )
 
-// Identity distinguishes a file or a directory from another one that takes its name. The zero Identity is unknown.
+// Identity identifies a file or a directory independently of its name, so that a replacement with the same name can be detected. The
+// zero value means that the identity is unknown.
 type Identity struct {
 	info  os.FileInfo // on the real file system
 	entry entry       // in a Mem

@@ -196,7 +196,8 @@ func (m *Mem) Crash(rng *rand.Rand) { m.crash(rng, func() float64 { return survi
 // LoseUnsynced is like [Mem.Crash], but loses every unsynced change.
 func (m *Mem) LoseUnsynced() { m.crash(rand.New(rand.NewPCG(0, 0)), func() float64 { return 0 }) }
 
-// crash calls nextRate for the survival rate of each directory and each file.
+// crash simulates a power failure. For each directory and each file, it calls nextRate to get the probability that an
+// unsynced change survives.
 func (m *Mem) crash(rng *rand.Rand, nextRate func() float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

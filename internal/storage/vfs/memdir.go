@@ -42,7 +42,7 @@ func (p place) entry() entry {
 	return p.dir.current[p.name]
 }
 
-// binding gives a name a new entry, or removes the name.
+// binding is a change of one name in a directory: the name refers to a new file or directory, or the name is removed.
 type binding struct {
 	at place
 	to entry
@@ -67,8 +67,8 @@ func (c nameChange) touches(d *memDir) bool {
 	return slices.ContainsFunc(c.bindings, func(b binding) bool { return b.at.dir == d })
 }
 
-// needs reports whether c can be durable only if the earlier change is durable too. Otherwise a crash could leave a file
-// with two names, or in a removed directory.
+// needs reports whether the change c may become durable only together with the change earlier. Without this dependency, a simulated
+// crash could leave a file with two names, or in a removed directory.
 func (c nameChange) needs(earlier nameChange) bool {
 	for _, b := range earlier.bindings {
 		sameName := slices.ContainsFunc(c.bindings, func(own binding) bool { return own.at == b.at })
@@ -141,7 +141,7 @@ func (m *Mem) changeDurably(b binding) {
 	m.syncNames(func(c nameChange) bool { return c.bindings[0] == b })
 }
 
-// syncNames makes the selected changes durable, and the earlier changes that they need.
+// syncNames makes the selected changes of file names durable, together with the earlier changes on which they depend.
 func (m *Mem) syncNames(selected func(nameChange) bool) {
 	var synced, left []nameChange // newest first
 	for _, c := range slices.Backward(m.unsynced) {
@@ -159,7 +159,8 @@ func (m *Mem) syncNames(selected func(nameChange) bool) {
 	m.unsynced = left
 }
 
-// crashNames loses some unsynced changes of names. Each directory has its own rate of losses.
+// crashNames simulates a power failure for file names: it undoes some unsynced changes of names. Each directory has its
+// own probability of a loss.
 func (m *Mem) crashNames(rng *rand.Rand, nextRate func() float64) {
 	lost := make([]bool, len(m.unsynced))
 	needsLost := func(i int) bool {

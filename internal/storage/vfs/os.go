@@ -40,8 +40,9 @@ func (osFS) OpenFile(name string, flag int) (File, error) {
 	return osFile{f}, nil
 }
 
-// restrict sets the mode of a file that this process has opened for writing. Only the owner of a file may set its mode. A
-// member needs only write permission, for example after a change of its user ID, so a denied permission is no error.
+// restrict sets the mode of f, which this process has opened for writing, to fileMode. It ignores a denied permission,
+// because only the owner of a file may set its mode, and a member can also work with files that it does not own, for
+// example after a change of its user ID.
 func restrict(f *os.File) error {
 	if err := f.Chmod(fileMode); !errors.Is(err, fs.ErrPermission) {
 		return err
@@ -58,8 +59,8 @@ func mkdirAll(dir string, syncDir func(string) error) error {
 		if !info.IsDir() {
 			return &os.PathError{Op: "mkdir", Path: dir, Err: syscall.ENOTDIR}
 		}
-		// An operator or an interrupted call can have created dir just now, and a power failure would lose it with all its files.
-		// The parent of an existing directory can be unreadable or on a read-only file system, so the sync may fail.
+		// Sync the parent even though dir exists: an operator or an interrupted call may have just created dir, and a power failure
+		// would then lose it with all its files. Ignore errors, because the parent can be unreadable or on a read-only file system.
 		_ = syncDir(dir + string(filepath.Separator) + "..")
 		return nil
 	}

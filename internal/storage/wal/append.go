@@ -26,8 +26,9 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Some sectors stay free, so that the log can release space on a full disk. TruncateBefore needs one for its own write.
-	// A write with entries also leaves room for the position of a snapshot, without which TruncateBefore removes nothing.
+	// Leave some sectors of the segment unused, so that the log can still be truncated on a full disk. TruncateBefore needs one sector
+	// for its own write. After a write with entries, more sectors stay unused, because the log must record the position of a snapshot
+	// before TruncateBefore can remove anything.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
 		spare = 4
@@ -116,7 +117,7 @@ func (l *Log) beginWrite(size, spare int64) error {
 	// Each write can contain one record of each of the kinds begin, base, snapshot, state and
 	// commit. This constant is their maximum total size in bytes.
 	const fixed = 5 * maxRecordSize
-	// One sector more than the write needs, because checkLength expects an unwritten sector at the end of a segment.
+	// Request one sector more than the write needs, because checkLength expects an unwritten sector at the end of each segment.
 	sectors := (size+fixed)/payloadSize + 2
 	seg, sector := l.current, l.current.used.Load()
 	if sector+sectors+spare > seg.sectors() || l.isDamaged(seg) {
@@ -172,7 +173,8 @@ func (l *Log) commitWrite() error {
 	l.mu.Unlock()
 	l.baseMoved = false
 	l.end = endAt(e.segment, e.seq)
-	// Without a record of the new segment, its deletion would look like a log that ends in the previous one.
+	// If this write is in a new or enlarged segment, update the end record (DIR/end). Otherwise, Open could not detect the deletion of
+	// this segment, because the log would appear to end in the previous one.
 	segmentRecorded := l.recorded.Segment == l.end.Segment && l.recorded.Size == l.end.Size
 	if !segmentRecorded {
 		if err := l.recordEnd(); err != nil {
@@ -251,7 +253,8 @@ func (l *Log) TruncateBefore(i uint64) error {
 	if err := l.ensureWritable(); err != nil {
 		return err
 	}
-	// The last segment is never removed. If it is damaged, an empty write moves the log to an intact segment first.
+	// The last segment is never removed. If it is damaged, first make an empty write, which starts a new segment, so that the damaged
+	// segment is no longer the last one.
 	for l.isDamaged(l.current) {
 		if err := l.beginWrite(0, 1); err != nil {
 			return err
@@ -283,8 +286,8 @@ func (l *Log) TruncateBefore(i uint64) error {
 	for _, seg := range freed {
 		seg.suspect = l.isDamaged(seg)
 	}
-	// The new base record is durable before a segment is removed. Otherwise, Open could find a log that needs a removed
-	// segment, and would report damage.
+	// Durably record the new start of the log (a base record) before any segment is removed. Otherwise, Open could find a log that
+	// needs a removed segment, and would report damage.
 	if err := l.beginWrite(0, 0); err != nil {
 		return err
 	}

@@ -24,10 +24,10 @@ func (l *Log) inUse() []*segment {
 // Detached reports whether the log writes to a file that was deleted, moved, or replaced by a copy.
 func (l *Log) Detached(dir string) bool { return lostName(l.findCurrent(dir)) }
 
-// lostName reports whether a result of findFile means that the file no longer has its name.
+// lostName reports whether err, a result of findFile, means that the open file was deleted, moved or replaced by another file.
 func lostName(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) }
 
-// findFile looks for an open file under its name. It returns fs.ErrExist if another file has the name.
+// findFile checks that path still refers to the given open file. It returns fs.ErrExist if path now refers to a different file.
 func (l *Log) findFile(path string, file vfs.File) error {
 	named, err := l.fs.OpenFile(path, os.O_RDONLY)
 	if err != nil {
@@ -74,7 +74,7 @@ func (l *Log) markDamaged(number uint64) {
 	}
 }
 
-// Check verifies the written sectors, and copies them to w. The writer can limit the rate of the check, or end it with an
+// Check verifies the written sectors, and copies them to w. w can slow the check down by blocking, or abort it by returning an
 // error. After a *CorruptError, the log continues in an intact segment, and [Log.Damaged] is true until TruncateBefore has
 // removed the damaged segment.
 func (l *Log) Check(dir string, w io.Writer) error {
@@ -82,7 +82,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 		path := segmentPath(dir, seg.header.number)
 		err := l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		if _, damaged := errors.AsType[*CorruptError](err); damaged {
-			// Faulty memory can cause a checksum error, so read again. A repair would replace an intact file with data from that memory.
+			// Read the segment again, because faulty RAM can also cause a checksum error. Otherwise, a repair could replace an intact
+			// file with data from the faulty RAM.
 			err = l.checkSectors(seg, path, 1, seg.used.Load(), w)
 		}
 		if err == nil || !slices.Contains(l.inUse(), seg) {
@@ -99,9 +100,9 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
-// Overwritten reports whether the current segment lacks a recent write, which happens if an older copy is written over the
-// file. It reads only samples: the first writes since the previous call, and the start of the newest write. After such
-// damage, the log continues as after [Log.Check].
+// Overwritten reports whether the current segment lacks a recent write, which happens if an older copy is written over the file. It
+// reads only two samples: the oldest of the writes since the previous call of Overwritten, and the start of the newest write. If it
+// finds such damage, the log continues in an intact segment, as after [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {

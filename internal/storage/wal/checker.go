@@ -1,9 +1,11 @@
 package wal
 
-// writeChecker checks that the records of one write fit the log, and converts them to ops.
+// writeChecker checks that the records of one write are consistent with the log before them, and converts them to changes of the
+// entry index (the type op).
 type writeChecker struct {
 	scanner *scanner
-	// The log contains the entries after base, up to last. Both include the records of this write that were already added.
+	// The log contains the entries with an index greater than base and at most last. Both fields already reflect the records of the
+	// current write that have been checked so far.
 	base, last uint64
 	// nextIndex and nextTerm are the position of the next entry. nextIndex is 0 if a position record must come first.
 	nextIndex, nextTerm uint64
@@ -13,7 +15,7 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries appends the op that sets the last index, if entries were added since the previous call.
+// endEntries appends an op that updates the last index of the log. It does nothing if no entries were added since its previous call.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})
@@ -64,7 +66,7 @@ func (w *writeChecker) add(r record, ops []op) ([]op, error) {
 	return ops, s.corrupt("unexpected record of kind %d inside a write", r.kind)
 }
 
-// addEntry is add for an entry record. It skips the data of the entry.
+// addEntry implements the method add for a record that contains a log entry. It skips the data of the entry.
 func (w *writeChecker) addEntry(r record, ops []op) ([]op, error) {
 	s := w.scanner
 	if w.nextIndex == 0 {

@@ -77,7 +77,8 @@ func Exists(fsys vfs.FS, dir string) (bool, error) {
 	}), nil
 }
 
-// checkEnd returns an error if the log has lost its end. Otherwise, the member would forget votes and acknowledged entries.
+// checkEnd returns an error if writes are missing at the end of the log. Without this check, the member would silently forget votes
+// and acknowledged entries.
 func (f *recovery) checkEnd(record *endRecord) error {
 	for _, seg := range f.segments[f.lastUsed:] {
 		if err := f.checkLength(seg); err != nil {
@@ -114,7 +115,8 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// The file grows for a large first write. After a crash, it can have its old length and end inside or with that write.
+	// The first write of a segment is an exception, because the file is extended if this write is large. A crash can undo the
+	// extension, so the file can end in the middle of that write, or exactly at its end.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
@@ -136,7 +138,7 @@ func (s *segment) shortened(evidence string) error {
 	return &CorruptError{File: s.path, Offset: s.size, Reason: "the file was shortened: " + evidence}
 }
 
-// endAt returns the record for write seq, which must be durable in seg.
+// endAt returns the end record that states that the log reaches at least to write number seq. This write must be durable in seg.
 func endAt(seg *segment, seq uint64) endRecord {
 	r := endRecord{Log: seg.header.log, Seq: seq, Segment: seg.header.number}
 	if seq > 0 { // only the sync of a write makes the size of a grown segment durable
@@ -145,7 +147,8 @@ func endAt(seg *segment, seq uint64) endRecord {
 	return r
 }
 
-// recordEnd makes l.end durable. A full disk is no error, because the previous record is still a lower bound.
+// recordEnd durably writes l.end to the file DIR/end. It does not report a full disk as an error, because the previous content of the
+// file is still a valid lower bound for the end of the log.
 func (l *Log) recordEnd() error {
 	err := l.writeEndRecord()
 	if err != nil && !vfs.IsNoSpace(err) {
@@ -180,8 +183,8 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// If the current segment was also deleted or replaced, the directory may now contain another log. A record of this log
-	// would make that log look damaged, so none is written.
+	// If the current segment was also deleted or replaced, the directory may now contain a different log. Write no end record in that
+	// case, because a record of this log would make the other log look damaged.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

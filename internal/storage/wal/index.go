@@ -42,8 +42,8 @@ type entryIndex struct {
 type op struct {
 	// kind is the kind of the log record. It selects the fields that are used.
 	kind byte
-	// position is the position in a base, reset, position or snapshot record. An op with kindCommit sets the index of the
-	// last entry to position.Index.
+	// position is the index and term from a log record of the kind base, reset, position or snapshot. For kindCommit, position.Index
+	// is the new last index of the log.
 	position      Position
 	oldestSegment uint64        // for kindBase
 	state         State         // for kindState

@@ -39,7 +39,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		// The end record needs the size of the file. It is computed before repair, which can reduce segment.size.
+		// Compute the end record before repair runs, because the record needs the size of the segment file, and
+		// repair can reduce segment.size.
 		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {
@@ -59,8 +60,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	l.current = l.segments[len(l.segments)-1]
 	l.encoder.seq = f.seq
 	l.encoder.chain = f.chain
-	// The record is written after repair has made the last write durable. If it named a write that a power failure then
-	// lost, the next Open would report damage.
+	// Write the end record only now, after repair has made the last write durable. Otherwise, a power failure could lose the write
+	// that the record names, and the next Open would report damage.
 	if err := l.recordEnd(); err != nil {
 		return nil, errors.Join(err, l.closeFiles(l.segments))
 	}
@@ -87,7 +88,8 @@ func (f *recovery) repair() error {
 			return fmt.Errorf("cannot remove a leftover log file: %w", err)
 		}
 	}
-	// This sync is also needed without leftovers: an earlier process may have ended before it synced the name of a new segment.
+	// Sync the directory even if no files were removed, because an earlier process may have ended before it made the name
+	// of a new segment durable.
 	if err := f.fs.SyncDir(f.dir); err != nil {
 		return fmt.Errorf("sync log directory: %w", err)
 	}

@@ -190,7 +190,7 @@ func (p *preparer) makeNext() error {
 	p.recycled = ""
 	p.mu.Unlock()
 	seg, err := p.makeSegment(path, size)
-	// Only the first system error counts. err can also contain the errors of the cleanup.
+	// Examine only the first system error in err, because err can also contain later errors from the cleanup after the failure.
 	cause, _ := errors.AsType[syscall.Errno](err)
 	fileWasDeleted := cause.Is(os.ErrNotExist) && !errors.Is(err, errStopped)
 	if fileWasDeleted { // another program has deleted the temporary file
@@ -242,7 +242,7 @@ func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
 
-// allocate gives f the size in bytes. It fails unless smallSize bytes remain free on the disk.
+// allocate allocates size bytes of disk space for f. It fails unless smallSize bytes remain free on the disk afterwards.
 func (p *preparer) allocate(f vfs.File, size int64) error {
 	if err := f.Allocate(0, size+p.smallSize()); err != nil {
 		return err
@@ -310,10 +310,10 @@ func (p *preparer) writeZeros(f vfs.File, size int64, hasOldData bool) error {
 	return nil
 }
 
-// throttle limits the rate at which the next segment is filled with zeros. Before the zeros at
-// offset off are written, it waits until the current segment is full enough. If the log is idle,
-// this wait never ends, so throttle also removes obsolete segments while it waits.
-// The result hurry is true if the remaining zeros are not worth their time: a caller waits, or the writes are large.
+// throttle limits the rate at which the next segment is filled with zeros. Before the zeros at offset off are written, it waits until
+// the current segment is full enough. If the log is idle, this wait never ends, so throttle also removes obsolete segments while it
+// waits. The result hurry is true if writing the remaining zeros would cost more time than it saves, because a caller waits for the
+// segment or the log's writes are large.
 func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -522,7 +522,8 @@ func (p *preparer) close() error {
 	p.fileMu.Lock()
 	defer p.fileMu.Unlock()
 	var err error
-	// Intact obsolete segments can stay for the next Open to remove. A damaged one would make that Open fail.
+	// Remove the obsolete segments now if one of them may be damaged, because a damaged segment would make the next Open fail. Intact
+	// obsolete segments can stay, because the next Open removes them.
 	if slices.ContainsFunc(p.obsolete, func(seg *segment) bool { return seg.suspect }) {
 		err = p.removeFiles(p.obsolete)
 		p.obsolete = nil

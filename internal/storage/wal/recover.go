@@ -36,7 +36,8 @@ type recovery struct {
 	lastWriteStart int64
 	// torn is true if an incomplete write has left sectors on disk.
 	torn bool
-	// lastTouched is the index of the last segment with such sectors. If there are none, it equals lastUsed.
+	// lastTouched is the index of the last segment that contains sectors of an incomplete write. If there is no incomplete
+	// write, it equals lastUsed.
 	lastTouched int
 	hasReserve  bool   // the reserve file exists
 	hasEndFile  bool   // the file of the end record exists; its content can be invalid
@@ -59,7 +60,8 @@ func scanDir(fsys vfs.FS, dir string, flag int) (*recovery, error) {
 	if err != nil {
 		return f, err
 	}
-	// Open creates the first segment before the end record, so no crash leaves only the record.
+	// An end record without any segment means that segments were lost. A crash cannot cause this state, because Open creates the first
+	// segment before the end record.
 	if len(numbers) == 0 && f.hasEndFile {
 		return f, &CorruptError{File: filepath.Join(dir, endName), Reason: "all segments of the log are lost"}
 	}
@@ -124,7 +126,8 @@ func (f *recovery) listSegments() ([]uint64, error) {
 		}
 	}
 	slices.Sort(numbers)
-	// A gap is no damage by itself: a power failure can undo the removal of only some obsolete segments.
+	// A gap in the segment numbers does not prove damage, because a power failure can bring back some of the removed obsolete
+	// segments, but not others.
 	afterGap := max(len(numbers)-1, 0)
 	for afterGap > 0 && numbers[afterGap-1]+1 == numbers[afterGap] {
 		afterGap--

@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// EntriesAfter returns the entries that follow the entry at start in the damaged log in dir. It skips damaged writes and
-// segments, and ends at the first entry that is missing, or that it cannot prove to follow the previous one. It changes
-// no file, and keeps the result in memory.
+// EntriesAfter salvages entries from the damaged log in dir. It returns the consecutive entries after the position start. It skips
+// damaged writes and segments. It stops at the first entry that is missing, or that cannot be proved to follow the previous entry. It
+// changes no file, and keeps the result in memory.
 func EntriesAfter(fs vfs.FS, dir string, start Position) ([]Entry, error) {
 	names, err := fs.ReadDir(dir)
 	if err != nil {
@@ -34,14 +34,15 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true if start and entries are known to be the end of the log after the last intact write. The next entry
-	// in the log then follows them.
+	// inSync is true if the log, as of the last intact write, is known to end with the last collected entry, or with start if no entry
+	// was collected. The next entry that the scan finds is then the direct successor of that entry.
 	inSync bool
 	// logCommit is the highest commit index in an intact write.
 	logCommit uint64
 	// committed is the number of elements at the start of entries that are known to be committed.
 	committed uint64
-	// replacedStart is true while the log is known to have another entry at the index of start.
+	// replacedStart is true while the log is known to contain an entry with the index start.Index, but with a
+	// different term than start.
 	replacedStart bool
 }
 
@@ -52,7 +53,8 @@ type intactWrite struct {
 	commit      uint64 // the highest commit index in the write; its record comes after the entries
 }
 
-// intactRecord is an entry, the position in a record of a reset or a snapshot, or the commit index in a state record.
+// intactRecord is a record from a write with valid checksums. It contains a log entry, the position from a reset or snapshot record,
+// or the commit index from a state record.
 type intactRecord struct {
 	kind byte
 	Entry
@@ -144,8 +146,8 @@ func (s *scanner) readIntactWrite(number int64) (w intactWrite, err error) {
 	}
 }
 
-// skipMissingWrites is called at a gap in the log. A missing write can have replaced every entry that was not committed,
-// so the knowledge about these entries is no longer valid.
+// skipMissingWrites is called when the scan skips damaged or missing writes. Such a write may have replaced any uncommitted entry, so
+// skipMissingWrites forgets what was known about the uncommitted entries.
 func (s *salvage) skipMissingWrites() {
 	s.inSync = false
 	if s.logCommit < s.start.Index {
@@ -159,7 +161,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// The log contained start. Its next entry follows start, whichever term it has.
+		// A snapshot record at the position start proves that the log contained that entry. The next entry in the log is therefore the
+		// successor of start, whichever term it has.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -178,7 +181,8 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset keeps the entries that do not contradict the snapshot at a position after start.
+// addReset handles a record that has reset the log to a snapshot at the position at, which is after s.start. It drops the collected
+// entries that the reset has removed, or that conflict with the snapshot.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
@@ -192,7 +196,7 @@ func (s *salvage) addReset(at Entry) {
 	}
 }
 
-// keep retains the first count entries. A later write has replaced the others.
+// keep retains only the first count collected entries. Call it when a later write has replaced the other entries.
 func (s *salvage) keep(count uint64) {
 	s.entries = s.entries[:count]
 	s.committed = min(s.committed, count)
@@ -215,8 +219,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// After a gap, e may follow an entry that a missing write has put in place of the collected one. That is impossible if
-	// both entries come from the same leader, or if the collected entry was committed.
+	// If writes are missing, one of them may have replaced the last collected entry, and e would then be the successor of a different
+	// entry. This is impossible if e has the same term as the collected entry, or if the collected entry was committed.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

@@ -170,7 +170,7 @@ func (r *record) writeNumber() uint64 { return r.numbers[0] }
 // sectorCount returns the number of sectors of the write in a commit record.
 func (r *record) sectorCount() uint64 { return r.numbers[0] }
 
-// chain returns the chain in a begin or a commit record.
+// chain returns the running hash of all earlier sectors of the log, as stored in a begin or a commit record.
 func (r *record) chain() uint64 { return r.numbers[1] }
 
 // nextRecord reads the next record. For an entry, it does not read the data.

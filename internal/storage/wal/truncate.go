@@ -32,8 +32,8 @@ func TruncateDamaged(fs vfs.FS, dir string) (first *CorruptError, err error) {
 	}
 }
 
-// removeDamage changes at least one file, so the loop in TruncateDamaged ends. It removes the end record last:
-// without the record, a log whose truncation was interrupted could look intact.
+// removeDamage always changes at least one file, which guarantees that the loop in TruncateDamaged terminates. It removes the end
+// record last, because without that record, a log whose truncation was interrupted could look intact.
 func (f *recovery) removeDamage(damage *CorruptError) error {
 	endPath := filepath.Join(f.dir, endName)
 	if damage.File != endPath {
@@ -59,7 +59,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	keep := uint64(0) // last segment to retain
 	damaged, _ := parseSegmentName(filepath.Base(damage.File))
 	writesWereRead := f.lastUsed >= 0
-	// If a segment before the oldest one is missing, the remaining writes have no beginning and cannot be retained.
+	// If the damage is a missing segment before the oldest existing one, the start of the log is lost. The remaining
+	// writes then cannot be kept.
 	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
 	case hasBeginning && f.segments[f.lastUsed].hasWrites():
