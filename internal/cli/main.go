@@ -56,7 +56,7 @@ func Main() int {
 	return code
 }
 
-// signalContext returns a context that ends at a signal.
+// signalContext returns a context that is canceled when the process receives a signal such as SIGINT or SIGTERM.
 func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
 	if !cmdutil.Has(cmd, cmdutil.RunsMembers) {
 		return childprocess.NotifyContext(context.Background())
@@ -66,7 +66,8 @@ func signalContext(cmd *cobra.Command) (ctx context.Context, stop func()) {
 	// under nohup, which ignores SIGHUP. For 'concord serve' and 'concord etcd', SIGHUP requests a reload instead.
 	if cmdutil.Has(cmd, cmdutil.Temporary) && !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
-		// The shell and the kernel can each send SIGHUP. The second one must not end the deletion of the data.
+		// The shell and the kernel can each send SIGHUP. Keep catching it, so that the second signal does not kill the
+		// process while it deletes its data.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
 	ctx, stop = signal.NotifyContext(context.Background(), signals...)

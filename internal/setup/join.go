@@ -18,7 +18,8 @@ import (
 
 const (
 	dialTimeout = 3 * time.Second
-	// requestTimeout is longer than the time limit of the member, so that the response of the member arrives.
+	// requestTimeout is the time limit of a join request. It exceeds the member's own time limit for the request, so that this machine
+	// still receives the member's error.
 	requestTimeout = 15 * time.Second
 )
 

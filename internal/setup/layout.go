@@ -82,7 +82,7 @@ func (l Layout) ProfileFile(cluster string) string {
 	return filepath.Join(l.Dir, profile.FileInDir)
 }
 
-// Resolve returns the absolute form of a path in the settings. The member of a directory runs in that directory.
+// Resolve returns the absolute form of a path in the settings. A relative path is relative to l.Dir.
 func (l Layout) Resolve(path string) string {
 	if filepath.IsAbs(path) {
 		return path
@@ -90,7 +90,8 @@ func (l Layout) Resolve(path string) string {
 	return filepath.Join(l.Dir, path)
 }
 
-// KeySettings returns the settings that name the keys. They are relative for a directory, so that it can move.
+// KeySettings returns the settings with the paths of the cluster secret and the certificate authority. Unless systemd runs the member, the
+// paths are relative, so that the member's directory can be moved.
 func (l Layout) KeySettings() Settings {
 	dir := keysDir
 	if l.Service {
@@ -128,8 +129,8 @@ func (l Layout) CheckNoData(setting string) error {
 	return nil
 }
 
-// SetAsideIdentity moves away the files of a member that has only waited for its cluster, because a restore
-// needs an empty directory. dir must not contain the data of a cluster.
+// SetAsideIdentity moves away the files in dir, because a restore needs an empty directory. It is for the identity files of a member that
+// was started but has never joined a cluster. dir must not contain the data of a cluster.
 func SetAsideIdentity(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, memberfile.Name)); err != nil {
 		return nil // the restore reports other problems
@@ -144,7 +145,8 @@ func Occupied(what string) error {
 		"if these files are not needed any more, stop their member and move them away; otherwise use another directory or machine")
 }
 
-// MakeDir durably creates a directory with its parents. The service owns those that did not exist.
+// MakeDir durably creates a directory with its parents. If systemd runs the member, the service's user becomes
+// the owner of the new directories.
 func (l Layout) MakeDir(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeGrace is the time for which other addresses can still respond after the first one. Earlier addresses
-// of a token are preferred, even if they are slower.
+// probeGrace is how long a joining machine waits for the other addresses in the join token after one address has responded. It waits
+// because it prefers the addresses that come first in the token, even if they respond later.
 const probeGrace = 300 * time.Millisecond
 
 // probe is the result of a TCP connection to an address of a token.
@@ -27,7 +27,7 @@ type probe struct {
 
 func (p probe) open() bool { return p.failure == "" }
 
-// sameMachine reports whether the connection has remained on this machine.
+// sameMachine reports whether the remote address of the connection belongs to this machine.
 func (p probe) sameMachine() bool {
 	return p.remote.Addr().IsLoopback() || p.remote.Addr() == p.local.Addr()
 }

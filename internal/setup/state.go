@@ -78,12 +78,12 @@ type Pending struct {
 	// Member is the name of the member, and DataDir its setting data-dir.
 	Member  string `json:"member"`
 	DataDir string `json:"data_dir"`
-	// Token and Endpoints are those of the profile.
+	// Token and Endpoints are the root token and the client addresses for the machine's profile.
 	Token     string   `json:"token"`
 	Endpoints []string `json:"endpoints"`
 }
 
-// Keys is the content of the directory of the keys.
+// Keys contains the cluster secret and the certificate authority, which are stored in the keys directory.
 type Keys struct {
 	Secrets      string `json:"secrets"`
 	Authorities  string `json:"authorities"`

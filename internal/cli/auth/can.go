@@ -58,7 +58,7 @@ func runCan(ctx context.Context, env *cmdutil.Env, flags *cmdutil.RangeFlags, ar
 			return err
 		}
 	}
-	// The prefix also recognizes a truncated JWT.
+	// Also check for "eyJhbGci", the encoded start of a typical JWT header, so that a truncated JWT is recognized too.
 	if trust.IsJWT(who) || strings.HasPrefix(who, "eyJhbGci") {
 		return runCanJWT(ctx, env, who, p)
 	}

@@ -151,7 +151,7 @@ func newTrustDeleteCommand(
 	})
 }
 
-// printIssuers prints the issuer with a name, or all of them.
+// printIssuers prints the issuer with the given name, or all issuers if the name is empty.
 func printIssuers(env *cmdutil.Env, all client.Issuers, name string) error {
 	issuers := slices.DeleteFunc(all.Issuers, func(i client.Issuer) bool { return name != "" && i.Name != name })
 	if env.Format == "json" {
@@ -173,7 +173,7 @@ func printIssuers(env *cmdutil.Env, all client.Issuers, name string) error {
 	return output.PrintTable(env.Out, []string{"NAME", "FOR", "URL", "AUDIENCE", "KEYS"}, rows)
 }
 
-// printRules prints the rule with a name, or all of them.
+// printRules prints the issuer rule with the given name, or all rules if the name is empty.
 func printRules(env *cmdutil.Env, all client.Issuers, name string) error {
 	rules := slices.DeleteFunc(all.Rules, func(r client.IssuerRule) bool { return name != "" && r.Name != name })
 	if env.Format == "json" {

@@ -26,7 +26,8 @@ func confirmTrustChange(ctx context.Context, env *cmdutil.Env, c *client.Client,
 	return env.Confirm(ctx, text)
 }
 
-// endingRules has one line for each selected rule, with all that is necessary to add it again.
+// endingRules returns one line for each issuer rule for which selects is true. The line contains the name, the claims and the roles of the
+// rule, so that the user can add the rule again after its deletion.
 func endingRules(all client.Issuers, selects func(client.IssuerRule) bool) (lines string) {
 	for _, r := range all.Rules {
 		if selects(r) {

@@ -97,8 +97,8 @@ func newLoginListCommand(std cmdutil.Streams) *cobra.Command {
 var errWho = clierr.Usagef("WHO must be the ID of a login, an email address or oidc:ISSUER:SUBJECT; " +
 	"for the token of a login, use 'concord token revoke -'")
 
-// isWho reports whether text is valid as an argument that selects logins. It rejects a secret, and an empty
-// text, which would select all logins.
+// isWho reports whether text is valid as the argument that selects whose logins a command affects. It rejects secrets. It also rejects an
+// empty text, because that would select all logins.
 func isWho(text string) bool { return text != "" && !trust.IsSecret(text) }
 
 func printLogins(w io.Writer, all []client.IssuerLogin) error {
@@ -155,7 +155,7 @@ func endLogins(ctx context.Context, env *cmdutil.Env, c *client.Client, who, own
 	return env.PrintValue(all, count+" ended")
 }
 
-// ownLast returns the IDs of logins. The login of the caller is last, because the other requests need it.
+// ownLast returns the IDs of logins, with the caller's own login last. After that login has ended, the caller could not end the others.
 func ownLast(logins []client.IssuerLogin, own string) []string {
 	var others, last []string
 	for _, l := range logins {

@@ -102,7 +102,7 @@ func newRoleDelCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// confirmRoleDeletion names the users, tokens and rules that have the role.
+// confirmRoleDeletion prints the users, tokens and issuer rules that have the role, and asks the user to confirm its deletion.
 func confirmRoleDeletion(ctx context.Context, env *cmdutil.Env, c *client.Client, role string) error {
 	var holders []string
 	add := func(name string, roles []string) {
@@ -171,7 +171,8 @@ func newRoleGrantCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// warnAboutPatterns warns about keys such as app/*, which is the form in which commands print the prefix app/.
+// warnAboutPatterns prints a warning for each permission whose key contains *, which is not a wildcard. The mistake is likely because
+// commands display the prefix app/ as app/*.
 func warnAboutPatterns(env *cmdutil.Env, permissions ...kv.Permission) {
 	for _, p := range permissions {
 		if before, _, found := bytes.Cut(p.Key, []byte("*")); found {

@@ -74,7 +74,7 @@ func newTokenCreateCommand(std cmdutil.Streams) *cobra.Command {
 	return env.Command(cmd, cmdutil.ResultFormats, func(ctx context.Context, _ []string) error { return runTokenCreate(ctx, env, &opts) })
 }
 
-// request returns the token that the flags describe. The caller must set its ID.
+// request converts the flags to a request for a new access token. The caller must set the token's ID in the request.
 func (o *tokenOptions) request() (r kv.NewAccessToken, err error) {
 	access := map[string]kv.Access{
 		"read": kv.ReadAccess, "write": kv.WriteAccess, "all": kv.ReadWriteAccess, kv.ReadWriteAccess.String(): kv.ReadWriteAccess,
@@ -294,7 +294,7 @@ func newTokenRevokeCommand(std cmdutil.Streams) *cobra.Command {
 		}
 		return env.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 			t, err := c.RevokeTokenByName(ctx, token)
-			// Return the error without its details. They repeat the text from standard input, which can be a secret.
+			// Return the error without its details, because they quote the text from standard input, which can be a secret.
 			if args[0] == "-" && errors.Is(err, kv.ErrTokenNotFound) {
 				return kv.ErrTokenNotFound
 			}

@@ -54,7 +54,7 @@ func newBackupDumpCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// dumpPage is the number of keys that are copied from the state at one time.
+// dumpPage is the number of keys that a dump reads from the backup in one batch.
 const dumpPage = 1000
 
 func printKeys(w io.Writer, state *backup.State, prefix []byte) error {

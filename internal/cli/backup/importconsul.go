@@ -41,7 +41,7 @@ The command reads the same environment variables as the program consul: CONSUL_H
 CONSUL_HTTP_TOKEN_FILE, CONSUL_HTTP_SSL, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY
 and CONSUL_TLS_SERVER_NAME.`
 
-// consulTimeout limits the request for all keys.
+// consulTimeout is the time limit for the request that reads all keys from Consul.
 const consulTimeout = 5 * time.Minute
 
 func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {

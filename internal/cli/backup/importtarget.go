@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileTargetRemains runs work, and stops it with an error if the target is restored or created again. The new cluster
-// would accept all further changes, although it lacks the keys that were copied before. The caller must be
-// permitted to read key.
+// whileTargetRemains runs work, and stops it with an error if the target cluster of the import is restored or created again. Otherwise the
+// import would continue in the new cluster, which lacks the keys that were already copied. The check uses a watch on key, so the caller
+// must be permitted to read that key.
 func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,7 +27,8 @@ func whileTargetRemains(ctx context.Context, target kv.Watcher, key []byte, work
 	return cmp.Or(<-lost, err)
 }
 
-// watchTarget returns nil when ctx ends.
+// watchTarget watches key, and returns an error if the target cluster was replaced or the watch has failed
+// permanently. It returns nil when ctx ends.
 func watchTarget(ctx context.Context, target kv.Watcher, key []byte) error {
 	for pause := (retry.Backoff{}); ctx.Err() == nil; pause.Wait(ctx) {
 		for _, err := range target.Watch(ctx, kv.WatchRequest{Key: key}) {

@@ -39,7 +39,8 @@ If the test of another member fails, the schedule is stored, and the exit code i
 After a restore or a recovery, the schedule is paused until you specify --confirm or a
 destination. The format value prints only the destination.`
 
-// testTimeout is the default of --timeout, and limits the wait for the tests. A member reports a silent destination after 30s.
+// testTimeout is the default of --timeout: how long the command waits for the members to test the backup destination. It exceeds the 30s
+// after which a member reports that the destination does not respond.
 const testTimeout = 40 * time.Second
 
 type scheduleOptions struct {

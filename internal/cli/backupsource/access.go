@@ -18,13 +18,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Machine describes the machine of 'concord init --start', which adds its own root token after the restore.
+// Machine describes the machine on which 'concord init --start' restores a backup. That command adds a root token for
+// the machine after the restore.
 type Machine struct {
-	// Keys contains the fingerprints of the keys that the machine has found in KeysDir. It is nil for new keys.
+	// Keys contains the fingerprints of the cluster secrets and CA keys that were found in KeysDir. It is nil if
+	// the machine has created new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token that the machine has received with these keys, or "". If the restored state contains this
-	// token, the tokens of the other machines belong to the same keys. Otherwise the restore revokes those tokens.
+	// Token is the root token that the machine has received together with the keys in KeysDir, or "". If the restored state contains this
+	// token, the root tokens of the other machines belong to the same keys, and remain valid. Otherwise the restore revokes them.
 	Token string
 	// Pod is true for a restore in a Kubernetes pod. Such a member has no machine token; it adds the root token from its Kubernetes secret.
 	Pod bool
@@ -33,15 +35,16 @@ type Machine struct {
 // rootTokenFile is the file in the data directory that receives a new root token.
 const rootTokenFile = "root.token"
 
-// accessReport tells the operator which access a restore has brought back.
+// accessReport collects the text that tells the operator which credentials and permissions a restore has made valid again.
 type accessReport struct {
 	strings.Builder
 	rootToken string // empty if the operator needs no new one
 }
 
-// loadWithoutEndedAccess loads the selected state and verifies its hash. It then removes the access that has ended since the backup.
+// loadWithoutEndedAccess loads the selected state and verifies its hash. It then removes the credentials and permissions that were revoked
+// or have expired since the backup.
 func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*backup.State, error) {
-	// The other states are read first, so that only one state is in memory.
+	// Read the states of the other backup series before the selected state, so that only one state is in memory at a time.
 	var others []laterState
 	for _, r := range slices.Concat(s.earlier, s.copies, s.later) {
 		others = append(others, readNewest(r, report))
@@ -65,12 +68,14 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides who can use the restored cluster. others contains the newest state of each other series in s.
+// settleAccess decides which credentials and permissions are valid in the restored cluster. others contains the newest state of each series
+// in s.earlier, s.copies, s.later and s.following, in this order.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// Earlier branches cause only a warning: their last states lack the credentials that were created after the fork.
+	// For an earlier branch (see [series.Branches]), only print a warning. Its last state cannot show which credentials were revoked,
+	// because it also lacks the credentials that were created after the fork.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -96,7 +101,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// The state already has the newest credentials. A comparison with an older state would revoke those that the older state lacks.
+		// With --newest-access, the restored state already has the newest credentials. Do not compare them with those of l: if l is older,
+		// the comparison would revoke the credentials that were created after l.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -126,7 +132,7 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 	return report.addRootToken(state, ended.Root)
 }
 
-// lackingAccess returns one line for each part of the access that exists in a later state, but not in the state being restored.
+// lackingAccess returns one line for each credential or permission that exists in a later state, but not in the state being restored.
 func lackingAccess(state *backup.State, later []laterState, now time.Time) (lines []string) {
 	for _, l := range later {
 		lines = append(lines, state.Lacks(l.access, now)...)
@@ -135,8 +141,8 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 	return slices.Compact(lines)
 }
 
-// takeNewestAccess replaces the access in state with the access in the newest of the later states. If a later cluster was
-// restored from an older backup, it can lack credentials that it never had and thus never revoked. These credentials are kept.
+// takeNewestAccess replaces the credentials and permissions in state with those of the newest state in later. It keeps the credentials that
+// a later cluster lacks only because it was restored from an older backup: that cluster never had them, and so has not revoked them.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -155,7 +161,7 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation returns the later states that descend from the selected state, and the time up to which they
+// continuation returns those states in newest that descend from the selected state. The result known is the time up to which these states
 // contain all revocations. newest contains the newest state of each series in s.later and s.following.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
@@ -184,7 +190,7 @@ func (s *Selected) continuation(state *backup.State, own backup.Access, newest [
 	return later, known
 }
 
-// laterState is the newest readable state of a series.
+// laterState describes the newest readable state in a series of backups other than the one being restored.
 type laterState struct {
 	cluster  kv.ClusterID
 	readable bool // the other fields are set
@@ -192,13 +198,13 @@ type laterState struct {
 	index    kv.Index
 	time     time.Time
 	complete bool // the series has no newer state
-	// first is the access in the oldest backup of a cluster in Selected.following. It is nil without
-	// --newest-access, and if that backup is unreadable.
+	// first contains the credentials and permissions in the oldest backup of this cluster. It is set only with --newest-access, for a
+	// cluster in Selected.following whose oldest backup is readable.
 	first *backup.Access
 }
 
-// readFirst returns the access in the oldest full backup of a series, or nil after an error. The error is
-// not reported, because the report of the restore lists the access that is lost as a result.
+// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. The error is not
+// reported, because the report of the restore lists the access that is lost as a result.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -231,7 +237,7 @@ func readNewest(r series.Reader, warnings io.Writer) laterState {
 	return l
 }
 
-// list adds the lines below a title, unless there are none.
+// list adds the title and the lines to the report. If there are no lines, it adds nothing.
 func (r *accessReport) list(title string, lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprintf(r, "%s\n  %s\n", title, strings.Join(lines, "\n  "))
@@ -283,8 +289,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// The cluster may have replaced these keys although the backup does not show it: the backup can be older
-	// than the replacement, or have a feature level that does not record replacements.
+	// Warn about reused keys even if the backup does not list them as replaced. The backup can be older than the replacement, or have a
+	// feature level that does not record replacements.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// headSize is the number of bytes that identify the format of a file: one header of tar.
+// headSize is the number of bytes at the start of a file that are needed to detect its format. It is the size of a tar header.
 const headSize = 512
 
 // packedFormat returns the name of the archive format that starts with head, or "".

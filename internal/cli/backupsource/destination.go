@@ -29,7 +29,7 @@ func (o *Options) open(location string) (destination.Store, error) {
 	})
 }
 
-// AnyBranch is the branch of a --cluster-id without a branch.
+// AnyBranch is the branch number that is used if --cluster-id has the form CLUSTER instead of CLUSTER.BRANCH; see [series.Branches].
 const AnyBranch = -1
 
 // parseCluster parses --cluster-id, which is CLUSTER or CLUSTER.BRANCH.
@@ -46,8 +46,8 @@ func (o *Options) parseCluster() (id kv.ClusterID, branch int, err error) {
 	return kv.ClusterID(n), AnyBranch, nil
 }
 
-// List returns the backups of all clusters in a destination, or only those of the cluster of --cluster-id.
-// It also returns the branch of that flag.
+// List returns the backups of all clusters in a destination, or only those of the cluster of --cluster-id. It also returns the branch
+// number in --cluster-id, or [AnyBranch].
 func (o *Options) List(ctx context.Context, location string) (_ destination.Store, _ []series.Branches, branch int, err error) {
 	store, err := o.open(location)
 	if err != nil {
@@ -75,7 +75,8 @@ func (o *Options) List(ctx context.Context, location string) (_ destination.Stor
 	return nil, nil, 0, kv.Errorf(kv.NotFound, "%v has no backups of cluster %s, but of %s", store, o.cluster, describeClusters(all))
 }
 
-// noBackups returns the error for a location that is not a destination. It can be a directory inside one.
+// noBackups returns the error for a location in which no backups were found. If the location is a subdirectory of a backup destination,
+// the error names that destination.
 func (o *Options) noBackups(ctx context.Context, location string, store destination.Store) error {
 	if err := o.checkCopy(ctx, store); err != nil {
 		return err
@@ -122,8 +123,8 @@ func describeClusters(all []series.Branches) string {
 	return strings.Join(texts, ", ")
 }
 
-// OpenSeries selects the backups that contain the state at a time, and prints the age of their newest object.
-// The caller must end the progress.
+// OpenSeries selects the series of backups that contains the state at the time at, and prints the age of its newest file. The caller must
+// call End on the returned progress display.
 func (o *Options) OpenSeries(
 	ctx context.Context, std cmdutil.Streams, task, location string, at time.Time,
 ) (*series.Reader, *output.Progress, error) {
@@ -163,7 +164,8 @@ func (o *Options) OpenSeries(
 	return &series.Reader{Store: store, Series: s, Keys: keys, Progress: count}, count, nil
 }
 
-// WarnAboutBranch warns if s is not the latest branch of its cluster.
+// WarnAboutBranch prints a warning if s is not the latest series of backups of its cluster. A cluster begins a new series when it starts
+// with an old copy of its data; see [series.Branches].
 func WarnAboutBranch(stderr io.Writer, b series.Branches, s *series.Series) {
 	if latest := b.Latest(); s != latest {
 		fmt.Fprintf(stderr, "warning: %s does not continue %s: it started with an old copy of the data, and lacks the last changes before %s\n",

@@ -30,7 +30,7 @@ func (o *Options) AddRestoreFlags(flags *pflag.FlagSet) {
 		"number that is added to the revision of the backup (default: the revision becomes the Unix time in microseconds)")
 }
 
-// Selection returns the specified flags that affect the restored data, as a part of a command line.
+// Selection returns, in command-line syntax, those flags that the user has set and that affect the restored data.
 func (o *Options) Selection() string {
 	var words []string
 	for _, name := range []string{"cluster-id", "at", "bump-revision"} {
@@ -83,27 +83,28 @@ func (o *Options) Restore(std cmdutil.Streams, location, dir string, self kv.Mem
 	return restored, report.finish(std.Err, dir)
 }
 
-// Selected is a state that was found but not read yet.
+// Selected is the cluster state that the user has selected in a backup file or destination. Its data is not read until Load is called.
 type Selected struct {
 	// Load reads the state into memory. The caller must close the result.
 	Load  func() (*backup.State, error)
 	Close func() error
-	// Summary names the time and the revision after Load. It remains empty for a single backup.
+	// Summary describes the time and the revision of the state. Load sets it, unless the state comes from a single backup file.
 	Summary string
 
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// earlier contains the branches that precede the branch of the selected state. copies contains the later
-	// branches that ran at the same time as the original cluster.
+	// earlier contains the backup series of the branches (see [series.Branches]) before that of the selected state. copies contains the
+	// series of later branches that ran at the same time as the original cluster.
 	earlier, copies []series.Reader
-	// later contains the branches that continue after the state.
+	// later contains the backup series of this cluster that continue after the selected state.
 	later []series.Reader
 	// following contains the clusters that started after the selected cluster had ended, as after a restore. The newest one is last.
 	following []series.Reader
 }
 
-// Select finds the state in a backup file of any format, or in a destination. task is the verb for errors and for the progress.
+// Select finds the state in a backup file of any format, or in a destination. task is the verb that describes the operation in error
+// messages and in the progress display.
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
@@ -140,8 +141,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers sets s.earlier, s.copies, s.later and s.following. The restore reads these series to find
-// the changes of access that were made after the selected state. r is the series of that state.
+// selectOthers sets s.earlier, s.copies, s.later and s.following. The restore reads these series to find out which credentials and
+// permissions were changed after the selected state. r is the series of that state.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

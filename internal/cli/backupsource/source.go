@@ -45,7 +45,7 @@ type Options struct {
 	flags        *pflag.FlagSet // set by AddStateFlags
 }
 
-// AddStoreFlags adds the flags for a destination. Their variables are those of 'concord serve'.
+// AddStoreFlags adds the flags for accessing a backup destination. They have the same environment variables as in 'concord serve'.
 func (o *Options) AddStoreFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&o.cluster, "cluster-id", "", "cluster whose backups are used, if the destination contains several clusters")
 	flags.StringVar(&o.s3.Endpoint, "s3-endpoint", "", "URL of the S3 server (CONCORD_BACKUP_S3_ENDPOINT or AWS_ENDPOINT_URL; default: AWS)")
@@ -140,7 +140,7 @@ type File struct {
 	Close func() error
 }
 
-// OpenBackup opens a single backup. task is the verb for errors and for the progress.
+// OpenBackup opens a single backup file. task is the verb that describes the operation in error messages and in the progress display.
 func (o *Options) OpenBackup(std cmdutil.Streams, task, name string) (*File, error) {
 	if o.changed("at") || o.cluster != "" {
 		if _, err := os.Stat(name); err != nil && name != "-" {
@@ -170,7 +170,8 @@ func (h *fileHead) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Read passes the content of the file to the function use, and explains its error.
+// Read passes the decrypted and decompressed content of the file to the function use. If that fails, Read returns an error that tells the
+// user what is wrong with the file.
 func (f *File) Read(use func(content io.Reader) error) error {
 	var head, contentHead fileHead
 	content, err := archive.Open(io.TeeReader(f.in, io.MultiWriter(f.count, &head)), f.keys)
@@ -192,7 +193,7 @@ func (f *File) Read(use func(content io.Reader) error) error {
 		return clierr.WithHint(fmt.Errorf("%s is an archive in the format %s", f.Name, packedFormat(contentHead)),
 			"Unpack it first, and specify the resulting file or directory.")
 	case damage != nil:
-		// The prefix is the name of a Go package, which means nothing to the user.
+		// Remove the prefix "snapshot: " from the message, because the name of a Go package means nothing to the user.
 		return clierr.WithHint(errors.New(strings.TrimPrefix(damage.Error(), "snapshot: ")), hint)
 	case errors.Is(err, archive.ErrNoIdentity), errors.Is(err, archive.ErrWrongIdentity):
 		return Explain(fmt.Errorf("%s: %w", f.Name, err))
@@ -200,7 +201,7 @@ func (f *File) Read(use func(content io.Reader) error) error {
 	return clierr.WithHint(fmt.Errorf("%s is damaged or has an unknown format: %w", f.Name, err), hint)
 }
 
-// Explain adds the next step to an error of a backup.
+// Explain adds a hint for the user to an error from reading a backup. It returns errors without a known hint unchanged.
 func Explain(err error) error {
 	limit, limited := errors.AsType[*series.LimitError](err)
 	switch {
@@ -214,7 +215,8 @@ func Explain(err error) error {
 	return err
 }
 
-// WarnAboutTimes warns if a state can lack changes before --at.
+// WarnAboutTimes prints a warning if the rebuilt state may not match the time in --at, because a clock was set back or the
+// times of some changes are unknown.
 func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
 	if b.Ambiguous {
 		fmt.Fprintln(stderr, "warning: the clock of a member was set back, so another state fits --at too; check the data of this one")

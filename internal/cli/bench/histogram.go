@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Each doubling of a duration has 1<<precisionBits buckets, so a bucket is less than 1 % wide.
+// The histogram divides each range from a duration to twice that duration into 1<<precisionBits buckets. The width of a bucket is
+// therefore less than 1 % of its values.
 const precisionBits = 7
 
 // Histogram counts latencies. Its size does not depend on their number. The zero value is empty, and its methods
@@ -49,7 +50,7 @@ func (h *Histogram) CountUpTo(d time.Duration) (n int64) {
 	return n
 }
 
-// Quantile returns the latency that the share q of the calls does not exceed, or 0 if h is empty.
+// Quantile returns the q-quantile of the latencies, for example the median for 0.5. It returns 0 if h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := max(1, int64(math.Ceil(q*float64(h.Count()))))
 	for i := range h.buckets {

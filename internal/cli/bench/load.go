@@ -18,8 +18,8 @@ type Call func(ctx context.Context, client int, n int64) error
 type Load struct {
 	// Clients is the maximum number of concurrent calls.
 	Clients int
-	// Rate is the number of calls per second of all clients. If it is 0, each client makes its next call at once.
-	// Otherwise a latency starts when its call is due, so it includes the wait for a free client.
+	// Rate is the number of calls per second of all clients together. If it is 0, each client makes its next call at once. Otherwise the
+	// latency of a call is measured from its scheduled time, so it includes the wait for a free client.
 	Rate     float64
 	Duration time.Duration
 }
@@ -138,7 +138,7 @@ func ForEach(ctx context.Context, n, workers int, do func(i int) error) error {
 	return context.Cause(ctx)
 }
 
-// Spread summarizes the values of several rounds.
+// Spread summarizes the values that repeated runs of a benchmark have measured.
 type Spread struct {
 	Median float64 `json:"median"`
 	Min    float64 `json:"min"`

@@ -45,7 +45,7 @@ const setupWorkers = 64
 type Data struct {
 	// Stores contains connections to the same cluster. The clients are distributed over them.
 	Stores []kv.Store
-	// Prefix is the beginning of all keys. Nothing else may use it.
+	// Prefix is the common prefix of all keys of the benchmark. No other client may use keys with this prefix.
 	Prefix string
 	Keys   int
 	Value  []byte
@@ -60,7 +60,7 @@ func (d *Data) Key(n int) []byte { return fmt.Appendf(nil, "%s%08d", d.Prefix, n
 
 func (d *Data) store(client int) kv.Store { return d.Stores[client%len(d.Stores)] }
 
-// Errors of [Data.With] wrap these errors if a step other than the measurement has failed.
+// Errors of [Data.With] wrap these errors if the preparation or the cleanup has failed, rather than the measurement.
 var (
 	ErrPreparation  = errors.New("the preparation has failed")
 	ErrLeasesRemain = fmt.Errorf("the leases were not revoked, and expire after %.0f hours", leaseTTL.Hours())
@@ -74,7 +74,7 @@ func JoinErrors(first, second error) error {
 	return fmt.Errorf("%w; %w", first, second)
 }
 
-// With prepares an operation for a number of clients, and passes its call to run.
+// With prepares the operation op for the given number of clients, passes the resulting [Call] to run, and cleans up afterwards.
 func (d *Data) With(ctx context.Context, op Operation, clients int, run func(Call) (*Result, error)) (r *Result, err error) {
 	call, end, err := op.prepare(ctx, d, clients)
 	if end != nil {
@@ -94,8 +94,8 @@ func (d *Data) Delete(ctx context.Context) error {
 	})
 }
 
-// awaitRateLimit repeats a call while the rate limit rejects it. A benchmark that has failed at this limit has
-// no requests left for its cleanup.
+// awaitRateLimit repeats a call while the cluster's rate limit rejects it. Otherwise the cleanup would fail after a benchmark
+// that has exhausted the rate limit.
 func awaitRateLimit(ctx context.Context, call func() error) error {
 	var pause retry.Backoff
 	for {
@@ -105,7 +105,7 @@ func awaitRateLimit(ctx context.Context, call func() error) error {
 	}
 }
 
-// fill writes all keys once, and waits until the members of all connections have them.
+// fill writes all keys once, and waits until the keys can be read through every connection in d.Stores.
 func (d *Data) fill(ctx context.Context) error {
 	if d.filled {
 		return nil

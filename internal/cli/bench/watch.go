@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// eventTimeout is the time limit for the events of one put.
+// eventTimeout is the time within which all watches must receive the event of a put.
 const eventTimeout = 30 * time.Second
 
 // watches is the state of the benchmark "watch". Each client writes its own key, and each watch covers the keys of all clients.
@@ -20,7 +20,7 @@ type watches struct {
 	*Data
 	prefix  string
 	writers []writer
-	// running ends with the error of a failed watch.
+	// running is canceled if a watch fails. Its cause is the error of that watch.
 	running context.Context
 }
 

@@ -180,7 +180,7 @@ func (t *target) close() {
 	}
 }
 
-// cleanUp deletes the keys, also after a signal.
+// cleanUp deletes the keys of the benchmark, even if a signal has canceled ctx.
 func (t *target) cleanUp(ctx context.Context) error {
 	defer t.close()
 	if err := t.Delete(context.WithoutCancel(ctx)); err != nil {
@@ -209,7 +209,7 @@ func (o *options) configs(env *cmdutil.Env) ([]client.Config, error) {
 	return []client.Config{first, second}, err
 }
 
-// withCompareHint adapts the hint of an error to the second cluster, which has its own flags.
+// withCompareHint changes the hint of an error from the cluster of --compare, because that cluster has its own connection flags.
 func withCompareHint(err error) error {
 	if code := kv.CodeOf(err); code == kv.PermissionDenied || code == kv.Unauthenticated {
 		return clierr.WithHint(err, "With --compare-user, specify a user of the second cluster that may read and write the keys of --prefix.")
@@ -217,7 +217,8 @@ func withCompareHint(err error) error {
 	return clierr.WithHint(err, strings.ReplaceAll(clierr.HintFor(err), "--endpoints", "--compare"))
 }
 
-// run prints the results after the cleanup, because a write to a closed pipe ends the process.
+// run runs the benchmark. It prints the results only after it has deleted the keys, because a write to a closed pipe would end
+// the process before the cleanup.
 func run(ctx context.Context, env *cmdutil.Env, opts *options, operations []bench.Operation) error {
 	out, err := measure(ctx, env, opts, operations)
 	if out == nil {
@@ -266,7 +267,7 @@ func measure(ctx context.Context, env *cmdutil.Env, opts *options, operations []
 	return out, nil
 }
 
-// alternate measures one operation. rounds[i][j] is the result of target i in round j.
+// alternate measures one operation repeatedly, on each cluster in turn. rounds[i][j] is the result of cluster i in repetition j.
 func (o *options) alternate(ctx context.Context, targets []*target, op bench.Operation, p *progress) (rounds [][]*bench.Result, _ error) {
 	rounds = make([][]*bench.Result, len(targets))
 	for round := range o.rounds {

@@ -46,7 +46,8 @@ type clusterReport struct {
 	Histogram []bucket `json:"histogram"`
 }
 
-// bucket counts the calls that are slower than those of the previous bucket.
+// bucket is a bucket of a latency histogram. It counts the calls whose latency is above UpTo of the previous
+// bucket, and at most its own UpTo.
 type bucket struct {
 	UpTo  float64 `json:"up_to_ms"`
 	Calls int64   `json:"calls"`
@@ -91,7 +92,8 @@ func (r *report) add(name string, targets []*target, rounds [][]*bench.Result) {
 	r.Operations = append(r.Operations, op)
 }
 
-// buckets divides latencies at 10, 20, 50, 100 µs and so on, from the fastest call to the slowest.
+// buckets converts h to buckets with the bounds 10, 20, 50, 100 µs and so on. The buckets cover the range from
+// the fastest call to the slowest.
 func buckets(h *bench.Histogram) (all []bucket) {
 	total, counted := h.Count(), int64(0)
 	for decade := 10 * time.Microsecond; counted < total; decade *= 10 {

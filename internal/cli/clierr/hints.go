@@ -42,7 +42,8 @@ func HintFor(err error) string {
 	if !ok {
 		return h.text
 	}
-	// No member of the profile was reached. The hint for a single address could mislead, because another server may use it now.
+	// If no member in the profile was reached, use a general hint. The hint for the error of a single address could mislead, because
+	// another server may have that address now.
 	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}
@@ -58,7 +59,7 @@ func findHint(err error) hint {
 	return hint{}
 }
 
-// ProfileError adds the name of a profile to err, and selects the hints for a command that uses it.
+// ProfileError adds the name of a profile to err. [HintFor] then returns the hints that are meant for commands that use a profile.
 func ProfileError(name string, err error) error { return &profileError{name, err} }
 
 type profileError struct {

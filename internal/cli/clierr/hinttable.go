@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A hint is the next step that is printed for an error. It applies if the error wraps the field is, and has
-// the code in the field code. If one of these two fields is zero, that field matches all errors.
+// A hint is advice that is printed after an error. It applies if the error wraps hint.is and has the error code hint.code. If one of these
+// two fields is zero, that field matches all errors.
 type hint struct {
 	is   error
 	code kv.Code
@@ -20,7 +20,7 @@ type hint struct {
 	// profile replaces text if the command uses a profile, because text recommends flags that would disable the
 	// profile. The word PROFILE is replaced with the name of the profile.
 	profile string
-	// always adds text even to an error that has its own next step.
+	// always is true if text is printed even for an error that already contains advice for the user.
 	always bool
 }
 
@@ -38,9 +38,10 @@ const (
 		"and --token-file FILE or --user NAME, or save another profile with 'concord login'."
 )
 
-// hints is searched from the top.
+// hints lists the hints in the order of their priority: the first one that matches an error is used.
 var hints = []hint{
-	// A denial can wrap its reason, such as an unknown user. The user then still needs other credentials.
+	// A PermissionDenied error can wrap its reason, such as an unknown user. This entry precedes the hints for those reasons, because the
+	// user needs other credentials in any case.
 	{code: kv.PermissionDenied, text: credentialsHint, profile: credentialsProfileHint},
 
 	// Errors of the store.
@@ -99,11 +100,11 @@ var hints = []hint{
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// gRPC does not distinguish old members from other causes.
+	// This hint is tentative, because gRPC returns the same error for a member with an older version as for other causes.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 
-	// The start of a member, and profiles.
+	// Errors from starting a member, and errors of profiles.
 	{is: secret.ErrTooShort, text: "'concord secret' generates a good one."},
 	{is: member.ErrNoSecret, text: "Create a secret with 'concord secret'."},
 	{is: member.ErrNoPeers, code: kv.DataLoss, text: "Run 'concord backup restore FILE --data-dir NEW-DIRECTORY', " +
@@ -120,7 +121,7 @@ var hints = []hint{
 	{is: syscall.EADDRNOTAVAIL, text: "This machine does not have this address. " +
 		"Specify an address of this machine, or 0.0.0.0 for all addresses."},
 
-	// Connections. Each endpoint can have another reason, so the most specific ones are first.
+	// Connection errors. Each endpoint can fail for a different reason, so the most specific reasons are listed first.
 	{
 		is: client.ErrOtherCluster, text: noMemberHint,
 		profile: "If the cluster was restored from a backup, run 'concord login --refresh --profile PROFILE'.",
@@ -162,7 +163,7 @@ var hints = []hint{
 	{is: client.ErrNoResponse, text: noResponseHint, profile: noResponseHint},
 	{is: client.ErrUnreachable, text: noMemberHint, profile: noMemberProfileHint},
 
-	// All other errors of a class.
+	// General hints for all remaining errors with a certain error code.
 	{is: kv.ErrUnavailable, code: kv.Unavailable, text: statusHint},
 	{code: kv.Unavailable, text: noMemberHint, profile: noMemberProfileHint},
 	{code: kv.Unauthenticated, text: credentialsHint, profile: "The credential may have expired, been revoked, or be newer than a " +

@@ -16,7 +16,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// memberChange is a method of the client that changes the member with a name or ID.
+// memberChange is a client method that changes one member, which is identified by its name or ID.
 type memberChange func(c *client.Client, ctx context.Context, member string) (kv.Member, error)
 
 // changeMember calls change and prints the member. done is the format string of the success message; its
@@ -137,7 +137,8 @@ func newClusterLeaveCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// leaveWithProfile sends the request to the member with a name or ID, because a profile describes the whole cluster.
+// leaveWithProfile implements 'concord cluster leave' with a profile. A profile contains the addresses of all members, so the function
+// looks up the given member by name or ID, and sends the request only to that member.
 func leaveWithProfile(ctx context.Context, env *cmdutil.Env, member string) error {
 	if member == "" {
 		return clierr.Usage(errors.New("missing argument MEMBER: the profile contains several members"),

@@ -16,8 +16,8 @@ import (
 // probeTimeout limits a request to an old member. A member without a leader responds after three election timeouts.
 const probeTimeout = 5 * time.Second
 
-// probeMembers returns the state of each member of a cluster. It asks at the peer addresses, which can need the cluster
-// secret, and at the client addresses, which can be unreachable from this machine.
+// probeMembers returns the state of each member of a cluster. It tries both the peer addresses and the client addresses, because either can
+// fail: a peer address can require the cluster secret, and a client address can be unreachable from this machine.
 func probeMembers(ctx context.Context, cfg member.ClusterConfig, cluster kv.ClusterID, members []kv.Member) ([]member.PeerState, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -40,7 +40,7 @@ func newClusterRemoveCommand(std cmdutil.Streams) *cobra.Command {
 type removal struct {
 	wire.MemberChange
 	Revoked []string `json:"revoked_tokens,omitempty"`
-	// Notes describes the access that the machine still has.
+	// Notes describes the access to the cluster that the removed machine still has.
 	Notes []string `json:"notes,omitempty"`
 }
 
@@ -94,7 +94,8 @@ func runRemove(ctx context.Context, env *cmdutil.Env, member string) error {
 	return nil
 }
 
-// confirmRevocation names the tokens that end with the removal of the member with a name or an ID.
+// confirmRevocation prints the tokens that the removal of a member revokes, and asks the user for confirmation. The
+// parameter member is a name or an ID.
 func confirmRevocation(ctx context.Context, env *cmdutil.Env, c *client.Client, members []kv.Member, member string) error {
 	at := slices.IndexFunc(members, func(m kv.Member) bool { return m.Name == member || m.ID.String() == member })
 	if at < 0 {
@@ -182,8 +183,8 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether t grants rights and does not record which machine has created it. This is
-// the case if t was created below feature level 3, or by a root token from that time that belongs to no machine.
+// hasUnknownCreator reports whether t grants rights and does not record which machine has created it. This is the case if t was created
+// below feature level 3, or by a root token that was itself created below that level and belongs to no machine.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)

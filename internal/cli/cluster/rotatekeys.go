@@ -118,7 +118,8 @@ func (r *keyRotation) trustResponses() {
 	}
 }
 
-// withClient uses new connections for each request, so that the profile adopts the new keys.
+// withClient calls f with a new client. Each request needs new connections, because the profile learns the new CA
+// certificates from a TLS handshake.
 func (r *keyRotation) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	c, err := client.New(r.cfg)
 	if err != nil {
@@ -151,7 +152,7 @@ func (r *keyRotation) confirm(ctx context.Context, c *client.Client) error {
 	return r.env.Confirm(ctx, text)
 }
 
-// step repeats the request until the cluster has made a step.
+// step sends the rotation request until the cluster has completed one more step of the key rotation, or the time limit has passed.
 func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, err error) {
 	started, announced := time.Now(), false
 	for {
@@ -188,7 +189,7 @@ func (r *keyRotation) step(ctx context.Context) (result kv.KeyRotationResult, er
 type rotationSummary struct {
 	wire.KeyRotationResult
 	Skipped []string `json:"skipped,omitempty"`
-	// Created contains the tokens that each former machine has created.
+	// Created maps the name of each removed machine to the valid tokens that it has created.
 	Created map[string][]string `json:"tokens_of_removed_machines,omitempty"`
 	Unknown []string            `json:"tokens_of_unknown_creators,omitempty"`
 	Root    []string            `json:"other_root_tokens,omitempty"`
@@ -263,7 +264,8 @@ func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
 		strings.Join(s.Rules, ", ")}
 }
 
-// listTokens records and describes the tokens that a thief can still have.
+// listTokens finds the tokens that remain valid after the rotation, and that someone who stole a machine's keys could have. It stores their
+// names in s, and returns the lines to print.
 func (s *rotationSummary) listTokens(tokens []kv.AccessToken) (lines []string) {
 	s.Created = map[string][]string{}
 	var machines []string

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// upgradeAdvice describes the next step of a rolling upgrade. It is computed in the client, so that
-// a new concord binary can check a cluster that still runs an older version.
+// upgradeAdvice describes the next step of a rolling upgrade. The client computes the advice, so that a new concord binary can check a
+// cluster that still runs an older version.
 type upgradeAdvice struct {
 	// CanReplace is true if any one member can be stopped now without an interruption of the service.
 	// Otherwise, Reason contains the cause.
@@ -36,7 +36,8 @@ const (
 )
 
 func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
-	// An upgrade does not raise the cluster level. Members of level 1 do not report it.
+	// Reversible is true because an upgrade does not raise the cluster's feature level. ClusterLevel starts at 1, because members that
+	// support only level 1 do not report the level.
 	a := upgradeAdvice{Reason: reasonNotToReplace(s), ClusterLevel: 1, ProgramLevel: programLevel, Reversible: true}
 	for i := range s.Members {
 		if r := s.Members[i].Report; r != nil {
@@ -48,8 +49,8 @@ func adviseUpgrade(s *client.ClusterStatus, programLevel uint32) upgradeAdvice {
 	return a
 }
 
-// hasOtherVersion reports whether a member that has responded runs another version. Feature levels are no sign of an
-// upgrade: a cluster can stay at a lower level for as long as it needs no newer feature.
+// hasOtherVersion reports whether a member that has responded runs another version. It does not compare feature levels, because a cluster
+// can stay at a lower level for as long as it needs no newer feature.
 func hasOtherVersion(s *client.ClusterStatus, version string) bool {
 	return slices.ContainsFunc(s.Members, func(m client.MemberStatus) bool { return m.Report != nil && m.Version != version })
 }
@@ -89,7 +90,7 @@ func memberProblem(s *client.ClusterStatus, m *client.MemberStatus) string {
 		return "does not respond"
 	case m.Fault != "":
 		return m.Fault
-	// A leader of an older version reports no faults.
+	// Also check the connection and the term, because a leader that runs an older version does not set m.Fault.
 	case !m.Connected || m.Unacknowledged || m.Term != s.Term:
 		return "is not connected to the leader"
 	case m.LagEntries > maxLagEntries || m.LagMillis > maxLagAge.Milliseconds():

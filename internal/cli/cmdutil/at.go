@@ -43,7 +43,8 @@ func (p PastTime) Type() string { return "time" }
 // LocalTime returns t in the local time zone, with the name of the zone.
 func LocalTime(t time.Time) string { return pasttime.Format(t.Local()) }
 
-// Revision returns the revision at the time p. Without the history, the revision can be a few seconds older.
+// Revision returns the revision that was current at the time p. If the cluster's history is disabled or does not cover p, the result
+// can be from a few seconds before p.
 func (p PastTime) Revision(ctx context.Context, c *client.Client) (kv.Revision, error) {
 	rev, err := c.RevisionAtTime(ctx, p.Time)
 	if errors.Is(err, kv.ErrHistoryDisabled) || errors.Is(err, kv.ErrHistoryGap) || kv.CodeOf(err) == kv.Unsupported {
@@ -81,8 +82,8 @@ func (env *Env) AddStateFlags(flags *pflag.FlagSet, rev *flagvalue.NonNegative) 
 	flags.Var(&env.at, "at", "read the state at this time: "+TimeFormats)
 }
 
-// WithState is like WithClient. If --at is set, WithState first finds the revision at that time and stores it
-// in *rev. If the history lacks keys that f has read, WithState returns an error after f has printed the others.
+// WithState is like WithClient. If --at is set, WithState first finds the revision at that time and stores it in *rev. If the history lacks
+// the old values of some keys that f reads, f still prints the other keys, and WithState then returns an error.
 func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.Context, *State) error) error {
 	if !env.at.IsZero() && *rev != 0 {
 		return clierr.Usagef("--rev and --at cannot be combined")
@@ -115,7 +116,7 @@ func (env *Env) WithState(ctx context.Context, rev *kv.Revision, f func(context.
 	})
 }
 
-// State reads keys. For a compacted revision, it uses the history.
+// State reads keys at the current or a past revision. If the revision is compacted, State reads the keys from the cluster's history.
 type State struct {
 	*history.Reader
 	client *client.Client

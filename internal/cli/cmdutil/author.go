@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// authorName returns the name that commands state as the author of their changes.
+// authorName returns the name that the client sends as the author of its changes: the value of [envvar.Author], or else USER@HOST.
 func authorName() string {
 	if name := os.Getenv(envvar.Author); name != "" {
 		return name
@@ -33,7 +33,8 @@ func authorName() string {
 	return strings.TrimSuffix(name+"@"+host, "@")
 }
 
-// CommandLine returns a command for the user that connects like the running command. It contains no secrets.
+// CommandLine returns a concord command line with args, which a hint can suggest to the user. It contains the connection flags of the
+// running command, except for secrets.
 func (env *Env) CommandLine(args ...string) string {
 	if env.command != nil {
 		env.command.Flags().Visit(func(f *pflag.Flag) {
@@ -76,7 +77,7 @@ func quoteArgument(arg string) string {
 	return "$'" + b.String() + "'"
 }
 
-// hintTimeout limits a request whose only purpose is a hint.
+// hintTimeout is the time limit for a request whose result is needed only to print a hint.
 const hintTimeout = 2 * time.Second
 
 // historyStatus returns the state of the history for a hint. It is the zero value if s has no history or does not respond.

@@ -16,9 +16,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// ConnectionVariables returns the environment variables that give a child process the connection flags
-// of this command. They contain no secret: --token and --user NAME:PASSWORD are not passed on. If the
-// command uses a profile, the child receives that profile, and the flags that replace its credentials.
+// ConnectionVariables returns the environment variables that give a child process the connection flags of this command. They contain no
+// secret: --token and --user NAME:PASSWORD are not passed on. If the command uses a profile, the child receives that profile, and the flags
+// that override the profile's credentials.
 func (env *Env) ConnectionVariables() (variables []string) {
 	set := func(name, value string) { variables = append(variables, name+"="+value) }
 	if p, _ := env.Profile(); p != nil {
@@ -30,7 +30,8 @@ func (env *Env) ConnectionVariables() (variables []string) {
 		set(envvar.Profile, p.Path)
 		return append(variables, env.callerVariables(p)...)
 	}
-	// Without any variable, the child would use a profile.
+	// If only flags describe the connection, set the endpoints variable even to the default value. Otherwise the child might see no
+	// connection variable, and would then use a profile.
 	onlyFlags := env.changed(connectionFlags...) && ConnectionVariable() == ""
 	if onlyFlags || env.Endpoints != cmp.Or(os.Getenv(envvar.Endpoints), DefaultEndpoint) {
 		set(envvar.Endpoints, env.Endpoints)
@@ -58,14 +59,14 @@ func (env *Env) ConnectionVariables() (variables []string) {
 	return variables
 }
 
-// membersVariable has the form ENDPOINTS;LEARNED. The learned addresses are not part of CONCORD_ENDPOINTS, because a command
-// such as defrag acts on each of its endpoints.
+// membersVariable passes member addresses to a child process, in the form ENDPOINTS;LEARNED. LEARNED lists the addresses that the client
+// has learned from the cluster. They are not added to CONCORD_ENDPOINTS, because a command such as defrag acts on each of its endpoints.
 var membersVariable = envvar.LockMembers
 
-// learnWait limits the delay of a program's start if a member does not respond.
+// learnWait is the longest time that a command waits for the list of members before it starts a child process.
 const learnWait = 300 * time.Millisecond
 
-// MembersVariable returns the environment variable that gives a child process the members that c has learned.
+// MembersVariable returns the environment variable that gives a child process the member addresses that c has learned from the cluster.
 func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	wait := learnWait
 	if len(c.Endpoints()) > 1 { // the child already survives the failure of a member
@@ -76,7 +77,8 @@ func (env *Env) MembersVariable(ctx context.Context, c *client.Client) string {
 	return membersVariable + "=" + env.Endpoints + ";" + strings.Join(c.LearnedEndpoints(ctx), ",")
 }
 
-// inheritMembers adds the members that the parent process has learned from the same endpoints.
+// inheritMembers lets the command also use the member addresses that its parent process has passed in membersVariable. It does so only if
+// the parent had the same endpoints.
 func (env *Env) inheritMembers(cmd *cobra.Command) {
 	learned, same := strings.CutPrefix(os.Getenv(membersVariable), env.Endpoints+";")
 	if same && learned != "" && Has(cmd, AnyMember) {
@@ -84,7 +86,8 @@ func (env *Env) inheritMembers(cmd *cobra.Command) {
 	}
 }
 
-// callerVariables returns the variable with the flags that replace the credentials of p, if there are any.
+// callerVariables returns the environment variable that tells a child process which flags have overridden the credentials of the profile p.
+// It returns nil if no such flag is set.
 func (env *Env) callerVariables(p *profile.Profile) []string {
 	if !env.changed(credentialFlags...) && !env.changed("tls-cert", "tls-key") {
 		return nil // the child inherits the variable of this process
@@ -115,8 +118,9 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has
-// none. It is for commands that pass on their connection only to keep the child from using a profile of another cluster.
+// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has no saved
+// profiles. Some commands pass their connection to a child only because the child could otherwise use the profile of another cluster.
+// These commands call ProfileVariables.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

@@ -12,12 +12,12 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// AddYesFlag adds the flag that disables questions.
+// AddYesFlag adds the flag --yes, which disables confirmation prompts.
 func (env *Env) AddYesFlag(flags *pflag.FlagSet) {
 	flags.BoolVar(&env.yes, "yes", false, "do not ask for confirmation on a terminal")
 }
 
-// Interactive reports whether to ask the user.
+// Interactive reports whether the command may prompt the user for confirmation.
 func (env *Env) Interactive() bool { return !env.yes && output.IsTerminal(env.In) }
 
 var errNotConfirmed = errors.New("not confirmed; nothing was done")

@@ -53,7 +53,7 @@ func credentialVariables() credentials {
 	return credentials{user: os.Getenv(envvar.User)}
 }
 
-// resolve returns a user, as NAME or NAME:PASSWORD, or a token, or a JWT source, or nothing.
+// resolve returns the credentials that c specifies: a user (NAME or NAME:PASSWORD), a token, or a JWT source. At most one of them is set.
 func (c credentials) resolve() (user, token, jwtSource string, err error) {
 	switch {
 	case c.user != "" && c.token != "":
@@ -106,7 +106,8 @@ func (std Streams) ReadPassword(user, variable, suffix string) (name, password s
 	return name, password, err
 }
 
-// tokenLoader returns the function for [client.Config.LoadToken], or nil if path is no file that can be read again.
+// tokenLoader returns the function for [client.Config.LoadToken], which reads the token file again. It returns nil unless path is a regular
+// file, because a pipe cannot be read twice.
 func (env *Env) tokenLoader(path string) func() string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil

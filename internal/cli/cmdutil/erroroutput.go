@@ -13,11 +13,13 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// daemonWait limits the wait for the end of the output. A daemon of the program can keep the pipe open.
+// daemonWait is how long to wait for the end of a program's error output after the program has exited. The limit is needed because a daemon
+// that the program has started can keep the pipe open.
 const daemonWait = time.Second
 
-// CaptureErrors makes the standard error of cmd pass through this process, for the report of a failure. Call end once, after the
-// program has ended: it returns the last few kilobytes. A terminal is not captured, because the program would lose it.
+// CaptureErrors passes the standard error of cmd through this process, so that a failure can be reported with the program's last output.
+// Call end once, after the program has ended: it returns the last few kilobytes. If standard error is a terminal, nothing is captured,
+// because the program would otherwise see a pipe instead of the terminal.
 func CaptureErrors(cmd *exec.Cmd) (end func() string, err error) {
 	if output.IsTerminal(cmd.Stderr) {
 		return func() string { return "" }, nil
@@ -40,7 +42,8 @@ type errorOutput struct {
 	tail []byte
 }
 
-// copy ends after a failed write, so that the program notices a closed output as if it wrote to w itself.
+// copy copies the program's error output from r to w, and keeps its last bytes. After a failed write it closes r, so that the program
+// notices the closed output as if it wrote to w itself.
 func (e *errorOutput) copy(w io.Writer, r *os.File) {
 	defer close(e.copied)
 	defer r.Close()

@@ -89,10 +89,10 @@ func IsConnectionFlag(f *pflag.Flag) bool {
 	return f != nil && slices.Contains(f.Annotations[groupKey], clientFlags)
 }
 
-// ShowFlag lists a connection flag in the help of cmd, where it has a special meaning.
+// ShowFlag lists a connection flag among the command's own flags in the help of cmd. Use it if the flag has a special meaning for cmd.
 func ShowFlag(cmd *cobra.Command, name string) { SetFlagGroup(commandFlags, cmd.Flag(name)) }
 
-// HelpTopics returns the help that applies to many commands.
+// HelpTopics returns the pages of 'concord help TOPIC', which describe subjects that many commands share.
 func HelpTopics() []*cobra.Command {
 	var connecting cobra.Command
 	NewEnv(Streams{}).AddConnectionFlags(&connecting)

@@ -11,14 +11,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Identity returns the name, the ID and the authority of the cluster.
+// Identity returns the name, the ID and the certificate authority of the cluster.
 func Identity(ctx context.Context, c *client.Client) (id wire.Identity, err error) {
 	err = c.CallHTTP(ctx, wire.GetIdentity.Method, wire.GetIdentity.Path, nil, &id)
 	return id, err
 }
 
-// Target returns the part of a join token or login code that describes the cluster with the identity id, and
-// the members.
+// Target returns the cluster ID, the CA pin and the endpoints for a join token or login code. id is the result of [Identity]. Target also
+// returns the members of the cluster.
 func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitation.Target, members []kv.Member, err error) {
 	cluster, err := strconv.ParseUint(id.Cluster, 16, 64)
 	pin, pinErr := hex.DecodeString(id.Pin)
@@ -31,8 +31,8 @@ func Target(ctx context.Context, c *client.Client, id *wire.Identity) (t invitat
 	return invitation.Target{Cluster: kv.ClusterID(cluster), Pin: [len(t.Pin)]byte(pin), Endpoints: endpoints}, members, err
 }
 
-// Interleave returns the first address of each member, then all second addresses, and so on. A join token or login
-// code may not have room for all.
+// Interleave returns the first address of each member, then all second addresses, and so on. With this order, as many members as possible
+// remain if the list is truncated to fit into a join token or login code.
 func Interleave(members []kv.Member, addrsOf func(kv.Member) []string) (all []string) {
 	for rank, more := 0, true; more; rank++ {
 		more = false

@@ -150,7 +150,8 @@ func CheckKey(what, key string) error {
 	)
 }
 
-// CheckNoPattern rejects the prefix of a rule if one of its levels ends with *. Such a rule would match no ordinary key.
+// CheckNoPattern returns an error if a slash-separated segment of prefix ends with *. The * is not a wildcard, so a quota or schema with
+// such a prefix would apply only to keys that contain this character.
 func CheckNoPattern(prefix string) error {
 	if !strings.Contains(prefix+"/", "*/") {
 		return nil

@@ -16,7 +16,7 @@ func FilterTokens(all []kv.AccessToken, keep func(*kv.AccessToken) bool) []kv.Ac
 	return slices.DeleteFunc(slices.Clone(all), func(t kv.AccessToken) bool { return !keep(&t) })
 }
 
-// TokenNames returns arguments with which 'concord token revoke' finds the tokens.
+// TokenNames returns the name of each token, or its ID if it has no name. 'concord token revoke' accepts both as an argument.
 func TokenNames(tokens []kv.AccessToken) []string {
 	names := make([]string, len(tokens))
 	for i, t := range tokens {

@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/envvar"
 )
 
-// These flags and variables describe a connection. If one of them is set, a command uses a profile only if the user names the profile.
+// These flags and variables describe a connection. If one of them is set, a command does not use the default profile; it uses only a
+// profile that the user names explicitly.
 var (
 	credentialFlags     = []string{"user", "token", "token-file", "jwt-source"}
 	securityFlags       = append([]string{"tls-ca", "tls-cert", "tls-key", "tls-server-name"}, credentialFlags...)
@@ -39,7 +40,7 @@ type profileChoice struct {
 	err      error
 }
 
-// profileAnnotation is the annotation of a command with the name of the profile that it uses.
+// profileAnnotation is the key of the cobra annotation that stores the name of the profile that a command uses.
 const profileAnnotation = "profile"
 
 func (env *Env) changed(flags ...string) bool {
@@ -52,8 +53,8 @@ func (env *Env) HasSecurityFlags() bool { return env.changed(securityFlags...) }
 // HasEndpointsFlag reports whether the command line contains --endpoints.
 func (env *Env) HasEndpointsFlag() bool { return env.changed("endpoints") }
 
-// ConnectionVariable returns the name of a connection variable that is set, or "". An empty variable counts: a
-// script that has failed to compute its endpoints must not reach the cluster of a profile.
+// ConnectionVariable returns the name of a connection variable that is set, or "". An empty variable counts as set. Otherwise a script that
+// has failed to compute its endpoints would connect to the cluster of the default profile.
 func ConnectionVariable() string {
 	for _, name := range connectionVariables {
 		if _, set := os.LookupEnv(name); set {
@@ -63,8 +64,8 @@ func ConnectionVariable() string {
 	return ""
 }
 
-// Profile returns the profile that the command uses, or nil. The first call replaces [Env.Endpoints] with
-// those of the profile, unless the flag is set.
+// Profile returns the profile that the command uses, or nil. The first call replaces [Env.Endpoints] with those of the
+// profile, unless --endpoints is set.
 func (env *Env) Profile() (*profile.Profile, error) {
 	c := &env.profile
 	if c.selected || env.flags == nil {
@@ -108,7 +109,8 @@ func (env *Env) profileName() (string, error) {
 	return profile.Default()
 }
 
-// selectProfile runs before cmd. An error in the selection is reported when the command connects.
+// selectProfile is a hook that selects the profile before cmd runs. It ignores an error, because the command
+// reports that error when it connects.
 func (env *Env) selectProfile(cmd *cobra.Command, _ []string) {
 	if p, _ := env.Profile(); p != nil {
 		if cmd.Annotations == nil {
@@ -154,7 +156,7 @@ func (env *Env) OverrideProfile(p profile.Profile) (_ *profile.Profile, password
 	return &p, password, nil
 }
 
-// ProfileOfFlags returns a profile with the connection flags and variables, without a cluster.
+// ProfileOfFlags builds a profile from the connection flags and variables. The name and the ID of the cluster are not set in it.
 func (env *Env) ProfileOfFlags() (p *profile.Profile, password *string, err error) {
 	t := env.clientTLS
 	base := profile.Profile{Endpoints: splitEndpoints(env.Endpoints), ServerName: t.serverName, Cert: absolute(t.cert), Key: absolute(t.key)}

@@ -16,29 +16,30 @@ import (
 type Property struct{ key, flags string }
 
 var (
-	// Writes marks a command whose changes the history records. It gets the flag --message.
+	// Writes marks a command whose changes are recorded in the cluster's history. Such a command gets the flag --message.
 	Writes = Property{key: "writes"}
 	// WritesKeys is like [Writes], for a command that writes the keys of users. It also gets --override-schema.
 	WritesKeys = Property{"writes", "override-schema"}
 	// LongRunning marks a command that runs until it is interrupted. Its client also uses the members that are not in
 	// --endpoints, so a command that is meant for one member must not have this property.
 	LongRunning = LongRunningWithout()
-	// AnyMember marks a short command that also uses the members that its parent process has learned.
+	// AnyMember marks a short command that may connect to any member: in addition to its endpoints, it uses the member addresses that its
+	// parent process has passed to it.
 	AnyMember = Property{key: "any-member"}
-	// RunsMembers marks a command whose process is tuned for members.
+	// RunsMembers marks a command that runs cluster members in its own process. The Go runtime of that process is tuned for members.
 	RunsMembers = Property{key: "runs-members"}
 	// Temporary marks a command with [RunsMembers] that deletes its data when the terminal is closed.
 	Temporary = Property{key: "temporary"}
-	// TwoLevelFlags marks a command in which --level is a switch, and also the old name of --consistency.
+	// TwoLevelFlags marks a command in which --level has two meanings: it is a boolean flag, and also the old name of --consistency.
 	TwoLevelFlags = Property{key: "two-level-flags"}
 )
 
-// LongRunningWith is like [LongRunning] if one of the switches is on.
+// LongRunningWith is like [LongRunning], but applies only if one of the given boolean flags is set.
 func LongRunningWith(switches ...string) Property {
 	return Property{"long-running-with", strings.Join(switches, " ")}
 }
 
-// LongRunningWithout is like [LongRunning] if all the switches are off.
+// LongRunningWithout is like [LongRunning], but applies only if none of the given boolean flags is set.
 func LongRunningWithout(switches ...string) Property {
 	return Property{"long-running", strings.Join(switches, " ")}
 }
@@ -67,7 +68,7 @@ func Has(cmd *cobra.Command, p Property) bool {
 	return ok
 }
 
-// flagsIn returns the flags with which cmd has declared a property of this kind.
+// flagsIn returns the flag names that cmd has declared for the property p, such as the arguments of [SingleValue].
 func (p Property) flagsIn(cmd *cobra.Command) []string { return strings.Fields(cmd.Annotations[p.key]) }
 
 // IsLongRunning reports whether cmd, which can be nil, runs until it is interrupted.

@@ -16,10 +16,10 @@ import (
 const (
 	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
 	quorumTimeout = 4 * time.Second
-	// secondReadAfter is the time after which an unanswered read gets a second one. The first read can wait at a
-	// member without a leader, while a watch has moved the client to a healthy member.
+	// secondReadAfter is how long the quorum check waits for its first read before it sends a second one. The second read can succeed if
+	// the first is blocked at a member without a leader, and a watch has since moved the client to a healthy member.
 	secondReadAfter = quorumTimeout - time.Second
-	// quorumInterval is the time between two such reads of a command that follows keys.
+	// quorumInterval is the time between two quorum checks of a command that watches keys.
 	quorumInterval = 3 * time.Second
 )
 
@@ -32,8 +32,9 @@ func CheckConnection(ctx context.Context, s kv.KV, key []byte) error {
 	return err
 }
 
-// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read, or the error of the read if a
-// member has another cluster ID than the profile or the token is suspended. The caller must be permitted to read key.
+// CheckQuorum returns [kv.ErrNoLeader] if no endpoint can serve a linearizable read. If the read fails because a member's
+// cluster ID differs from that in the profile, or because the token is suspended, CheckQuorum returns that error. The caller
+// must be permitted to read key.
 func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	ctx, cancel := context.WithTimeout(retry.Unpaced(ctx), quorumTimeout)
 	defer cancel()
@@ -53,9 +54,8 @@ func CheckQuorum(ctx context.Context, s kv.KV, key []byte) error {
 	return kv.ErrNoLeader
 }
 
-// ReportOutages prints one warning for each cause and period in which [CheckQuorum] fails, until stop is called.
-// A watch cannot detect such a period: it retries silently, and a member that is cut off from the majority
-// still sends progress notifications.
+// ReportOutages calls [CheckQuorum] periodically until stop is called, and prints one warning per outage and cause. A watch alone cannot
+// detect an outage, because it retries silently, and a member that is cut off from the majority still sends progress notifications.
 func ReportOutages(ctx context.Context, w io.Writer, s kv.KV, key []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup

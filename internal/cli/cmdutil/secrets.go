@@ -44,7 +44,7 @@ func (p *Printer) Hides(key []byte) bool {
 	return v.hideAll || !v.showAll && (v.isSecret == nil || v.isSecret(key))
 }
 
-// ValueDiff is [output.ValueDiff] for the values that may be shown.
+// ValueDiff is like [output.ValueDiff], but omits the values if [Printer.Hides] reports true for the key.
 func (p *Printer) ValueDiff(key, before, after []byte) string {
 	if p.Hides(key) {
 		return output.ChangeSign(before, after) + output.Printable(key) + " (value hidden)\n"

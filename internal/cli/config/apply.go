@@ -53,7 +53,7 @@ type applyOptions struct {
 	wait                        time.Duration
 	undoIf                      []string
 	schemaFile                  string
-	// schema is the content of schemaFile, and oldSchema the stored one. Both can be nil.
+	// schema is the content of schemaFile, and oldSchema is the schema that the cluster currently stores. Both can be nil.
 	schema, oldSchema *kv.Schema
 }
 
@@ -107,7 +107,8 @@ func NewApplyCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// noFileArguments rejects arguments, which are usually further files from a pattern such as *.yaml.
+// noFileArguments rejects positional arguments. They usually occur because the shell has expanded a pattern
+// such as *.yaml to several files.
 func noFileArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -162,13 +163,15 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if o.check || o.dryRun {
 			return o.judgePlan(ctx, env, s, p)
 		}
-		// Check the readers even if nothing has changed, so that a pipeline whose change was rejected fails again when it is repeated.
+		// Check the programs that read the configuration even if no key changes. Otherwise a CI pipeline whose change they have rejected
+		// would succeed when it is repeated.
 		readers, err := startRollout(ctx, env, s, o, p)
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})
 }
 
-// judgePlan returns the result of --check or --dry-run.
+// judgePlan implements --check and --dry-run. With --check, it returns an error if the keys differ from the files. With --dry-run, it
+// returns an error if the cluster would reject the plan.
 func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *client.Client, p *apply.Plan) error {
 	differs := len(p.Changes) > 0 || len(p.Retained) > 0
 	if o.check && differs {
@@ -193,7 +196,8 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	return checkRoom(ctx, c, p)
 }
 
-// checkRoom returns an error if the plan exceeds a limit for requests or a quota. The member's check of writes covers neither.
+// checkRoom returns an error if the plan exceeds a request limit or a quota. The client checks this itself, because the dry run on a member
+// (see rehearse) checks neither.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
 	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change

@@ -60,8 +60,9 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kv.ErrTooManyOps) || errors.Is(err, kv.ErrRequestTooLarge)
 }
 
-// commitChecked commits the changes of a plan that checkSchemas has accepted. It repeats the check after a prompt, and
-// after a change of the keys that the check has read. If it cannot exclude such a change, it commits with a note.
+// commitChecked commits the changes of a plan that checkSchemas has accepted. It repeats the schema check after a confirmation prompt, and
+// whenever another client changes the checked keys before the commit. If these keys keep changing, or are too many for one transaction, it
+// prints a note and commits without this protection.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -93,7 +94,7 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	}
 }
 
-// checkAgain returns a new plan with the same changes, which checkSchemas has accepted.
+// checkAgain returns a new plan with the same changes as shown, after it has repeated checkSchemas on the current keys.
 func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (*apply.Plan, error) {

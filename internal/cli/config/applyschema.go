@@ -39,8 +39,8 @@ func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *clie
 	return err
 }
 
-// prepareSchema stores the old schema again if it has no key yet (see package schemakey). This creates the
-// key, from which an undo can restore the old schema.
+// prepareSchema stores the current schema again if the cluster has no reserved key for it yet (see package schemakey). Storing it creates
+// that key, from which 'concord undo' can later restore this schema.
 func (o *applyOptions) prepareSchema(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	if !p.SchemaLacksKey {
 		return nil

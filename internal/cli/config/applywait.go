@@ -18,7 +18,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// rollout implements --wait and --undo-if. A nil rollout waits for nothing.
+// rollout waits until the programs that read the configuration (the readers) have accepted or rejected a change. It implements --wait and
+// --undo-if. A nil rollout waits for nothing.
 type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
@@ -26,7 +27,7 @@ type rollout struct {
 	// readers contains all readers that were listed just before the write or later. Readers that disappear
 	// remain in the list, because the change itself can have ended their programs.
 	readers []seenReader
-	// unproven is true if a selected reader has not accepted the values before the change.
+	// unproven is true if a reader that --undo-if selects has not accepted the values that were stored before this change.
 	unproven bool
 }
 
@@ -113,15 +114,15 @@ func (r *rollout) refresh(ctx context.Context) error {
 	return nil
 }
 
-// verdicts is the state of the readers of a change.
+// verdicts summarizes which programs have accepted a configuration change, have rejected it, or have not responded yet.
 type verdicts struct {
 	accepted, pending int
 	problems          []string
 	undo              bool
 }
 
-// judgePlan returns the verdicts of the readers of the changed keys, or of all keys if none has changed.
-// Readers of other keys are ignored: they can be healthy while the program that reads the changed keys is down.
+// judgePlan returns the verdicts of the programs that read the changed keys. If no key has changed, it uses all keys of the plan. Programs
+// that read only other keys are ignored, because they can be healthy while the program that reads the changed keys is down.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
@@ -173,7 +174,8 @@ func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	})
 }
 
-// await waits for the readers of a plan. written is its revision, or 0 if it was empty.
+// await waits until the programs that read the keys of p have accepted or rejected them. written is the revision at which p was
+// committed, or 0 if p had no changes.
 func (r *rollout) await(ctx context.Context, p *apply.Plan, written kv.Revision) error {
 	if r == nil {
 		return nil

@@ -15,7 +15,8 @@ import (
 
 const cacheUsage = "save the last good values in this file, and start with them if the cluster is unavailable or has invalid values"
 
-// openCache returns nil if path, the value of --cache, is empty. written is the file or directory that the command replaces.
+// openCache opens the cache file at path, the value of --cache. It returns nil if path is empty. written is the output file or directory of
+// the command, which must not contain the cache.
 func openCache(env *cmdutil.Env, s kv.Store, path, subject, written string) (*lastgood.Cache, error) {
 	if path == "" {
 		return nil, nil

@@ -86,8 +86,8 @@ func NewDumpCommand(std cmdutil.Streams) *cobra.Command {
 	return cmd
 }
 
-// readAhead is the size of the lines that 'concord dump' collects before it prints them. The cluster can compact
-// the revision of the dump while a slow reader blocks the output.
+// readAhead is the total number of bytes that 'concord dump' buffers before it prints. Without this buffer, a slow reader of the output
+// could delay the dump until the cluster has compacted the revision that is being dumped.
 const readAhead = 16 << 20
 
 func dumpLines(ctx context.Context, std cmdutil.Streams, r *cmdutil.PrefixReader) error {
@@ -129,7 +129,8 @@ func dumpEntries(ctx context.Context, printer *cmdutil.Printer, r *cmdutil.Prefi
 		}
 		for i := range res.KVs {
 			k := &res.KVs[i]
-			// A directory also contains the folders of Consul, so that apply can adopt and prune them.
+			// A dump into a directory also includes the keys that represent Consul folders, so that 'concord
+			// apply' can manage and prune them.
 			adoptable := dir != "" && keyclass.Of(k) == "" && len(k.Key) > len(r.Prefix)
 			if !adoptable && !keyclass.IsSetting(string(r.Prefix), k) {
 				omitted = append(omitted, output.Printable(k.Key))

@@ -142,7 +142,8 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	return text, nil
 }
 
-// checkDocument returns an error if the old value had a format and the new value is no document in it.
+// checkDocument returns an error if the edited value is not valid in format, such as JSON. format is that of the old value; if it is
+// empty, every value is accepted.
 func checkDocument(format configfile.Format, value string) error {
 	if format == "" {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// layers is the value of a text flag that can be repeated. A value that occurs twice counts at its last position.
+// layers is the value of a string flag that can be repeated. If the same string is given twice, only its last occurrence is kept.
 type layers []string
 
 func (l *layers) Set(value string) error {

@@ -55,8 +55,8 @@ func (in *inputs) selectors() (all []configfile.Selector) {
 	return all
 }
 
-// read returns the merged content of all inputs. An input without any content can be the result of a failed command. It is an
-// error if it comes from a pipe, or if --prune would delete its keys.
+// read returns the merged content of all inputs. An empty input is an error if it comes from a pipe or if --prune would delete keys,
+// because it can be the output of a failed command.
 func (in *inputs) read(std cmdutil.Streams, prune bool) (*configfile.File, error) {
 	if err := in.check(); err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selecte
 	}
 }
 
-// readDocuments returns no document for an input without any content.
+// readDocuments parses the input at path. If the input is empty, it returns no document.
 func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.Document, error) {
 	var data []byte
 	format := configfile.Format(in.format)
@@ -196,7 +196,7 @@ func (in *inputs) readDocuments(std cmdutil.Streams, path string) ([]configfile.
 	case info.Size() > configfile.MaxBytes:
 		return nil, clierr.Usagef("%s has %d bytes; the maximum is %d", path, info.Size(), int64(configfile.MaxBytes))
 	default:
-		// With several inputs, --format is only for those whose name has no format.
+		// With several inputs, --format applies only to the files whose extension does not indicate a format.
 		named, err := configfile.FormatOf(path)
 		if err != nil && format == "" {
 			return nil, clierr.Usage(err, "Rename the file, or specify its format with --format.")

@@ -7,7 +7,7 @@ import (
 	"github.com/concord-kv/concord/internal/cli/output"
 )
 
-// someOf returns the first texts of a list in one line, and the number of the others.
+// someOf returns one line with the first few items of all, followed by the number of omitted items.
 func someOf(all []string) string {
 	const most = 10
 	text := output.OneLine(strings.Join(all[:min(len(all), most)], ", "))

@@ -141,7 +141,7 @@ func runProgram(ctx context.Context, env *cmdutil.Env, o *runOptions, program []
 		fmt.Fprintln(env.Err,
 			"note: the environment variables of a running program do not change; use --files, or omit --signal to restart the program")
 	}
-	// This is only a note, because {} in the command can also be JSON.
+	// Print only a note instead of returning an error, because {} in the command can be JSON rather than the placeholder for a path.
 	if o.files == "" && strings.Contains(o.checkCommand, "{}") {
 		fmt.Fprintln(env.Err, "note: {} stands for a directory only with --files; the command of --check receives it unchanged")
 	}
@@ -186,7 +186,7 @@ type runner struct {
 	keys  *keymirror.Tracker
 	dir   keyfiles.Files
 	cache *lastgood.Cache // nil without --cache
-	// noted contains the keys whose escaped file names were reported.
+	// noted contains the keys for which a note about their escaped file name was already printed.
 	noted   map[string]bool
 	program []string
 	reload  os.Signal      // the value of --signal
@@ -194,8 +194,8 @@ type runner struct {
 
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
-	// previous is the configuration to use if the program fails with the current one, or nil. mayUseCache is
-	// true during the first start, when only the cache can provide such a configuration.
+	// previous is the configuration to use if the program fails with the current one, or nil. mayUseCache is true during the first start of
+	// the program, when the only available fallback is the cache file.
 	previous    []configfile.Entry
 	mayUseCache bool
 	// failed contains the last values with which the program has failed, and failure the cause.
@@ -206,7 +206,7 @@ type runner struct {
 	// the program counts as a failure, even with the exit code 0.
 	wasChanged bool
 	loop       *reload.Loop
-	// revision and cluster are those of the last read.
+	// revision and cluster are the revision and the cluster ID at which the keys were last read.
 	revision kv.Revision
 	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
@@ -215,7 +215,7 @@ type runner struct {
 	nameless []string
 }
 
-// notePrefixes reports the prefixes that are probably not what the user means.
+// notePrefixes prints a note for each value of --prefix that is probably a mistake, for example because no key starts with it.
 func (r *runner) notePrefixes() {
 	for _, prefix := range r.emptyPrefixes {
 		fmt.Fprintf(r.std.Err, "note: no keys start with %s\n", output.Printable([]byte(prefix)))
@@ -286,8 +286,8 @@ func (r *runner) environment(entries []configfile.Entry) ([]string, error) {
 	return env, nil
 }
 
-// prepareFiles does the work on the files that is possible while the program runs. With --signal, it switches to the new
-// files. Otherwise it only checks that the disk has space for them, so that the program is not restarted if the disk is full.
+// prepareFiles handles new values for --files while the program still runs. With --signal, it switches to the new files. Otherwise it only
+// checks that the disk has space for them, so that the program is not restarted if the disk is full.
 func (r *runner) prepareFiles(entries []configfile.Entry, revision kv.Revision) error {
 	switch {
 	case r.files == "":

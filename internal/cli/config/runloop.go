@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// defaultSettle is how long a program without --settle must run before its values are saved and reported.
+// defaultSettle is used if --settle is not set. The program must run for this long before its configuration is saved in the cache and
+// reported to the cluster as accepted.
 const defaultSettle = 3 * time.Second
 
 // The reasons for a rejection that are reported to the cluster. They are fixed texts, because the errors can contain names and values.
@@ -77,7 +78,7 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// runOnce runs one process of the program, and reports whether another one follows.
+// runOnce starts the program once and waits for its end. again is true if the caller must restart the program.
 func (r *runner) runOnce(ctx context.Context, env []string) (again bool, _ error) {
 	entries := r.entries
 	status, failure, err := r.supervise(ctx, env)

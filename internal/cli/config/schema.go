@@ -135,7 +135,8 @@ func withoutValidator(ctx context.Context, c *client.Client) (names []string) {
 	return names
 }
 
-// rehearseSchema returns the error with which a member would refuse the caller or the prefix of a schema.
+// rehearseSchema checks, without storing the schema, whether a member would accept it from this caller and for this prefix. It returns the
+// error with which the member would refuse.
 func rehearseSchema(ctx context.Context, notes io.Writer, c *client.Client, s *kv.Schema) error {
 	level, err := c.Level(ctx)
 	if err == nil && level.Current < schemaKeyLevel {
@@ -146,7 +147,8 @@ func rehearseSchema(ctx context.Context, notes io.Writer, c *client.Client, s *k
 	return err
 }
 
-// setSchema checks the keys after it has stored the schema, so that no wrong write falls between the two steps.
+// setSchema stores the schema, and then validates the existing keys against it. In the opposite order, an invalid write between the two
+// actions would remain undetected.
 func setSchema(ctx context.Context, env *cmdutil.Env, c *client.Client, s *compiledSchema, dryRun bool) error {
 	var err error
 	result := "OK"
@@ -249,7 +251,7 @@ func listSchemas(ctx context.Context, env *cmdutil.Env, c *client.Client) error 
 	return output.PrintTable(env.Out, []string{"PREFIX", "MODE", "STATE"}, rows)
 }
 
-// stateOf checks the keys of a schema.
+// stateOf validates the keys below prefix against their schema. It returns "valid", "invalid", "empty" or "unknown".
 func stateOf(ctx context.Context, c *client.Client, prefix string) (string, error) {
 	stored, err := c.Schema(ctx, prefix)
 	s, invalid := compileSchema(stored)

@@ -32,7 +32,7 @@ func compileSchema(s kv.Schema) (*compiledSchema, error) {
 	return &compiledSchema{s, rules}, err
 }
 
-// readKeys returns the settings of the prefix, by the rest of their keys.
+// readKeys returns the configuration keys below the schema's prefix. The map is indexed by the key without that prefix.
 func (s *compiledSchema) readKeys(ctx context.Context, store kv.KV) (map[string]keyschema.Key, error) {
 	values := map[string]keyschema.Key{}
 	for page, err := range pager.Pages(ctx, store, pager.Prefix(s.Prefix)) {
@@ -147,7 +147,7 @@ func rehearse(ctx context.Context, notes io.Writer, c *client.Client, writes []k
 	return slices.DeleteFunc(violations, func(v kv.Violation) bool { return v.Warn || kv.AuthorOf(ctx).OverrideSchema }), nil
 }
 
-// cannotAsk reports whether an error means that the address or the member does not offer a route.
+// cannotAsk reports whether err means that the request is not supported by the member, or not at this address.
 func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
@@ -196,7 +196,7 @@ func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Vi
 	return all, nil
 }
 
-// document returns the part of the files that is below prefix.
+// document returns the keys from the input files that start with prefix, in the form that a schema validates.
 func (c *planCheck) document(prefix string) keyschema.Document {
 	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
 	created := map[string]bool{}
@@ -241,7 +241,7 @@ func (c *planCheck) singleViolations(s *compiledSchema) []kv.Violation {
 	return all
 }
 
-// deleteKeys makes the planned deletions in values, and returns the violations that a member would find in them.
+// deleteKeys removes from values the keys that the plan deletes. It returns the schema violations that these deletions cause.
 func (c *planCheck) deleteKeys(s *compiledSchema, values map[string]keyschema.Key) (all []kv.Violation) {
 	for _, change := range c.plan.Changes {
 		if name, ok := strings.CutPrefix(change.Key, s.Prefix); ok && change.New == nil {

@@ -230,8 +230,8 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the snapshot that read provides, and installs the output. Until the first update has succeeded, it uses the
-// cache after a failure. rejected is true if the output for the cluster's values has failed the check or could not be written.
+// update renders the snapshot that read provides, and installs the output. If this fails and no update has succeeded yet, it renders the
+// values in the cache file instead. rejected is true if the output for the cluster's values has failed the check or could not be written.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	fallback := r.cache
@@ -274,8 +274,8 @@ func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Sna
 	return rejected, err
 }
 
-// follow ends with an error only if its first reads show that the credentials are wrong. Later it keeps
-// trying, because an operator can correct the cause.
+// follow updates the file whenever the keys change, until ctx ends. It returns an error only if its first reads show that the credentials
+// are wrong. After later errors it keeps trying, because an operator can correct the cause.
 func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	keys := keymirror.NewTracker(s)
 	keys.Review = r.cache.Review
@@ -312,7 +312,7 @@ func (r *renderer) follow(ctx context.Context, s *client.Client) error {
 	return loop.Run(ctx)
 }
 
-// attempt updates the file, and reloads its program. It also returns the error of the update.
+// attempt updates the output file, and runs the command of --reload. err is the error of the update, not of the reload.
 func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result reload.Result, err error) {
 	result.Repeat, err = r.update(ctx, func(use func(*keymirror.Snapshot) error) error {
 		err := keys.Read(ctx, func(s *keymirror.Snapshot) error {
@@ -335,7 +335,7 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
-	// Also after an error: the program may not have loaded the last good file yet.
+	// Run a pending reload even if the update has failed, because the program may not have loaded the last good file yet.
 	if failure := r.reloadAndSave(ctx); failure != nil {
 		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
 	}

@@ -24,7 +24,8 @@ func (r *renderer) reloadMarker() (string, error) {
 	return keyfiles.Marker(target, "reload"), err
 }
 
-// claim reserves the output file for this command. Several commands can share the file if they write it and reload in the same way.
+// claim reserves the output file for this command. Several 'concord template' processes can share the file only if they have the same
+// template, flags and environment variables.
 func (r *renderer) claim() error {
 	target, _, err := r.file.Target()
 	if err == nil {
@@ -46,7 +47,8 @@ func (r *renderer) claim() error {
 	return nil
 }
 
-// awaitTurn must be called before the keys for [renderer.install] are read, see [keyfiles.FileClaim.AwaitTurn].
+// awaitTurn waits for the lock that serializes the processes that write the output file; see [keyfiles.FileClaim.AwaitTurn]. Call it before
+// reading the keys for [renderer.install], so that old values cannot overwrite newer ones.
 func (r *renderer) awaitTurn(ctx context.Context) (end func()) {
 	_ = r.claim() // the directory can be new; install reports an error
 	limited, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -110,7 +112,8 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// reloadAndSave saves the values after the reload, unless another command has replaced the file in the meantime.
+// reloadAndSave runs a pending reload, and then saves the rendered keys in the cache. It does not save them if another command has replaced
+// the output file in the meantime.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
@@ -170,12 +173,12 @@ func (r *renderer) runCheck(ctx context.Context, path string) error {
 	if r.check == "" {
 		return nil
 	}
-	// A check that handles a signal can exit with 0 before it is complete.
+	// Also return the error of ctx, because a check command that handles a signal can exit with 0 before it is complete.
 	return cmp.Or(r.runCommand(ctx, "--check", withPath(r.check, path)), ctx.Err())
 }
 
-// runCommand runs the shell command of a flag. Its output goes to standard error, because --dry-run prints the file.
-// A daemon that the command starts continues.
+// runCommand runs the shell command of a flag. Its output goes to standard error, because --dry-run prints the file. If the command starts
+// a daemon, the daemon keeps running.
 func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {

@@ -25,7 +25,7 @@ func variableName(key string) string {
 	}, key)
 }
 
-// warnOfVariables reports the keys with which 'concord run' would refuse to start.
+// warnOfVariables prints a warning about keys that cannot become environment variables, and would thus keep 'concord run' from starting.
 func warnOfVariables(w io.Writer, entries []configfile.Entry) {
 	first := map[string]*configfile.Entry{}
 	var conflicts []string

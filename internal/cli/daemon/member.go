@@ -27,9 +27,9 @@ type Member struct {
 	Server  server.Config   // with open listeners and a logger
 	Limits  Limits          // after Check
 	Traces  *tracing.Config // nil means no traces
-	// Cluster returns the receiver of membership changes. If it is nil, the node receives them.
+	// Cluster returns the object that handles requests to change the membership. If Cluster is nil, the node handles them.
 	Cluster func(*concord.Node) kv.Cluster
-	// Serving is called before the first request is served. Its tasks run as long as the server.
+	// Serving is called before the first request is served. The tasks that it returns run until the server stops.
 	Serving func(*concord.Node) []Task
 }
 
@@ -91,7 +91,8 @@ func (m *Member) startTraces(ctx context.Context) (flush func(), err error) {
 	}, nil
 }
 
-// ReleaseVariable contains the domain for [member.WithRelease]. 'concord pod run' sets it.
+// ReleaseVariable is the environment variable with the DNS domain of the pods of a Helm release; see
+// [member.WithRelease]. 'concord pod run' sets it.
 const ReleaseVariable = "POD_RELEASE_DOMAIN"
 
 // open opens the member and waits for it. Meanwhile, health checks and systemd receive the reason why it is not ready.

@@ -83,8 +83,8 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// limitHeapForStart sets the heap limit until end is called. While a member reads its snapshot and its log, the size of its data is
-// unknown, so the limit assumes that it is nearly full.
+// limitHeapForStart limits the Go heap during the start of a member, until end is called. The size of the stored data is unknown while the
+// member reads its snapshot and its log, so the function assumes that the data uses most of the memory limit.
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
@@ -109,12 +109,13 @@ func runtimeBytes() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// minGarbage is the number of bytes that can always be allocated between two garbage collections. Each one shrinks the stacks
-// of idle goroutines, which must then grow again.
+// minGarbage is the number of bytes that can always be allocated between two garbage collections. More frequent collections would be
+// costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest value of GOGC at which the garbage collector is cheap. Its work is the memory that it scans, which
-// excludes the buffers of large responses. One collection per second is cheap too; allocated is the bytes of the last second.
+// gcPercentFor returns the lowest value of GOGC at which the garbage collector uses little CPU time. The cost of a collection depends on
+// scanned, the number of bytes that it scans, which excludes the buffers of large responses. The cost is also acceptable with only one
+// collection per second; allocated is the number of bytes allocated in the last second.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {

@@ -15,7 +15,7 @@ func ignoreOutputSignals() {}
 // crashSafeStderr returns os.Stderr. On this OS, a panic blocks if standard error is blocked.
 func crashSafeStderr() io.Writer { return os.Stderr }
 
-// ReuseSocket fails if one of the options is requested.
+// ReuseSocket returns an error if port or address is true, because this system does not support these socket options.
 func ReuseSocket(_ uintptr, port, address bool) error {
 	if port || address {
 		return errors.New("--socket-reuse-port and --socket-reuse-address are not supported on this system")
@@ -23,5 +23,5 @@ func ReuseSocket(_ uintptr, port, address bool) error {
 	return nil
 }
 
-// MonotonicTime is needed only for systemd.
+// MonotonicTime returns 0. Only systemd needs this time, and this system has no systemd.
 func MonotonicTime() time.Duration { return 0 }

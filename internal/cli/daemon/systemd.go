@@ -85,7 +85,8 @@ func (s *Systemd) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangup, restore := make(chan os.Signal, 1), func() {}
 	if !term.IsTerminal(int(os.Stdin.Fd())) { // a closed terminal still ends the process
 		signal.Notify(hangup, syscall.SIGHUP)
-		// From now on, SIGHUP requests a reload. Until here, it ends the commands 'concord init --start' and 'concord join'.
+		// From now on, SIGHUP requests a reload of the settings. Before this point, SIGHUP terminates the commands 'concord
+		// init --start' and 'concord join'.
 		restore = childprocess.ReleaseHangup()
 	}
 	go func() {
@@ -171,8 +172,8 @@ func failedCheck(err error, names ...string) bool {
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
-	// With etcd's rules, /readyz fails on a learner. Ask the node instead, because a learner may never be
-	// promoted, and 'systemctl start' would then never return.
+	// With etcd's rules, /readyz fails on a learner. Ask the node whether it is ready instead, because a learner may never be promoted, and
+	// 'systemctl start' would then never return.
 	if failedCheck(err, pages.LearnerCheck) {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()

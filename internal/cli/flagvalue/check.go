@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/internal/config/keyfiles"
 )
 
-// Policy is the reaction to a value that a command cannot distinguish from an omitted flag.
+// Policy defines how a command treats a flag that is set to an empty value or to 0, which looks like an omitted flag.
 type Policy string
 
 // The policies.
@@ -75,7 +75,8 @@ func (d decimal) Set(text string) error {
 	return d.Value.Set(text)
 }
 
-// WarnIfReplaced prints a warning if a second value replaces the first. It is for a flag whose values users expect to add up.
+// WarnIfReplaced prints a warning if a second value replaces the first. Use it for a flag that users may repeat in
+// the belief that all values apply.
 func WarnIfReplaced(f *pflag.Flag, warnings io.Writer) { f.Value = lastValue{f.Value, f, warnings} }
 
 type lastValue struct {
@@ -108,7 +109,7 @@ func (l recordingList) Set(text string) error {
 	return l.list.Set(text)
 }
 
-// Check applies the policies to the flags that the user has set. A second call repeats no warning.
+// Check applies the policies to the flags that the user has set. If Check is called again, it does not repeat its warnings.
 func Check(flags *pflag.FlagSet, warnings io.Writer) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) { err = cmp.Or(err, check(f, warnings)) })
 	return err

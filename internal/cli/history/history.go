@@ -72,7 +72,7 @@ type recordList struct {
 	all             bool
 	// omitted prints a line about the keys of a record that the text output omits.
 	omitted func(r *kv.HistoryRecord, text string)
-	// beforeNotes, if set, completes the output of the records.
+	// beforeNotes, if set, is called after the last record and before any notes are printed. It flushes buffered output.
 	beforeNotes func() error
 }
 
@@ -220,8 +220,9 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError returns the error for a query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap] instead
-// if the query names revisions or times that overlap a gap, or if the history should still contain the records of a gap.
+// noMatchError returns the error for a query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap]
+// instead if missing records could be the cause: the query's revisions or times overlap a gap in the history, or a gap covers
+// records that should still be retained.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")
@@ -242,7 +243,8 @@ type recordCount struct {
 	more    bool // the limit has ended the list
 }
 
-// read passes the records up to the limit to emit, and stores the revision and the gaps in all.
+// read passes the matching records to emit, up to the limit. It stores the revision of the result and the gaps of
+// the history in the parameter all.
 func (l *recordList) read(
 	ctx context.Context, c *client.Client, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
 ) (found recordCount, _ error) {

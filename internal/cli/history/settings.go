@@ -32,7 +32,7 @@ restore them. Values that are already recorded remain until 'concord purge' remo
 
 The size and the gaps are those of the member that responds. The format value prints on or off.`
 
-// age is a flag value: a duration with a unit. "30" must not mean seconds, which would delete the history.
+// age is a flag value: a duration that must have a unit. If "30" were read as 30 seconds, nearly the whole history would be deleted.
 type age time.Duration
 
 func (a *age) Set(text string) error {
@@ -151,7 +151,8 @@ func changeSettings(ctx context.Context, env *cmdutil.Env, c *client.Client, cha
 	return err
 }
 
-// removalText describes the records that lower limits delete, or returns "".
+// removalText describes the history records that the change c deletes by lowering the maximum age or size. It
+// returns "" if c deletes nothing.
 func removalText(before *kv.HistoryStatus, c *kv.HistoryChange) string {
 	var parts []string
 	if c.MaxAge != nil && *c.MaxAge < before.MaxAge {

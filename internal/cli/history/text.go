@@ -22,7 +22,8 @@ func recordHead(r *kv.HistoryRecord) string {
 	return text
 }
 
-// authorText returns the user and the stated name. The name is quoted, so that it cannot imitate other fields.
+// authorText returns the authenticated user, and the unverified author name that the client has sent. That name is quoted, so that
+// it cannot imitate other fields.
 func authorText(a *kv.Author) string {
 	user := output.ReplaceUnprintable(a.User)
 	switch {
@@ -44,7 +45,7 @@ func sourceText(a *kv.Author) string {
 	return text
 }
 
-// noteText returns the purpose and the message of a change as one line, or "".
+// noteText returns one line with the author's message and, for an undo or a continued change, the related revision. It can be empty.
 func noteText(a *kv.Author) string {
 	var parts []string
 	if a.Reverts != 0 {
@@ -129,7 +130,7 @@ func differenceText(p *cmdutil.Printer, c history.Change) string {
 	return text
 }
 
-// valueOf returns nil only for a key that does not exist.
+// valueOf returns the value of k. The result is nil only if the key does not exist; an empty value is an empty slice.
 func valueOf(k *kv.KeyValue) []byte {
 	switch {
 	case k == nil:

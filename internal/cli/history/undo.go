@@ -285,7 +285,8 @@ func commit(ctx context.Context, env *cmdutil.Env, o *undoOptions, p *history.Pl
 	return res, err
 }
 
-// resumeArgs returns a command for the same undo that does not depend on the time or on the last change.
+// resumeArgs returns the arguments of a command that repeats this undo. They name explicit revisions, so that their meaning does not depend
+// on the current time or on later changes.
 func (o *undoOptions) resumeArgs(r *history.UndoRequest) []string {
 	args := append(undoArgs(r.Revisions), o.keyArgs()...)
 	if r.To != 0 {

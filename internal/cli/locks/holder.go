@@ -26,7 +26,7 @@ type programOptions struct {
 	onLost string
 }
 
-// minLockTTL leaves enough time to stop the program before the lease expires.
+// minLockTTL is the shortest TTL of a lock. It leaves enough time to stop the program before the lease expires.
 const minLockTTL = time.Second
 
 func (o *programOptions) add(flags *pflag.FlagSet, what string) {
@@ -76,7 +76,7 @@ func (h *holder) run(ctx context.Context, program []string) error {
 	return cmdutil.ProgramResult(ctx, h.env.Streams, program[0], status, err)
 }
 
-// runCommand runs cmd until its whole process group has ended, but not beyond the end of the lock.
+// runCommand runs cmd, and waits until its whole process group has ended. If the lock is lost first, it terminates the processes.
 func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess.Status, error) {
 	program := cmd.Args[0]
 	if err := checkInterpreter(cmd.Path); err != nil && cmd.Err == nil {
@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss waits for the end of the lock's context if the lease has passed its deadline. After a
-// suspension of this process, the end of the killed program can be noticed before the loss of the lock.
+// awaitLoss waits briefly for the cancellation of the lock's context if the lease has passed its deadline. Otherwise, after this process
+// was suspended, the caller could see that the program was killed, but not yet that the lock was lost.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {

@@ -12,11 +12,11 @@ import (
 // of the name, as it is for env.
 var envLine = regexp.MustCompile(`^#![ \t]*(?:/usr)?/bin/env[ \t]+(?:(\w[\w.+-]*\r?)[ \t]*\n|-S[ \t]*(\w[\w.+-]*)\s)`)
 
-// maxFirstLine is the number of bytes of a script that Linux reads.
+// maxFirstLine is the number of bytes that Linux reads from the start of a script to find its interpreter.
 const maxFirstLine = 256
 
-// checkInterpreter returns an error if path is a script that starts with "#!/usr/bin/env NAME", and NAME is not in PATH.
-// The system starts such a script without an error, and the exit code of env looks like a failed run of the script.
+// checkInterpreter returns an error if path is a script that starts with "#!/usr/bin/env NAME", and NAME is not in PATH. Without this
+// check, the script would appear to start, and the exit code of env would look like a failed run of the script.
 func checkInterpreter(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || os.Getenv("PATH") == "" { // env has a default PATH
 		return nil

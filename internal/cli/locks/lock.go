@@ -221,7 +221,8 @@ var errHeldByParent = fmt.Errorf("%w, which has started this command and waits f
 // explainDelay is the time after which a command that waits for its lock says why.
 const explainDelay = time.Second
 
-// explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent if the wait cannot end.
+// explainWait prints the holder of a lock for which the command waits. It returns errHeldByParent if a parent process of this command holds
+// the lock, because the wait would then never end.
 func explainWait(ctx context.Context, std cmdutil.Streams, s kv.Store, opts *lockOptions, name string) error {
 	limitedScript := opts.wait > 0 && !output.IsTerminal(std.Err)
 	silent := opts.quiet || opts.try || limitedScript

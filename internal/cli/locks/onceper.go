@@ -19,7 +19,8 @@ import (
 
 // schedule decides whether 'concord lock --once-per' runs its program.
 type schedule struct {
-	// key stores the last run. It is not below NAME/, because etcd clients take each key there for a holder of the lock.
+	// key is the key that stores the last run. It is not below NAME/, because etcd clients treat each key with that
+	// prefix as a holder of the lock.
 	key    string
 	lock   string
 	period time.Duration
@@ -29,9 +30,9 @@ func newSchedule(name string, period time.Duration) schedule {
 	return schedule{name + lockkey.LastRun, name, period}
 }
 
-// lastRun is the value of the key of a schedule. Its times are those of the machine that ran the program. Cron starts a program
-// by the same clock, so a difference between the clocks of the machines cancels out. The cluster time would not do, because
-// it stops without a leader.
+// lastRun records the last run of the program, and is stored in schedule.key. Its times come from the clock of the machine that ran the
+// program. Cron uses the same clock, so a difference between the clocks of the machines cancels out. The cluster time is unsuitable,
+// because it stops while there is no leader.
 type lastRun struct {
 	Started time.Time `json:"started"`
 	// Period is the start of the period to which the run belongs. It is later than Started if the run was early.
@@ -49,7 +50,8 @@ func (s schedule) earliest(last lastRun) time.Time {
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the record of a run that starts now. An early run does not advance the following periods.
+// next returns the record of a run that starts now. If the run is early, it counts for the coming period, so that the
+// following periods do not start earlier.
 func (s schedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
@@ -73,11 +75,12 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is the time that the holder of the lock gets to withdraw its recorded run if the program cannot
-// start. Other clients wait this long before they rely on the record.
+// startTime is how long a client waits before it trusts the record of a run while another client holds the lock. Within this time, the
+// holder can withdraw the record if its program fails to start.
 const startTime = time.Second
 
-// mayBeDue is like isDue for a client that does not hold the lock.
+// mayBeDue is like isDue, for a client that does not hold the lock. If a run is recorded and the lock is held, mayBeDue waits briefly and
+// checks again, because the holder may still withdraw that record.
 func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
@@ -92,7 +95,8 @@ func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, d
 	return s.isDue(ctx, store)
 }
 
-// store makes run the last run. The key expires with its period, so that a clock that is far ahead cannot prevent later runs.
+// store saves run as the last run. The key expires at the end of the run's period, so that a record from a clock that is far
+// ahead cannot prevent later runs.
 func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)
@@ -152,8 +156,8 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 	return err
 }
 
-// recordAndRun stores the run before it starts the program, so that a crash cannot cause a second run. If the program does
-// not start, it restores the last run, which leaves the period to the other machines.
+// recordAndRun stores the run before it starts the program, so that a crash cannot cause a second run. If the program does not start, it
+// restores the previous record, so that another machine can run the program in this period.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	h.notStarted = func() {

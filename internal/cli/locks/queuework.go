@@ -64,14 +64,14 @@ type worker struct {
 	finishJob       bool
 
 	client *client.Client
-	// stopping ends with a signal or a call of stop. The worker then starts no further program.
+	// stopping is canceled by a signal or by a call of stop. The worker then starts no further program.
 	stopping context.Context
 	stop     context.CancelFunc
 	// endWork cancels [coord.Queue.Work]. Work then does not count the current attempt as failed, and waits only briefly for the cluster.
 	endWork context.CancelFunc
 	lastJob atomic.Pointer[coord.Job]
 	emptied atomic.Bool // --until-empty has stopped the worker
-	// status and startErr are the result of the program during which the worker was stopped.
+	// status and startErr are the exit status and the start error of the program that was running when the worker was stopped.
 	status   childprocess.Status
 	startErr error
 }
@@ -226,7 +226,7 @@ func (w *worker) runJob(_ context.Context, j *coord.Job) error {
 	return jobFailure(status.Code, errorOutput)
 }
 
-// maxCause limits the line in the log of the worker. The queue stores only the start of it.
+// maxCause limits the length of the error line of a failed job in the worker's log. The queue stores only the beginning of that line.
 const maxCause = 500
 
 // jobFailure returns the reason of a failed attempt, with the last line that the program has written to its standard error.

@@ -30,7 +30,7 @@ const recommendedMembers = 3
 // maxClusterName is the maximum length of the name of a new cluster, in bytes.
 const maxClusterName = 50
 
-// runInitStart implements 'concord init --start'. dir is empty for the service, and file is the value of --restore.
+// runInitStart implements 'concord init --start'. dir is empty if systemd runs the member, and file is the value of --restore.
 func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet, dir, file string, source *backupsource.Options) error {
 	if flags.Changed("ttl") || flags.Changed("bootstrap-expect") {
 		return clierr.Usage(errors.New("--start cannot be combined with --ttl or --bootstrap-expect"),
@@ -53,7 +53,8 @@ func runInitStart(ctx context.Context, std cmdutil.Streams, flags *pflag.FlagSet
 	return m.start(ctx, state, func(ctx context.Context, member *started) error { return m.reportFirst(ctx, state, member) })
 }
 
-// createCluster creates the state and the data of the first member. old is the state of a cluster that is restored.
+// createCluster creates the setup state and the data directory of the first member. old is the machine's previous setup
+// state, if a backup is restored.
 func (m *machine) createCluster(ctx context.Context, old *setup.State, r request) (*setup.State, error) {
 	hasKeys, err := m.HasKeys()
 	if err != nil {
@@ -170,8 +171,9 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	if _, err := node.Bootstrap(ctx, id); err != nil {
 		return err
 	}
-	// A restored backup can contain the token of an earlier machine with the same name, so try a second name
-	// with the ID. If a token with this ID already exists, CreateToken only records its machine.
+	// Name the token after the machine. A restored backup can already contain a token of that name from an earlier machine, so the second
+	// attempt appends the token's ID to the name. If the cluster already has a token with this ID, CreateToken creates nothing, and only
+	// records the machine in that token.
 	for _, name := range []string{kv.MachineTokenPrefix + member, kv.MachineTokenPrefix + member + "-" + id.String()} {
 		_, _, err := node.CreateToken(ctx, kv.NewAccessToken{ID: id, Name: name, Roles: []string{kv.RootName}, Machine: member})
 		if err != nil && !errors.Is(err, kv.ErrTokenExists) {
@@ -185,8 +187,8 @@ func enableAuth(ctx context.Context, node *concord.Node, token, member string) e
 	return err
 }
 
-// reportFirst prints the state of the cluster, and the command for the other machines. Only a terminal
-// receives a token, because other output often ends in a log.
+// reportFirst prints the state of the cluster, and the command with which other machines join. It prints a join token only on a terminal,
+// because other output is often saved in a log.
 func (m *machine) reportFirst(ctx context.Context, state *setup.State, member *started) error {
 	out, health, missing := m.std.Out, member.status.Health, recommendedMembers-len(member.status.Members)
 	if health.Voters > 1 {

@@ -67,7 +67,7 @@ func machinesText(n int, adjective string) string {
 	return fmt.Sprintf("%d %smachines", n, adjective)
 }
 
-// invite creates a join token on this machine, and sends only the IDs of its entries to the cluster.
+// invite creates a join token on this machine. The cluster receives only hashes of the token, one for each permitted use.
 func invite(ctx context.Context, c *client.Client, uses int, ttl time.Duration) (token invitation.Token, err error) {
 	id, err := cmdutil.Identity(ctx, c)
 	if err != nil {

@@ -92,7 +92,7 @@ func (m *machine) join(ctx context.Context, token *invitation.Token) error {
 	})
 }
 
-// receiveKeys exchanges the token for the keys, and saves them in the state.
+// receiveKeys exchanges the join token for the cluster's keys, and saves the keys in the machine's setup state.
 func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*setup.State, error) {
 	if hasKeys, err := m.HasKeys(); err != nil {
 		return nil, err
@@ -120,9 +120,9 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys exchanges a new token on a machine that was set up before. The cluster may have replaced its keys
-// or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys,
-// because a member must also start while the others are stopped.
+// renewKeys exchanges a new join token for the current keys, on a machine that was set up before. The cluster may have replaced its
+// keys or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys, because a member must
+// also start while the others are stopped.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]
@@ -172,7 +172,7 @@ func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) 
 	return r, m.pending(p, keys, rootToken, r), nil
 }
 
-// saveKeys checks the keys that a token has yielded, and saves them in the state.
+// saveKeys validates the keys that the machine has received for a join token, and saves them in the setup state.
 func (m *machine) saveKeys(state *setup.State, pending *setup.Pending, token *invitation.Token) error {
 	state.Pending, state.JoinToken = pending, tokenDigest(token)
 	err := cmp.Or(pending.Keys.Check(), profile.CheckName(state.Cluster)) // the name becomes a part of paths
@@ -191,7 +191,7 @@ func tokenDigest(token *invitation.Token) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// noteOtherAddress prints a note if this machine has reached a member only at an address that it does not advertise.
+// noteOtherAddress prints a note if this machine could reach a member only at an address that the member does not advertise to clients.
 func (m *machine) noteOtherAddress(r *setup.Joined) {
 	for _, other := range r.Members {
 		if slices.Contains(otherEndpoints(other.ClientAddrs, other.PeerAddrs), r.Endpoint) {

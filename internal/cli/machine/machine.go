@@ -31,7 +31,7 @@ const (
 type machine struct {
 	setup.Layout
 	std cmdutil.Streams
-	// flags contains the flags of the command. Those in machineFlags replace settings.
+	// flags contains the flags of the command. The flags that machineFlags lists override the corresponding settings.
 	flags  *pflag.FlagSet
 	source *backupsource.Options // the flags for --restore
 	// settings combines the flags, the environment and the file. It is read again only after the file was edited.
@@ -93,7 +93,7 @@ func (m *machine) flagText(name string) string {
 // plan contains the checked settings of a new member.
 type plan struct {
 	settings.Member
-	// listeners reserve the ports. They also prevent a second command from using a join token at the same time.
+	// listeners keep the member's ports reserved. A concurrent command on this machine thus fails before it uses its join token.
 	listeners []net.Listener
 }
 
@@ -157,7 +157,8 @@ func (m *machine) completeSettings(s *settings.Member) (err error) {
 	return s.CheckBeforeSetup(m.KeysDir())
 }
 
-// pending returns the content of the files of the member. joined is nil for the first member.
+// pending returns the keys, settings and profile data that still have to be written to the member's files. joined is the cluster's response
+// to the join request, or nil for the first member.
 func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.Joined) *setup.Pending {
 	changes := setup.Settings{}.Set("env", "prod").Set("cluster", p.Cluster.Name).Set("name", p.Name)
 	changes = append(changes, m.KeySettings()...).Set("tls-hosts", p.TLS.Hosts...).Set("client-addr", p.ClientAddr)
@@ -188,7 +189,8 @@ func (m *machine) pending(p *plan, keys setup.Keys, token string, joined *setup.
 	return &setup.Pending{Keys: keys, Settings: changes, Member: p.Name, DataDir: p.DataDir, Token: token, Endpoints: unique(endpoints)}
 }
 
-// localEndpoint returns the address at which this machine reaches its listener, also after its addresses have changed.
+// localEndpoint returns the address at which a client on this machine reaches the listen address. For a listener on all interfaces it uses
+// 127.0.0.1, which remains valid if the machine's IP addresses change.
 func localEndpoint(listen string) string {
 	host, port, _ := net.SplitHostPort(listen) // the address was checked
 	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {

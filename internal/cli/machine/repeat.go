@@ -65,7 +65,8 @@ func (m *machine) savedSettings(state *setup.State) map[string]string {
 	return saved
 }
 
-// checkStopped returns an error if another process runs the member of a directory. A service is restarted instead.
+// checkStopped returns an error if another process already runs this member in the foreground. It accepts a running systemd service,
+// because the command restarts the service.
 func (m *machine) checkStopped(state *setup.State) error {
 	if dir := m.savedDataDir(state); m.Service || dir == "" || !backup.InUse(m.Resolve(dir)) {
 		return nil
@@ -83,7 +84,8 @@ func (m *machine) checkRestored(state *setup.State) error {
 		"if other members run, repeat the command without --restore to join them; to restore again, delete "+m.StateFile())
 }
 
-// savedDataDir returns the setting data-dir of the existing member, which the flag does not change.
+// savedDataDir returns the data directory setting of the existing member. It ignores --data-dir, because that flag
+// cannot move an existing member.
 func (m *machine) savedDataDir(state *setup.State) string {
 	if state.Phase() == setup.Complete && !m.flags.Changed("data-dir") {
 		return m.settings.DataDir // can come from a variable

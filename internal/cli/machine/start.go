@@ -32,7 +32,7 @@ const (
 	renewProfile = "stop the member and run 'concord join' with a new token of 'concord cluster invite'"
 )
 
-// started is a member that serves requests.
+// started describes a member that this command has started, and that serves requests.
 type started struct {
 	settings *settings.Member
 	client   *client.Client // with the profile of the machine
@@ -202,8 +202,8 @@ func (m *started) update(ctx context.Context) error {
 	return m.accept(status)
 }
 
-// accept saves a status in which the member is ready. The health of the cluster is not sufficient: a member
-// that the leader cannot reach still collects the reports of all others.
+// accept saves status if it shows that the member is ready, and otherwise returns an error. It also checks the member's own problems,
+// because a member that the leader cannot reach can still report a healthy cluster.
 func (m *started) accept(status client.ClusterStatus) error {
 	at := slices.IndexFunc(status.Members, func(o client.MemberStatus) bool { return o.ID == status.Asked })
 	if at < 0 || !status.Health.Serving || len(status.Members[at].PeerAddrs) == 0 || status.Members[at].Report == nil {
@@ -218,7 +218,8 @@ func (m *started) accept(status client.ClusterStatus) error {
 	return nil
 }
 
-// statusError returns an error with the text reason, unless a conflict with a second cluster stops one of the members.
+// statusError returns the error for a member that is not ready. If one of the members reports a conflict with a second cluster, the error
+// describes that conflict. Otherwise its text is reason.
 func statusError(reason string, members ...client.MemberStatus) error {
 	for _, m := range members {
 		if m.Report == nil {
@@ -233,7 +234,7 @@ func statusError(reason string, members ...client.MemberStatus) error {
 	return errors.New(reason)
 }
 
-// getsVote reports whether the member is a learner that the autopilot promotes without further members.
+// getsVote reports whether the member is a learner that the autopilot will promote to a voter, even if no further machine joins.
 func (m *started) getsVote(ctx context.Context) bool {
 	if !m.self.Learner || m.self.NeverVote || m.self.Demoted {
 		return false
@@ -251,8 +252,8 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether all voters respond, but the cluster does not yet tolerate as many failures as their number
-// permits. This happens after the promotion of two learners, because they test the link between them only as voters.
+// awaitsLinks reports whether all voters respond, but the cluster does not yet tolerate as many failures as their number permits. This
+// happens after the promotion of two learners, because they start to test their connection to each other only when they are voters.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

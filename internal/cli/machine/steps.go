@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// request contains the arguments of a command that decide its steps.
+// request contains the command-line arguments that determine which setup steps a command runs.
 type request struct {
 	token *invitation.Token // nil for 'init --start'
 	// backup is the value of --restore, and selection contains the flags that select a state in it.
@@ -54,7 +54,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create data only in this phase. If a later phase did so after the loss of a disk, the result would be a second cluster.
+	// Create the data directory only in the phase NeedsData. If a repeated command created it again after the loss of a disk, the
+	// result would be a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -77,7 +78,8 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore corrects the cluster ID of a machine whose member has joined, or will join, a restored cluster with the same keys.
+// followRestore updates the cluster ID in state if the join token belongs to a restored cluster, which has a new ID. It does so if the
+// member's data already belongs to that cluster, or if the member has no data and the same certificate authority.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return

@@ -4,5 +4,5 @@ package output
 
 import "io"
 
-// IsBrokenPipe cannot detect the end of the reader on this system.
+// IsBrokenPipe always returns false, because it cannot detect a closed pipe on this system.
 func IsBrokenPipe(io.Writer) bool { return false }

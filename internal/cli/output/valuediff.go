@@ -50,7 +50,7 @@ func ValueDiff(key string, before, after []byte) string {
 	return b.String()
 }
 
-// ChangeSign returns the start of the line of a [ValueDiff].
+// ChangeSign returns the sign with which a [ValueDiff] starts. It shows whether the key was created, changed or deleted.
 func ChangeSign(before, after []byte) string {
 	switch {
 	case before == nil:

@@ -40,8 +40,8 @@ func (p pod) recoverInPlace(ctx context.Context, std cmdutil.Streams) error {
 	return nil
 }
 
-// checkOthersAreEmpty returns an error if another member could continue the old cluster, or recover too. Only a pod that
-// responds can prove that its volume is empty.
+// checkOthersAreEmpty returns an error unless the pods of all other members report that they have no data. A member with data could
+// continue the old cluster, or be recovered too. A pod that does not respond counts as having data.
 func (p pod) checkOthersAreEmpty(ctx context.Context) error {
 	state, found, err := backup.LoadDirectory(dataDir(0))
 	if err != nil {

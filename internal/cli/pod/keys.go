@@ -26,7 +26,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The files of a secret with replaced keys: their version, and the hashes of the earlier root tokens.
+// The names of two files in a Kubernetes secret with rotated keys. One contains the version of the keys, the other the
+// hashes of the earlier root tokens.
 const versionName, formerName = "version", "former-tokens"
 
 type keysOptions struct {
@@ -119,8 +120,8 @@ func versionIn[T string | []byte](o object[T]) int64 {
 	return version
 }
 
-// readSecret returns a secret that must contain a version of the keys. The name alone does not prove this: the secret
-// NAME-v2 can belong to the release NAME-v2.
+// readSecret reads a Kubernetes secret, and returns an error unless it contains the given version of the keys. The secret's name does not
+// prove the version, because NAME-v2 can also be the first secret of a Helm release that is called NAME-v2.
 func readSecret(ctx context.Context, api *kubeAPI, name string, version int) (secret object[[]byte], _ error) {
 	if err := api.call(ctx, http.MethodGet, "secrets/"+name, nil, &secret); err != nil {
 		return secret, err
@@ -147,7 +148,8 @@ func (o *keysOptions) createSecret(ctx context.Context, api *kubeAPI, files map[
 	return api.create(ctx, "secrets", o.secret, named(o.secret, files))
 }
 
-// createAuthority returns the certificate of the stored authority, or "" if the chart manages none.
+// createAuthority creates the Kubernetes secret with the certificate authority unless it exists, and returns the CA certificate in that
+// secret. It returns "" if the chart does not manage a certificate authority.
 func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files map[string][]byte) (string, error) {
 	if o.tls == "" {
 		return "", nil
@@ -160,8 +162,8 @@ func (o *keysOptions) createAuthority(ctx context.Context, api *kubeAPI, files m
 	return string(stored.Data["ca.crt"]), err
 }
 
-// publish stores the authority for clients, and the version of the keys for later pods and jobs. public is the config map,
-// or empty if there is none.
+// publish writes a config map with the CA certificate for clients, and with the version of the keys for later pods and jobs. public is the
+// existing config map, or the zero value if there is none.
 func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[string], authority string) error {
 	if o.public == "" || authority == "" && o.version == 1 {
 		return nil
@@ -186,8 +188,8 @@ func (o *keysOptions) publish(ctx context.Context, api *kubeAPI, public object[s
 	return nil
 }
 
-// formedVariable is set once the cluster has existed. It keeps a single pod without data from creating a
-// new cluster, because that pod cannot know whether the volumes of scaled-down pods still have the data.
+// formedVariable is an environment variable that is set once the cluster has been created. It keeps a single pod without data from creating
+// a new cluster, because that pod cannot know whether the volumes of scaled-down pods still have the data.
 const formedVariable = "POD_CLUSTER_FORMED"
 
 // recordFormation waits until the cluster exists, and then creates the config map that sets formedVariable.

@@ -17,7 +17,8 @@ import (
 	"github.com/concord-kv/concord/internal/setup/certs"
 )
 
-// kubeAPI calls the API server with the service account of the pod. client-go would double the size of the program.
+// kubeAPI calls the API server with the service account of the pod. It does not use client-go, because that library would
+// double the size of the program.
 type kubeAPI struct {
 	base, token string
 	client      *http.Client
@@ -79,7 +80,7 @@ func (a *kubeAPI) call(ctx context.Context, method, path string, request, respon
 	return json.NewDecoder(resp.Body).Decode(response)
 }
 
-// create leaves an existing object unchanged.
+// create creates a Kubernetes object. If the object already exists, it remains unchanged.
 func (a *kubeAPI) create(ctx context.Context, kind, name string, content any) error {
 	switch err := a.call(ctx, http.MethodPost, kind, content, nil); {
 	case errors.Is(err, errExists):

@@ -25,7 +25,8 @@ import (
 	"github.com/concord-kv/concord/internal/text/textfile"
 )
 
-// direct uses no proxy, and keeps no connection to a pod that may be replaced.
+// direct is the HTTP client for requests to other pods. It uses no proxy, and does not reuse connections, because a
+// pod can be replaced at any time.
 var direct = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // get returns the body of a successful response, or "".
@@ -42,8 +43,9 @@ func get(url string) string {
 	return string(body)
 }
 
-// memberResponds reports whether a member serves a port for clients, probes or peers. An open port proves nothing, because a
-// sidecar proxy accepts every connection. The supervisor responds to /livez without a body.
+// memberResponds reports whether a member responds at addr, which can be its port for clients, probes or peers. An open port is
+// not sufficient, because a sidecar proxy accepts every connection. An empty response to /livez is not sufficient either,
+// because it comes from the [supervisor].
 func memberResponds(addr string) bool {
 	resp, err := direct.Get("https://" + addr + "/livez")
 	if err == nil {
@@ -113,7 +115,8 @@ func (p pod) serveGeneration(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, text)
 }
 
-// generationOf returns the generation of a pod, or -1 without a valid response.
+// generationOf asks the pod at ip for its generation, the number that identifies the latest restore or recovery of its cluster. It returns
+// -1 if there is no valid response.
 func (p pod) generationOf(ip string) int64 {
 	nonce := rand.Text()
 	body := get("http://" + net.JoinHostPort(ip, generationPort) + "/?" + nonce)
@@ -134,7 +137,7 @@ func (p pod) newestGeneration(ctx context.Context) (newest int64) {
 	return newest
 }
 
-// serve serves a port until the result is called.
+// serve runs an HTTP server on port until stop is called.
 func serve(port string, handler http.HandlerFunc) (stop func(), _ error) {
 	l, err := net.Listen("tcp", ":"+port)
 	if err != nil {

@@ -32,7 +32,8 @@ const (
 	generationPort = "2382"
 )
 
-// The files in the volume. The supervisor holds runLock while the member runs. A command locks pauseLock to make it stop the member.
+// The files in the volume. The supervisor holds runLock while the member runs. Another command locks pauseLock to make
+// the supervisor stop the member.
 const (
 	generationFile = volume + "/generation"
 	keysFile       = volume + "/keys-version"

@@ -133,7 +133,8 @@ func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create fu
 
 const generationPortHint = "Network policies and a service mesh must permit the TCP port " + generationPort + " between the pods."
 
-// checkOthersCanFollow returns an error if a running pod would not learn of a new generation, and so continue the old cluster.
+// checkOthersCanFollow returns an error if a running pod would not notice the restored or recovered cluster, and would
+// therefore keep running the old one.
 func (p pod) checkOthersCanFollow(ctx context.Context) error {
 	cutOff, _, err := p.podsWhere(ctx, func(ip string) bool {
 		responds := func(port string) bool { return memberResponds(net.JoinHostPort(ip, port)) }
@@ -151,7 +152,7 @@ func (p pod) checkOthersCanFollow(ctx context.Context) error {
 		strings.Join(cutOff, ", "), generationPort), generationPortHint+" All pods must have the same keys.")
 }
 
-// awaitOthers succeeds when every pod of the headless service is a ready member of the generation of this pod.
+// awaitOthers waits until every pod of the headless service is a ready member of the same restored or recovered cluster as this pod.
 func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
 	generation, err := readNumber(generationFile)
 	if err != nil {
@@ -179,7 +180,7 @@ func (p pod) awaitOthers(ctx context.Context, std cmdutil.Streams) error {
 		"Do not repeat the command: a pod joins as soon as it reaches this one. See 'kubectl get pods -o wide'. "+generationPortHint)
 }
 
-// whilePaused stops the member until do has returned.
+// whilePaused makes the supervisor stop the member, and calls do. The member can start again after do has returned.
 func whilePaused(ctx context.Context, do func() error) error {
 	for _, path := range []string{pauseLock, runLock} {
 		lock, err := awaitLock(ctx, path)
@@ -196,7 +197,7 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	if err != nil {
 		return err
 	}
-	// Derive the number from the time, so that it also exceeds the generation of a pod that does not respond now.
+	// Derive the new generation number from the current time, so that it also exceeds the number of any pod that does not respond now.
 	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64)
 	next := max(now, current+1, p.newestGeneration(ctx)+1)
 	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {

@@ -54,7 +54,8 @@ func newRunCommand(std cmdutil.Streams) *cobra.Command {
 	}
 }
 
-// supervisor is the first process of a container. It outlives its member, so that 'kubectl exec' can repair the volume.
+// supervisor is the first process of a container. It keeps running when the member stops, so that an operator can repair
+// the volume with 'kubectl exec'.
 type supervisor struct {
 	pod
 	std  cmdutil.Streams
@@ -87,7 +88,8 @@ func (s *supervisor) run(ctx context.Context) error {
 	return nil
 }
 
-// waitWhile answers the probes as long as there is a reason not to run the member.
+// waitWhile waits until obstacle returns "", which means that the member may start. Meanwhile it responds to the Kubernetes probes:
+// the pod is live, but not ready.
 func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Context) string) {
 	stop, _ := serve(probePort, func(w http.ResponseWriter, r *http.Request) { // without the port, Kubernetes restarts the container
 		if r.URL.Path != "/livez" {
@@ -103,8 +105,9 @@ func (s *supervisor) waitWhile(ctx context.Context, obstacle func(context.Contex
 	}
 }
 
-// obstacle returns why the member must not start now, or "". A pod without data can have to wait. In the mode etcd, it waits for pod
-// 0, which is part of every new cluster. Otherwise it waits for DNS, because a failed lookup does not prove that no cluster exists.
+// obstacle returns why the member must not start now, or "". In the chart's mode etcd, a pod without data waits for pod 0, which is
+// part of every new cluster. In other modes, such a pod waits until DNS resolves the headless service, because a failed lookup does
+// not prove that no cluster exists.
 func (s *supervisor) obstacle(ctx context.Context) string {
 	generation, _ := readNumber(generationFile) // runMember reports the error
 	switch {
@@ -133,7 +136,7 @@ func paused() bool {
 	return err != nil && exists(pauseLock)
 }
 
-// runMember returns nil if it has stopped the member itself.
+// runMember runs the member as a child process until it exits. It returns nil if the supervisor itself has stopped the member.
 func (s *supervisor) runMember(ctx context.Context) error {
 	newest := s.newestGeneration(ctx)
 	lock, err := awaitLock(ctx, runLock)
@@ -233,8 +236,8 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys compares the version in a secret with the wanted one, unless that is 0, and with the newest known one. The
-// secret of the first keys contains no version.
+// checkKeys validates given, the version of the keys in a Kubernetes secret. It must equal wanted, unless wanted is 0, and must not be
+// older than newest. A secret without a version contains the first keys, and counts as version 1.
 func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	if wanted != 0 && given != wanted {
@@ -248,7 +251,8 @@ func checkKeys(given, wanted, newest int64) error {
 	return nil
 }
 
-// revokeFormerTokens ends the root tokens of replaced keys. It runs after each start, because a restore can bring them back.
+// revokeFormerTokens revokes the root tokens that belong to earlier versions of the keys. It runs after each start, because a restore can
+// make these tokens valid again.
 func (s *supervisor) revokeFormerTokens(ctx context.Context) {
 	data, _ := os.ReadFile(keysDir + "/" + formerName) // the first keys have no such file
 	env := cmdutil.NewEnv(s.std)

@@ -51,7 +51,7 @@ func (p pod) shrink(ctx context.Context, std cmdutil.Streams, c *client.Client, 
 	slices.SortStableFunc(members, func(a, b kv.Member) int { return cmp.Compare(fmt.Sprint(b.Learner), fmt.Sprint(a.Learner)) })
 	remaining := len(members)
 	for _, m := range members {
-		// Promote this pod's member: all voters can be among the members to remove, and the last voter cannot be removed.
+		// Promote this pod's member first, because all current voters may have to be removed, and a cluster cannot remove its last voter.
 		if m.Learner && m.Name == p.name {
 			if _, err := c.ClusterPromote(ctx, m.ID.String()); err != nil {
 				return fmt.Errorf("promote %s: %w", m.Name, err)

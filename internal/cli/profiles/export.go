@@ -96,10 +96,11 @@ func respondingEndpoint(ctx context.Context, p *profile.Profile) string {
 	return <-responded
 }
 
-// authorityFile returns the file to which the authorities of the profile at path are exported.
+// authorityFile returns the path of the file that receives the exported CA certificates of a profile. path is the file of the profile.
 func authorityFile(path string) string { return strings.TrimSuffix(path, ".json") + ".ca.pem" }
 
-// etcdctlVariables also unsets variables, so that none of another profile remains.
+// etcdctlVariables returns shell commands that set the ETCDCTL_ variables for p. The commands unset the variables that p does not need, so
+// that no value from another profile remains.
 func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	secure, err := p.TLS()
 	endpoints := make([]string, len(p.Endpoints))
@@ -127,7 +128,7 @@ func etcdctlVariables(p *profile.Profile, authorities string) (string, error) {
 	return b.String(), err
 }
 
-// curlEscapes are those of a quoted parameter; see --config in curl(1).
+// curlEscapes escapes the special characters of a quoted parameter in a curl configuration file; see --config in curl(1).
 var curlEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\t", `\t`, "\n", `\n`, "\r", `\r`, "\v", `\v`)
 
 func curlConfig(p *profile.Profile, authorities string) (string, error) {

@@ -124,7 +124,8 @@ func saveLogin(ctx context.Context, env *cmdutil.Env, p *profile.Profile, cfg cl
 	return nil
 }
 
-// connection returns the profile of the flags or of a login code, and the configuration with which to complete it.
+// connection builds a profile from the connection flags or from a login code. It also returns the client configuration with which the
+// caller can request the remaining fields from the cluster.
 func connection(env *cmdutil.Env) (p *profile.Profile, cfg client.Config, err error) {
 	if env.HasSecurityFlags() {
 		p, password, err := env.ProfileOfFlags()
@@ -172,7 +173,7 @@ func loginError(err error, withCode bool) error {
 	return err
 }
 
-// describe sets the name, the ID and the authorities of the cluster in p.
+// describe asks the cluster for its name, its ID and its CA certificates, and stores them in p.
 func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 	id, err := cmdutil.Identity(ctx, c)
 	if code := kv.CodeOf(err); code == kv.NotFound || code == kv.Unsupported { // an older version
@@ -192,7 +193,8 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 	return nil
 }
 
-// replacedProfile returns the profile in the file of p, or nil. It returns an error if that profile belongs to another cluster.
+// replacedProfile returns the existing profile that saving p would overwrite, or nil if there is none. It returns an error if that
+// profile belongs to another cluster.
 func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	old, err := profile.Load(p.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -208,8 +210,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
 }
 
-// confirmCredentials asks before p replaces other credentials, because a profile can have the only copy of a
-// token. A token that the cluster rejects is replaced without a question.
+// confirmCredentials asks the user for confirmation before p overwrites different saved credentials, because the old profile can contain
+// the only copy of a token. A token that the cluster rejects is replaced without a question.
 func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil
@@ -237,7 +239,8 @@ func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.P
 		"To keep both, choose another name with --profile.", caller, p.Name))
 }
 
-// describeToken asks the cluster of p about another token. If the cluster does not respond, the token counts as valid.
+// describeToken connects to the cluster of p with the given token instead of p's credentials, and returns the token's name and whether it
+// is valid. If the cluster does not respond, the token counts as valid.
 func describeToken(ctx context.Context, env *cmdutil.Env, p profile.Profile, token string, id kv.TokenID) (name string, valid bool) {
 	p.User, p.Token, p.JWTSource = "", token, ""
 	cfg, err := env.ProfileConfig(&p, nil)

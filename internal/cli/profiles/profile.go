@@ -29,7 +29,7 @@ func NewProfileCommand(std cmdutil.Streams) *cobra.Command {
 		newListCommand(std), newShowCommand(std), newRemoveCommand(std), newExportCommand(std))
 }
 
-// load returns the profile with a name, or the default profile if name is empty.
+// load returns the profile with the given name, or the default profile if name is empty.
 func load(name string) (p *profile.Profile, err error) {
 	if name == "" {
 		if name, err = profile.Default(); err != nil {

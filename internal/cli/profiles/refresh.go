@@ -16,7 +16,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeTimeout is the time in which an address that no member advertises must respond to remain in a profile.
+// probeTimeout is the time limit for testing an address in a profile. If no member advertises the address and it does not respond within
+// this time, a refresh removes it from the profile.
 const probeTimeout = 3 * time.Second
 
 // runRefresh updates a profile with the data of its cluster.
@@ -50,7 +51,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	if err := confirmCredentials(ctx, env, old, p, yes); err != nil {
 		return err
 	}
-	// An address that no member advertises, such as a public address, remains while it works.
+	// Keep an address that no member advertises, such as a public address, as long as a member responds at it.
 	cfg.ClusterID = p.ID()
 	advertised := advertisedAddrs(cfg, p, members)
 	p.Endpoints = slices.DeleteFunc(slices.Clone(p.Endpoints), func(addr string) bool {
@@ -72,7 +73,7 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
-	// The old cluster is preferred, because a restored copy can have one of its addresses.
+	// Try the profile's cluster ID first. The original cluster may still run, although a restored copy has taken over one of its addresses.
 	members, err := update(ctx, *cfg, p)
 	hasOtherID := errors.Is(err, client.ErrOtherCluster)
 	if hasOtherID {
@@ -99,7 +100,7 @@ func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *cl
 	return members, err
 }
 
-// update sets the description of the cluster in p, and returns its members.
+// update requests the cluster's name, ID and CA certificates, and stores them in p. It returns the members of the cluster.
 func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]client.MemberStatus, error) {
 	c, err := client.New(cfg)
 	if err != nil {
@@ -109,7 +110,8 @@ func update(ctx context.Context, cfg client.Config, p *profile.Profile) ([]clien
 	if err := describe(ctx, c, p); err != nil {
 		return nil, err
 	}
-	// The status is the view of one member. If there is a quorum, this read brings the member up to date.
+	// The status below comes from one member, whose state can be outdated. If there is a quorum, this read first
+	// brings that member up to date.
 	limited, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, _ = c.Members(limited)
@@ -136,7 +138,8 @@ func advertisedAddrs(cfg client.Config, p *profile.Profile, members []client.Mem
 	return advertised
 }
 
-// leadsToMember reports whether one of the members responds at addr. A removed member responds too, until it stops.
+// leadsToMember reports whether one of the members responds at addr. It checks who responds, because a removed
+// member also responds until it stops.
 func leadsToMember(ctx context.Context, cfg client.Config, addr string, members []client.MemberStatus) bool {
 	cfg.Endpoints, cfg.Timeout = []string{addr}, probeTimeout
 	c, err := client.New(cfg)

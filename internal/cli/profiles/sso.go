@@ -109,7 +109,8 @@ func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Con
 		openBrowser(address)
 		return awaitBrowser(ctx, listener, state)
 	})
-	// A member with TLS closes a plain connection, and its alert does not always arrive.
+	// ErrUnavailable can also mean that TLS is required: a member with TLS closes a connection without TLS, and its TLS alert
+	// does not always reach the client.
 	mayNeedTLS := errors.Is(err, client.ErrOtherProtocol) || errors.Is(err, kv.ErrUnavailable)
 	switch {
 	case kv.CodeOf(err) == kv.InvalidArgument:

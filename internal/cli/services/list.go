@@ -111,7 +111,7 @@ func printServices(printer *cmdutil.Printer, services []service.Service, opts *s
 	return err
 }
 
-// explain returns the reason for the state of an instance, with the last line of its output and the start of its failure.
+// explain returns the reason for the state of an instance, with the last line of its output and the time at which the failure began.
 func explain(in *service.Instance) string {
 	text, lines := in.Reason, strings.TrimSpace(in.Output)
 	if lines != "" {

@@ -120,8 +120,8 @@ func (s *serviceProcess) prepare(ctx context.Context) error {
 	return nil
 }
 
-// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final s.instance. The endpoints alone can
-// give the default address 127.0.0.1, at which the clients on other machines would not find the program.
+// awaitCluster waits until the cluster has a leader or ctx ends, and then sets the final s.instance. The instance's default address must be
+// derived from the member list: the endpoints alone can yield 127.0.0.1, at which clients on other machines cannot reach the program.
 func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	s.report("the cluster is unavailable; the program starts, and is registered later")
 	for reported := false; ; reported = true {
@@ -164,9 +164,10 @@ type serviceProcess struct {
 
 	// requested is the instance as the flags describe it, and instance is the same with all defaults.
 	requested, instance service.Instance
-	// provisional is true while the cluster has been unavailable since the start. The default address can then be wrong.
+	// provisional is true if the cluster has not been available since the command started. The default address of the
+	// instance is then only a guess.
 	provisional bool
-	// announced is the host and port in the environment of the program.
+	// announced is the host and port that the program has received in its environment variables.
 	announced string
 }
 
@@ -219,7 +220,8 @@ func (s *serviceProcess) run(ctx context.Context, program []string, drain time.D
 	return cmdutil.ProgramResult(ctx, s.std, program[0], status, err)
 }
 
-// reportCrash keeps the deregistered instance listed as down, so that its end does not look like a planned stop.
+// reportCrash records in the cluster that the program has crashed. The deregistered instance then remains listed as down, so that the crash
+// does not look like a planned stop.
 func (s *serviceProcess) reportCrash(ctx context.Context, code int, errorOutput string) {
 	if s.provisional {
 		return
@@ -266,8 +268,8 @@ const (
 	// program cannot listen on that port, and usually fails within this time. An earlier
 	// registration could replace the registration of the instance that uses the port.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is the longest delay if the port is in use and its instance is registered. A program that runs for so
-	// long shares the port with the other process.
+	// takeoverTime is the longest delay before the registration if another process uses the port and has registered the same instance. If
+	// the user's program still runs after this time, it is assumed to share the port with that process.
 	takeoverTime = 10 * time.Second
 	// registerGrace is how long a stop waits for a registration that is in progress.
 	registerGrace = 5 * time.Second
@@ -303,9 +305,9 @@ func (s *serviceProcess) keepRegistered(ctx context.Context, portInUse bool) (re
 			}
 			continue
 		}
-		// Ignore the cancellation of ctx. A canceled call could register the instance and still
-		// return an error. Without the Registration, this process could not deregister the
-		// instance. The grace is limited, because the signal for the program waits for this call.
+		// Let the call continue for registerGrace after ctx is canceled. A canceled call could register the instance and still return an
+		// error, and this process could then not deregister the instance. The extra time is limited, because a stop signal is forwarded to
+		// the program only after this call.
 		registering, cancel := retry.WithGrace(ctx, registerGrace)
 		r, err := register(registering, s.std, s.client, s.instance, s.ttl)
 		cancel()

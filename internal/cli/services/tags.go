@@ -68,7 +68,8 @@ func splitTags(text string) (tags []string, _ error) {
 	return append(tags, unquoteTag(text[start:])), nil
 }
 
-// unquoteTag also accepts a quoted field of CSV, like the other flags with lists.
+// unquoteTag removes the backslashes before commas in tag. It also removes CSV-style double quotes, because the
+// other list flags accept them too.
 func unquoteTag(tag string) string {
 	if end := len(tag) - 1; end > 0 && tag[0] == '"' && tag[end] == '"' && !strings.Contains(strings.ReplaceAll(tag[1:end], `""`, ""), `"`) {
 		tag = strings.ReplaceAll(tag[1:end], `""`, `"`)

@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// Shared are the settings that a joining machine receives.
+// Shared lists the settings that a joining machine receives from the cluster.
 var Shared = []string{"heartbeat-interval", "election-timeout"}
 
 // joinKeys reads the current keys of the member, for a machine that joins.
@@ -69,7 +69,7 @@ func HostName() (string, error) {
 	return host, nil
 }
 
-// maxMachineAddrs limits the addresses of network interfaces in a certificate.
+// maxMachineAddrs is the maximum number of network interface addresses that the member puts into its certificate.
 const maxMachineAddrs = 64
 
 // certificateHosts returns a function that lists the current names and addresses of the member. It includes
@@ -106,10 +106,9 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
-// JoinedPeerAddrs returns the peer addresses of a member with the setting join-only. 'concord join' writes the
-// address at which it has reached the cluster as the first seed, and the member advertises its own address on the
-// route to that seed. The first member has no seeds, and advertises all its networks. The result is not saved,
-// because addresses can change.
+// JoinedPeerAddrs returns the peer addresses of a member with the setting join-only. The first of the seeds is the address at which
+// 'concord join' has reached the cluster. The member advertises the local address from which it connects to that seed. The first member has
+// no seeds, and advertises all its networks. The result is not saved, because addresses can change.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
@@ -163,15 +162,15 @@ func (s *Member) defaultAdvertise(ctx context.Context, listen net.Addr, secure *
 	return addrs
 }
 
-// ownMachine describes the names under which clients reach a listener.
+// ownMachine contains the host name and the IP addresses at which clients can reach a listener of this machine.
 type ownMachine struct {
 	host   string // empty if the listener has only some addresses of the machine
 	addrs  []netip.Addr
 	lookup func(name string) []netip.Addr
 }
 
-// certified returns the addresses in addrs for which cert is valid. If there are none, it returns a name in cert that belongs
-// to this machine. Not every name does: a certificate that all members share also has the names of the other machines.
+// certified returns the addresses in addrs for which cert is valid. If there are none, it returns a name in cert that belongs to this
+// machine. Not every name in cert qualifies, because a certificate that all members share also contains the names of the other machines.
 func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []string) {
 	var port string
 	for _, addr := range addrs {

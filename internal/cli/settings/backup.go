@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// backupSettings configures scheduled backups. A stored schedule replaces all of them except those for S3.
+// backupSettings configures scheduled backups. If a backup schedule is stored in the cluster, it overrides all
+// these settings except those for S3.
 type backupSettings struct {
 	To          string   `set:"backup-to" usage:"store backups in this directory, which all members share, or in s3://BUCKET/PREFIX; a schedule of 'concord backup schedule' takes precedence"`
 	Interval    string   `set:"backup-interval" usage:"time between two full backups; changes are uploaded every 10s"`
@@ -120,7 +121,8 @@ func parseWithUnit(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// task returns the function that creates the backups of node. From now on, node accepts changes of the schedule.
+// task returns the function that creates the backups of node. After task has returned, node accepts requests
+// that change the backup schedule.
 func (s *backupSettings) task(node *concord.Node, log *slog.Logger) daemon.Task {
 	host := backups.HostOf(node)
 	own, err := s.schedule(host.Dir)

@@ -31,7 +31,8 @@ func (s *Member) equal() map[string]string {
 	return all
 }
 
-// tokenFormat returns the kind and the signature method of --auth-token. The paths of the keys can differ.
+// tokenFormat returns the kind and the signature method of --auth-token. It omits the paths of the key files, because
+// they may differ between members.
 func (s *authSettings) tokenFormat() string {
 	options := strings.Split(s.Token, ",")
 	if options[0] != "jwt" {

@@ -56,8 +56,8 @@ func (s *Member) findMember(log *slog.Logger) error {
 	return nil
 }
 
-// checkStrayData rejects a new member in the default directory if existing data are probably meant
-// for it, such as a restored backup. The member would ignore these data and form an empty cluster.
+// checkStrayData returns an error if the member would start with an empty default directory, although a nearby directory contains data that
+// is probably meant for it, such as a restored backup. The member would otherwise ignore that data and form an empty cluster.
 func (s *Member) checkStrayData() error {
 	if s.dataBase == "" {
 		return nil

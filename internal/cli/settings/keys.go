@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/server"
 )
 
-// openKeys makes a member of 'concord init --start' or 'concord join' use the keys of the last replacement.
+// openKeys makes the member use the cluster secret and the certificate authority from the latest key rotation. It affects only members that
+// 'concord init --start' or 'concord join' has set up.
 func (s *Member) openKeys() error {
 	if s.TLS.Authority == "" || filepath.Clean(s.Cluster.SecretFile) != filepath.Join(s.TLS.Authority, "secret") {
 		return nil
@@ -47,7 +48,7 @@ func (s *tlsSettings) authorityDir() string {
 	return s.Authority
 }
 
-// attachKeys makes the member report its keys, and take part in their replacement.
+// attachKeys makes the member report which cluster secret and certificate authority it uses, and take part in key rotations.
 func (s *Member) attachKeys(node *concord.Node, p *memberProcess) daemon.Task {
 	cfg := rotation.Config{
 		Cluster: s.Cluster.Name, Name: node.Name(), Files: s.TLS.keys, Refusal: s.joinRefusal(),

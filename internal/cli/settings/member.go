@@ -121,8 +121,8 @@ func (s *Member) AddFlags(flags *pflag.FlagSet) {
 	setSettingsGroup(flags, cmdutil.TelemetryFlags, &s.Log, &s.Metrics, &s.Traces)
 }
 
-// Load sets the settings that are not in the flags of AddFlags, from the environment and from the file at path,
-// which can be empty.
+// Load reads the settings that the command line does not specify from the environment and from the settings file. path is the path of
+// that file, or "" if there is none.
 func (s *Member) Load(flags *pflag.FlagSet, path string) (err error) {
 	s.Log.configured, s.path = configuredLogLevel(flags, path), path
 	s.File, err = loadSettings(flags, s, path)
@@ -281,7 +281,7 @@ func (s *Member) nodeOptions(log *slog.Logger) ([]concord.Option, error) {
 	return append(opts, concord.Peers(s.Peers.Addr, members)), nil
 }
 
-// OfflineOptions returns the options for concord.Open with which a single member changes its data and listens on no port.
+// OfflineOptions returns the options for concord.Open that open the data of a single member for changes, without listening on any port.
 func (s Member) OfflineOptions() ([]concord.Option, error) {
 	s.Cluster, s.Services = Cluster{}, Services{DNSAddr: "off"}
 	opts, err := s.nodeOptions(slog.New(slog.DiscardHandler))

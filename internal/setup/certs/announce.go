@@ -8,9 +8,9 @@ import (
 	"slices"
 )
 
-// A member with several authorities announces them to its clients: its chain contains their certificates, and
-// its own certificate lists their pins as URIs, from the oldest to the newest. The signature of a trusted
-// authority thus covers the list, while anyone could append a certificate to a chain.
+// A member that trusts several certificate authorities announces them to its clients in the TLS handshake. The member's chain contains the
+// CA certificates, and the member's own certificate lists their pins (see [Pin]) as URIs, from the oldest to the newest. The list is needed
+// because anyone could append a certificate to a chain, whereas a trusted authority has signed the list.
 
 // String returns the pin in hexadecimal.
 func (p Pin) String() string { return hex.EncodeToString(p[:]) }
@@ -33,7 +33,7 @@ func (a *Authority) announce(template *x509.Certificate) {
 	}
 }
 
-// AuthoritiesIn returns the authorities in the chain of a member, in the order of [Authority.Certificates].
+// AuthoritiesIn returns the CA certificates in a member's certificate chain, in the order of [Authority.Certificates].
 func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	for _, der := range chain.Certificate[1:] {
 		if cert, err := x509.ParseCertificate(der); err == nil {

@@ -73,8 +73,8 @@ type credentials struct {
 	revoked          map[revokedKey]bool
 }
 
-// Source provides TLS configurations that follow changes of the files. All methods may be called
-// concurrently.
+// Source provides TLS configurations that use the new certificates when the certificate files change. All
+// methods may be called concurrently.
 type Source struct {
 	// Set by Open, then read only.
 	files Files
@@ -297,7 +297,7 @@ func (s *Source) handshakeConfig(hello *tls.ClientHelloInfo, protocols []string)
 		return cfg, nil
 	}
 	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, current.roots
-	// With a session ticket, a client could connect again after its certificate was revoked.
+	// Disable session tickets, because a client could use one to connect again after its certificate was revoked.
 	cfg.SessionTicketsDisabled = true
 	remote := hello.Conn.RemoteAddr()
 	ctx := hello.Context()

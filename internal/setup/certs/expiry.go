@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// served contains the sources of the servers in this process.
+// served contains each [Source] that a TLS server in this process uses, so that [Expiring] can check its certificates.
 var served sync.Map // weak.Pointer[Source]
 
 // Expiry describes a certificate that has expired, or will soon.
@@ -22,7 +22,8 @@ type Expiry struct {
 	*x509.Certificate
 	// Place is a file, or another description of where the certificate is used.
 	Place string
-	// Own is true for the authority with which the member signs. Spare is true for a trusted authority that may be unused.
+	// Own is true for the certificate authority with which the member signs its own certificate. Spare is true for a trusted authority
+	// that is possibly no longer in use.
 	Own, Spare bool
 }
 
@@ -90,8 +91,8 @@ func ChainOf(pair *tls.Certificate) []*x509.Certificate {
 	return chain
 }
 
-// Finding returns the doctor's finding about e on a member. Each certificate gets a different subject, so
-// that one finding does not hide another.
+// Finding returns the problem report that 'concord doctor' shows for e on the given member. Each certificate gets a different subject, so
+// that one report does not hide another.
 func (e *Expiry) Finding(member string, now time.Time) kv.Finding {
 	kind, what, verb, next := "certificate", "certificate", "expires", "replace it; the member needs no restart"
 	if e.IsCA {

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// MemberName is a name in every certificate that a member signs for itself. A client that verifies it
-// can reach a member at any address. The domain internal is reserved for private use.
+// MemberName is a name in every certificate that a member signs for itself. A client that verifies this name instead of the host name can
+// connect to a member at any address. The top-level domain .internal is reserved for private use.
 const MemberName = "member.concord.internal"
 
 const (
@@ -210,8 +210,8 @@ func (i *issuer) certificate(now time.Time) (*tls.Certificate, error) {
 	return i.cert, nil
 }
 
-// signMember returns a server certificate with a new key. If the authority has expired, so has the result:
-// the member must still start, because the other members need its vote.
+// signMember returns a server certificate with a new key. If the authority has expired, signMember returns an expired certificate instead
+// of an error. The member must still start, because the other members need its vote.
 func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate, error) {
 	key, err := newKey()
 	if err != nil {
@@ -241,7 +241,8 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of this member: %w", err)
 	}
-	// The chain contains the authority, because a client with a pin does not have it yet.
+	// Include the CA certificates in the chain, because a client that knows only the hash of the CA's public key (the pin)
+	// needs them to verify the chain.
 	chain := [][]byte{der}
 	for _, cert := range a.Certificates() {
 		chain = append(chain, cert.Raw)
@@ -252,8 +253,8 @@ func (a *Authority) signMember(hosts []string, now time.Time) (*tls.Certificate,
 // ErrOtherAuthority means that a server has no certificate of the pinned authority.
 var ErrOtherAuthority = errors.New("the server has no certificate of the expected authority")
 
-// Verify returns an error unless the first certificate of chain is that of a member of the pinned authority.
-// A server can append any certificate to its chain, so the pinned one must be the only root.
+// Verify returns an error unless chain starts with a member certificate that the authority with the pin p has signed. It trusts only that
+// authority as a root, because a server can append any certificate to its chain.
 func (p Pin) Verify(chain []*x509.Certificate) error {
 	at := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return PinOf(c) == p })
 	if at < 0 {

@@ -19,16 +19,17 @@ import (
 const (
 	version = 1
 	base    = 62
-	// MaxLength is the maximum length of a text in bytes. A terminal of macOS accepts lines of 1024 bytes.
+	// MaxLength is the maximum length of a join token or login code in bytes. A user must be able to paste it into a macOS terminal, which
+	// accepts lines of up to 1024 bytes.
 	MaxLength = 1000
-	// maxAddrBytes limits the encoded size of one list of addresses, so that a text is below MaxLength.
+	// maxAddrBytes limits the encoded size of one list of addresses, so that a join token or login code is shorter than MaxLength.
 	maxAddrBytes = 300
 )
 
 // format describes one kind of encoded text: join tokens or login codes.
 type format struct {
 	prefix, name string
-	// again is the next step for a damaged text.
+	// again is the advice for a user whose join token or login code is damaged.
 	again string
 }
 
@@ -50,7 +51,7 @@ func (f *format) checksum(b []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE([]byte(f.prefix)), crc32.IEEETable, b)
 }
 
-// invalid returns an error. It never contains the text.
+// invalid returns the error for an invalid join token or login code. The error never quotes the input, which contains a secret.
 func (f *format) invalid(reason string) error {
 	return kv.WithNextStep(kv.Errorf(kv.InvalidArgument, "invalid %s: %s", f.name, reason), f.again)
 }
@@ -82,7 +83,7 @@ func (f *format) decode(text string) (*reader, error) {
 	return &reader{rest: b[1:end]}, nil
 }
 
-// reader reads fields. After an error, all fields are zero.
+// reader decodes the fields of a join token or login code. After an error, each further read returns a zero value.
 type reader struct {
 	rest   []byte
 	failed bool

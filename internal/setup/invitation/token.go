@@ -20,7 +20,7 @@ type Target struct {
 	Cluster kv.ClusterID
 	// Pin is the SHA-256 of the public key of the cluster's authority.
 	Pin [sha256.Size]byte
-	// Endpoints contains client addresses of members. A text contains only as many as fit.
+	// Endpoints contains client addresses of members. The encoded form omits the addresses that exceed its size limit.
 	Endpoints []string
 }
 
@@ -56,7 +56,7 @@ func (t *Token) Encode() string {
 	return joinFormat.encode(append(binary.BigEndian.AppendUint64(b, uint64(t.Expires.UnixMilli())), byte(t.Uses)))
 }
 
-// ParseToken decodes a join token. An error does not contain the text.
+// ParseToken decodes a join token. Its errors never quote text, which contains a secret.
 func ParseToken(text string) (Token, error) {
 	r, err := joinFormat.decode(text)
 	if err != nil {
@@ -95,7 +95,7 @@ func (l *Login) Encode() string {
 	return loginFormat.encode(append(l.append(nil), l.Token[len(kv.TokenPrefix):]...))
 }
 
-// ParseLogin decodes a login code. An error does not contain the text.
+// ParseLogin decodes a login code. Its errors never quote text, which contains a secret.
 func ParseLogin(text string) (Login, error) {
 	r, err := loginFormat.decode(text)
 	if err != nil {

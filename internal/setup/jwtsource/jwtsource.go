@@ -48,7 +48,8 @@ func Open(spec string) (source Source, err error) {
 	return source, nil
 }
 
-// Absolute returns a source that remains valid in another directory.
+// Absolute makes the path in a source of the form file:PATH absolute, so that it remains valid in another working directory. It
+// returns other sources unchanged.
 func Absolute(spec string) string {
 	if path, ok := strings.CutPrefix(spec, "file:"); ok && path != "" {
 		if full, err := filepath.Abs(path); err == nil {
@@ -67,7 +68,8 @@ func checked(text, origin string) (string, error) {
 	return text, nil
 }
 
-// readFile accepts any mode, because Kubernetes makes its tokens readable for all users of a pod.
+// readFile reads a JWT from a file. It does not check the file's permissions, because Kubernetes makes its tokens
+// readable for all users of a pod.
 func readFile(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {

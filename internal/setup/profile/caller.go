@@ -27,17 +27,18 @@ type Login struct {
 	User      string `json:"user,omitempty"`
 	TokenFile string `json:"token_file,omitempty"`
 	JWTSource string `json:"jwt_source,omitempty"`
-	// Withheld is true if the command line contained the token or the password.
+	// Withheld is true if the parent's command line contained the token or the password, which is not passed on to the child process.
 	Withheld bool `json:"withheld,omitempty"`
 }
 
-// Variable returns the entry of the environment for c.
+// Variable encodes c as an environment variable for a child process, in the form NAME=VALUE.
 func (c *Caller) Variable() string {
 	data, _ := json.Marshal(c) // the types are valid
 	return envvar.ProfileCaller + "=" + string(data)
 }
 
-// InheritedCaller returns the replacements that a parent process has made in this profile.
+// InheritedCaller returns the credentials with which a parent process has overridden those of the profile p. It
+// reads them from the environment.
 func (p *Profile) InheritedCaller() (Caller, error) {
 	var c Caller
 	if text := os.Getenv(envvar.ProfileCaller); text != "" && json.Unmarshal([]byte(text), &c) != nil {

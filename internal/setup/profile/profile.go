@@ -236,7 +236,7 @@ func (p *Profile) TLS() (func() *tls.Config, error) {
 		if trusted.current, err = certs.ParseCertificates(p.Authorities); err != nil {
 			return nil, kv.Errorf(kv.InvalidArgument, "invalid profile %s: authorities %w", p.Path, err)
 		}
-		// Do not follow the file if it is unreadable, or if a flag has replaced its authorities.
+		// Do not reload the CA certificates from the profile's file if that file is unreadable, or if a flag has overridden them.
 		if saved := Reload(trusted.path); saved == nil || saved.Authorities != p.Authorities {
 			trusted.path = ""
 		}

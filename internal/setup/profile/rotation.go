@@ -34,7 +34,8 @@ type Replacement struct {
 	Authorities string `json:"authorities"`
 	// Token is the root token of the machine. It is empty until the cluster knows the token.
 	Token string `json:"token,omitempty"`
-	// Replaces contains the pins of the earlier and current authorities, and the SHA-256 of the earlier tokens.
+	// Replaces identifies the values that a profile must replace. It contains the pins of the earlier and current certificate authorities,
+	// and the SHA-256 hashes of the earlier root tokens.
 	Replaces []string `json:"replaces"`
 }
 
@@ -58,7 +59,8 @@ func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	return r, err == nil && len(others) < len(had)
 }
 
-// memberDir returns the directory with the settings of the member to whose machine p can belong, or "".
+// memberDir returns the settings directory of the local member, if p is stored where the setup of a member puts the machine's
+// profile. Otherwise it returns "".
 func (p *Profile) memberDir() string {
 	switch dir := filepath.Dir(p.Path); {
 	case dir == SystemDir:
@@ -85,8 +87,8 @@ func (p Profile) replaced() Profile {
 	return p
 }
 
-// TokenLoader returns a function that finds the successor of the root token of a machine. It returns nil for
-// the profiles of other computers.
+// TokenLoader returns a function that returns the machine's current root token, which changes in a key rotation. It returns nil if p has no
+// token, or is not the profile of a member on this machine.
 func (p Profile) TokenLoader() func() string {
 	if p.memberDir() == "" || p.Token == "" {
 		return nil
@@ -101,7 +103,8 @@ func (p *Profile) update() {
 	}
 }
 
-// trust contains the authorities of a profile while a process runs. It follows the file and the members.
+// trust contains the CA certificates that a running process trusts for a profile. They are updated when the profile's file changes, and
+// when a member announces new ones.
 type trust struct {
 	path string // empty if the authorities are not those of a file
 

@@ -17,7 +17,8 @@ import (
 // askTimeout is the time in which a member must send its report.
 const askTimeout = 2 * time.Second
 
-// awaited is the error of a step that some members have not completed yet. The cause can be temporary, so the client repeats its request.
+// awaited is an error that lists the members that have not yet completed the current step of a key rotation, and the reasons. The cause can
+// be temporary, so the client repeats its request.
 type awaited struct{ members, reasons []string }
 
 func (e *awaited) Error() string { return strings.Join(e.reasons, "; ") }
@@ -100,8 +101,9 @@ func (s *service) step(ctx context.Context, r kv.KeyRotation, result *kv.KeyRota
 	return each(d.targets, func(p *participant) error { return s.send(ctx, p, request{Version: d.version, Phase: d.to}) })
 }
 
-// survey requests the reports of all members except those in skip, and returns these members and all access
-// tokens. It returns an error unless each of these members responds and has completed its last step.
+// survey requests a [report] from each member that is not in skip. It returns the members that it has asked, and all access tokens of
+// the cluster. It returns an error if one of the asked members does not respond, cannot replace its keys, or does not yet use the keys
+// of its current rotation phase.
 func (s *service) survey(ctx context.Context, skip []string) (members []participant, tokens []kv.AccessToken, err error) {
 	all, err := s.host.Members(ctx)
 	if err == nil {
@@ -210,7 +212,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// Name the members that lack the keys, not the sender. The sender has responded, so the user must not be advised to skip it.
+			// Name the members that lack the keys in the error, not the member that was asked to send them. That member has responded, so
+			// the user must not be advised to skip it.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))

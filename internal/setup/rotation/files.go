@@ -24,8 +24,9 @@ const (
 	secretFile  = "secret"
 )
 
-// Files contains the keys of a machine. The setup writes them to the directory first, which the service may not write. Rotations
-// therefore store the keys in the directory rotated. There, state.json is authoritative, and the other files are derived from it.
+// Files manages the files with the cluster secret and the certificate authority of a machine. The setup writes the original keys to the
+// directory Files.first, which the service may not write. Key rotations therefore use the directory Files.rotated. There, state.json is
+// authoritative, and the other files are derived from it.
 type Files struct {
 	disk           vfs.FS // for the directory rotated
 	first, rotated string
@@ -72,7 +73,7 @@ func (f *Files) Closed() bool {
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired
 }
 
-// load returns the state. Before the first rotation, it consists of the keys of the setup.
+// load returns the member's rotation state. Before the first rotation, that state contains only the keys that the setup has written.
 func (f *Files) load() (state, error) {
 	if s := f.state.Load(); s != nil {
 		return *s, nil

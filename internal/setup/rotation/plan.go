@@ -32,7 +32,7 @@ type participant struct {
 
 func label(m *kv.Member) string { return cmp.Or(m.Name, m.ID.String()) }
 
-// phaseIn returns the progress of p in the rotation v.
+// phaseIn returns the phase that the member p has reached in the key rotation v.
 func (p *participant) phaseIn(v version) phase {
 	switch keys := &p.report.Keys; {
 	case p.report.Version == v:
@@ -97,7 +97,7 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens before the old authority is retired, because members accept join tokens again from that phase on.
+	// Revoke the old tokens before the old authority is retired, because members accept join tokens again as soon as they have retired it.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {

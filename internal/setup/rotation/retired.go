@@ -27,7 +27,8 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire records in the cluster that the keys in former are retired, except those that the state current still uses.
+// retire adds the keys in former to the cluster's list of retired keys. It omits the keys that are still in use
+// according to the parameter current.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })

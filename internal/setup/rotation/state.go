@@ -87,7 +87,7 @@ func Created(authorities string) bool {
 	return slices.ContainsFunc(all, func(c *x509.Certificate) bool { return numberedAuthority.MatchString(c.Subject.CommonName) })
 }
 
-// state is what a member stores. Its methods return changed copies.
+// state is the state of key rotations that a member stores in state.json. Its methods do not modify it, but return changed copies.
 type state struct {
 	Format int `json:"format"`
 	// Secrets and Authority are the keys in use. The member connects with the first secret.
@@ -105,8 +105,8 @@ type state struct {
 	Retired []string `json:"retired,omitempty"`
 }
 
-// accept returns the state in the phase accepted of a new rotation. token is the future root token of the
-// machine. The secrets and authorities of earlier rotations remain valid.
+// accept returns a copy of s that has entered the first phase (accepted) of the rotation to the given keys. token is the future root token
+// of the machine. The secrets and authorities of earlier rotations remain valid.
 func (s state) accept(keys newKeys, token string) (state, error) {
 	switch order := keys.Version.compare(s.Next.Version); {
 	case order == 0:

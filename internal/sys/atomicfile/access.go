@@ -19,7 +19,8 @@ type Access struct {
 	aclOf string
 }
 
-// setFile changes an open file. It needs no permission for a property that the file already has.
+// setFile applies the mode, the owner and the access control list in a to an open file. It skips a mode or owner that the file already has,
+// so that the process needs no permission to set it.
 func (a Access) setFile(f *os.File) error {
 	if a.aclOf != "" { // copy the list first, because that also changes the mode of the file
 		if err := copyACL(a.aclOf, f); err != nil {
@@ -48,7 +49,7 @@ func (a Access) setFile(f *os.File) error {
 	return nil
 }
 
-// Set changes an existing file or directory.
+// Set applies the mode and the owner in a to an existing file or directory.
 func (a Access) Set(path string) error {
 	if a == (Access{}) {
 		return nil
@@ -61,7 +62,8 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether a new file at path would get the same owner. It compares only the IDs that are nil in a.
+// HasDefaultOwner reports whether the file at path has the user and the group that a newly created file would get. It ignores the user
+// or the group if a specifies it.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))
@@ -84,7 +86,8 @@ func accessOf(info fs.FileInfo) Access {
 	return a
 }
 
-// orThatOf completes a with the mode, the owner and the access control list of an existing file.
+// orThatOf returns a copy of a whose unset fields are taken from the existing file at path: its mode, its
+// owner and its access control list.
 func (a Access) orThatOf(path string, info fs.FileInfo) Access {
 	kept := accessOf(info)
 	return Access{Mode: cmp.Or(a.Mode, kept.Mode), UID: cmp.Or(a.UID, kept.UID), GID: cmp.Or(a.GID, kept.GID), aclOf: path}

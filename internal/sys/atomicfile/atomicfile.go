@@ -20,7 +20,7 @@ type Options struct {
 	// Suffix, if set, gives the temporary file a fixed name: the path of the target plus Suffix. The next attempt then deletes
 	// a file that a crash has left. By default, the name is hidden and random, and patterns such as *.conf do not match it.
 	Suffix string
-	// NoSync omits the syncs, for a file that is written again after each start of the machine.
+	// NoSync omits the fsync calls. Use it for a file that need not survive a power failure, because it is written again after each boot.
 	NoSync bool
 
 	public bool                    // the default mode is 0644, without the bits of the umask
@@ -65,7 +65,8 @@ func Write(path string, o Options, write func(*os.File) error) error {
 	if o.NoSync {
 		return nil
 	}
-	// Only a user who can list a directory can sync it, and some file systems cannot at all; see EINVAL in fsync(2).
+	// Tolerate some errors of the directory sync: it requires the permission to list the directory, and some file systems do not
+	// support it; see EINVAL in fsync(2).
 	if err := vfs.OS().SyncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EINVAL) {
 		return err
 	}

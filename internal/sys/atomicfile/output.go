@@ -23,7 +23,8 @@ type Output struct {
 // maxLinks is the number of symbolic links that Linux follows in a path.
 const maxLinks = 40
 
-// Target returns the path of the file without symbolic links, and its state, which is nil if it does not exist.
+// Target resolves the symbolic links in o.Path. It returns the resulting path and its file information, which is
+// nil if the file does not exist.
 func (o Output) Target() (string, fs.FileInfo, error) {
 	path := o.Path
 	for range maxLinks {

@@ -1,5 +1,5 @@
-// Package attempts finds the background tasks of a member that keep failing. Each task calls [Record] after each of its
-// rounds, and the doctor reads the result.
+// Package attempts finds the background tasks of a member that keep failing. Each task calls [Record] after each attempt to do its work,
+// and 'concord doctor' reports the tasks that keep failing.
 package attempts
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A task counts as failing after minFailures consecutive failed rounds that span at least minDuration.
-// minDuration is longer than an election, so an election alone does not make a task count as failing.
+// A task counts as failing after minFailures consecutive failed attempts that span at least minDuration. minDuration is longer than an
+// election, so an election alone does not make a task count as failing.
 const (
 	minFailures = 2
 	minDuration = 10 * time.Second
@@ -61,8 +61,8 @@ func Record(ctx context.Context, task string, err error) {
 	}
 }
 
-// Record stores the result of a round. A task passes nil also if it had nothing to do, for example because its member no
-// longer leads. task is a noun for operators, such as "compaction".
+// Record stores the result of one attempt of a task. A task must also pass nil if it had nothing to do, for example because its member is
+// no longer the leader. task is the name that operators see, such as "compaction".
 func (t *Tracker) Record(task string, err error) {
 	f, warns := t.update(task, err)
 	if warns {
@@ -91,7 +91,8 @@ func (t *Tracker) update(task string, err error) (f Failure, warns bool) {
 	return f, warns
 }
 
-// hasOtherCause reports whether err follows from a stop, or from a problem that has its own finding.
+// hasOtherCause reports whether err is caused by a shutdown, or by a problem that 'concord doctor' reports separately: a
+// missing leader or a full disk.
 func hasOtherCause(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kv.ErrNoLeader) || errors.Is(err, kv.ErrNotLeader) || vfs.IsNoSpace(err)
 }

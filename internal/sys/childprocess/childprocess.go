@@ -25,7 +25,7 @@ type Options struct {
 	// WholeGroup means that Run waits for all processes in the process group also after a normal exit of the program.
 	// Otherwise, these background processes continue.
 	WholeGroup bool
-	// CleanAfterFailure ends the descendants of a program that has failed, so that another one can use their ports.
+	// CleanAfterFailure ends the descendants of a program that has failed, so that the next program can use their ports.
 	CleanAfterFailure bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
 	OnStart func()
@@ -40,16 +40,16 @@ type Options struct {
 	// program. Setting BeforeStop also changes the receiver of Ctrl-C: this process receives it
 	// instead of the program, until the program first reads from the terminal.
 	BeforeStop func()
-	// OnStopping, if not nil, is called once before Run asks the process group to stop for the user. Unlike BeforeStop, it also
-	// covers a program that has ended through another forwarded signal or through its terminal. It is not called on Windows.
+	// OnStopping, if not nil, is called once before Run stops the process group at the user's request. Unlike BeforeStop, it is also called
+	// if the program has ended because of another forwarded signal, or a signal from its terminal. It is not called on Windows.
 	OnStopping func()
-	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work.
-	// It runs in another goroutine, and needs BeforeStop.
+	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work. It runs in
+	// another goroutine, and has an effect only if BeforeStop is set too.
 	Finish func()
 	// Reloads means that the program decides what SIGHUP and SIGQUIT mean, as servers do. While the
 	// program runs, these signals do not end the context of [NotifyContext].
 	Reloads bool
-	// Signals is an optional source of signals for the program. Its children do not receive them.
+	// Signals is an optional channel. Run sends each signal from it to the program, but not to the program's children.
 	Signals <-chan os.Signal
 }
 

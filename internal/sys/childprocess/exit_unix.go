@@ -29,13 +29,14 @@ func (s Status) Raise() {
 	exitBy(s.keyboard)
 }
 
-// startedIgnoringInterrupt is true for a background command of a script. [signal.Reset] then ignores
-// SIGINT again.
+// startedIgnoringInterrupt is true if this process was started with SIGINT ignored, as the background commands of a script are. In that
+// case, [signal.Reset] makes the process ignore SIGINT again.
 var startedIgnoringInterrupt = signal.Ignored(syscall.SIGINT)
 
 // exitBy ends this process with the signal s, or else with the exit code that shells report for s.
 func exitBy(s syscall.Signal) {
-	// At SIGQUIT, Go would print the stacks of all goroutines. PID 1 cannot end itself with a signal.
+	// Do not raise SIGQUIT, because Go would print the stacks of all goroutines. Do not raise any signal as PID 1, because that process
+	// cannot end itself with a signal.
 	if s != syscall.SIGQUIT && os.Getpid() != 1 && (s != syscall.SIGINT || !startedIgnoringInterrupt) {
 		signal.Reset(s)
 		if syscall.Kill(os.Getpid(), s) == nil {

@@ -16,12 +16,13 @@ import (
 // 'helper & exec concord' in a script.
 var inheritedChildren = sync.OnceValue(reapChildren)
 
-// adoptOrphans makes this process the parent of all orphans among its descendants, so that they remain in the family. It
-// is called before the program starts: the existing descendants, such as the daemons of an earlier program, are unrelated.
+// adoptOrphans makes this process the parent of all orphans among its descendants, so that it can still find the program's descendants (the
+// family) after their parents have ended. It is called before the program starts, and excludes the existing descendants, such as the
+// daemons of an earlier program.
 //
-// An orphan does not show which process has started it. If other processes can also leave orphans to this
-// process, only the process group and the marker identify the family. The exception is PID 1 with a guarded
-// program: all orphans then count as part of the family, because no process may outlive a lock.
+// An orphan does not show which process has started it. If other processes can also leave orphans to this process, only the process group
+// and the environment entry f.marker identify the family. The exception is PID 1 with a guarded program: all orphans then count as part of
+// the family, because no process may outlive a lock.
 func (f *family) adoptOrphans(guarded bool) {
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, only the orphans in the group are found
 	if inheritedChildren() || os.Getpid() == 1 && !guarded {
@@ -38,10 +39,10 @@ func (f *family) adoptOrphans(guarded bool) {
 	}
 }
 
-// members returns the processes of the family, or false if /proc is not available.
+// members returns the processes of the program and its descendants, or false if /proc is not available.
 //
-// Zombies count as ended, because in many containers no process reaps orphans. The exception is a child
-// of this process: it may have started another process after /proc was listed, and is reaped soon.
+// Zombies count as ended, because in many containers no process reaps orphans. The exception is a child of this process: it may have
+// started another process after /proc was listed, and is reaped soon.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()
@@ -49,12 +50,12 @@ func (f *family) members() ([]processInfo, bool) {
 		return p.group == f.group || f.unrelated != nil && p.parent == self && !f.unrelated[p.group] || p.hasVariable(f.marker)
 	})
 	return slices.DeleteFunc(members, func(p processInfo) bool {
-		// A daemon of another user cannot be ended, so waiting for it would never end.
+		// Ignore a daemon of another user: this process may not kill it, and would wait for it forever.
 		return p.zombie && p.parent != self || p.group != f.group && syscall.Kill(p.id, 0) != nil
 	}), ok
 }
 
-// others returns the processes of the family that are outside its process group.
+// others returns the descendants of the program that are outside the program's process group.
 func (f *family) others() (pids []int) {
 	members, _ := f.members()
 	for _, p := range members {

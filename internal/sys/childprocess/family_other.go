@@ -2,7 +2,7 @@
 
 package childprocess
 
-// On this system, a family consists only of its process group.
+// On this system, only the processes in the program's process group count as its descendants.
 
 func (f *family) adoptOrphans(bool)     {}
 func (f *family) others() []int         { return nil }

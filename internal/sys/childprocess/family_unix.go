@@ -14,7 +14,7 @@ const noGroup = math.MaxInt32
 // family identifies a program and its descendants.
 type family struct {
 	group int // the process group; also the process ID of the program
-	// marker is an entry of the environment that only the family has, or "".
+	// marker is an environment variable (NAME=VALUE) that only the program and its descendants have, or "".
 	marker string
 	// unrelated contains the process groups of this process's children that the program did not start. All other children
 	// belong to the family. If unrelated is nil, being a child of this process does not make a process part of the family.
@@ -24,7 +24,7 @@ type family struct {
 // signalGroup sends s to all processes of the group. An error means that the group has ended.
 func (f *family) signalGroup(s syscall.Signal) { _ = syscall.Kill(-f.group, s) }
 
-// signalAll sends s to all processes of the family.
+// signalAll sends s to the program and all its descendants.
 func (f *family) signalAll(s syscall.Signal) {
 	others := f.others() // list them before the signal: after a parent has ended, its children may not be found
 	f.signalGroup(s)

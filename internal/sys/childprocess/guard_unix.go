@@ -19,9 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is a second process that kills a family when this process cannot: after SIGKILL or a crash, and
-// while it is suspended. The guard reads the process group and the deadline from a pipe. It acts when
-// the deadline passes or the pipe is closed.
+// guard is a second process that kills the program and its descendants if this process cannot, because this process was killed, has crashed
+// or is suspended. The guard reads the process group and the deadline from a pipe. It acts when the deadline passes or the pipe is closed.
 type guard struct {
 	cmd  *exec.Cmd
 	pipe int // non-blocking, so that a suspended guard cannot block Run
@@ -29,11 +28,12 @@ type guard struct {
 }
 
 const (
-	// markerVariable passes the marker of the family to the guard.
+	// markerVariable is the environment variable that passes family.marker to the guard process.
 	markerVariable = "MARKER"
-	// messageSize is the size of the process group and the deadline. A pipe never splits so short a write.
+	// messageSize is the size in bytes of a message to the guard, which contains the process group and the deadline. A write of
+	// this size to a pipe is atomic.
 	messageSize = 16
-	// guardPrecision is how long before the deadline the guard can act.
+	// guardPrecision is the maximum time by which the guard process may kill the program before the deadline.
 	guardPrecision = time.Millisecond
 )
 
@@ -54,8 +54,8 @@ func RunGuard() {
 	guardAvailable.Store(true)
 }
 
-// newMarker returns an entry for the environment of one program. On Linux, it identifies descendants whose
-// parent has ended. Its name is unique, so that a nested lock does not replace it.
+// newMarker returns an environment variable (NAME=VALUE) for one program. On Linux, this variable identifies the program's descendants even
+// after their parent has ended. Its name is unique, so that a nested 'concord lock' does not overwrite it.
 func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
 
 // startGuard returns nil if the guard cannot be started, for example without /proc. The program then
@@ -93,7 +93,7 @@ func (g *guard) send(group int, deadline time.Time) {
 	_, _ = unix.Write(g.pipe, message) // fails only if the guard was killed or suspended
 }
 
-// stop ends the guard without an effect on the family. It accepts nil.
+// stop ends the guard process, but not the program or its descendants. g can be nil.
 func (g *guard) stop() {
 	if g != nil {
 		_ = g.cmd.Process.Kill()

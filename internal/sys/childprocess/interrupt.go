@@ -84,8 +84,8 @@ func (i *interruption) await(ctx context.Context) os.Signal {
 	}
 }
 
-// interrupted reports whether [Options.Interrupted] has ended. Call it after signal.Notify: it waits until an
-// earlier signal has ended the context, because Run does not receive that signal and cannot forward it.
+// interrupted reports whether [Options.Interrupted] is canceled. If a signal has already arrived, it first waits until that signal has
+// canceled the context. Call it after signal.Notify, because Run does not receive earlier signals and so cannot forward them.
 func (o *Options) interrupted() bool {
 	if i := command.Load(); i != nil {
 		idle := i.idle
@@ -117,9 +117,9 @@ func ReleaseHangup() (restore func()) {
 	return i.notifyOptional
 }
 
-// ExitOnSignal lets the signal that ends the context of [NotifyContext] end this process, until stop is
-// called. It is for calls that block and accept no context, such as a read from a pipe. Deferred
-// functions do not run, but cleanup does unless it is nil.
+// ExitOnSignal makes the process exit on the signals that normally only cancel the context of [NotifyContext], until stop is called.
+// Use it around blocking calls that accept no context, such as a read from a pipe. Before the exit, cleanup is called unless it is nil;
+// deferred functions do not run.
 func ExitOnSignal(cleanup func()) (stop func()) {
 	i := command.Load()
 	if i == nil {

@@ -25,10 +25,11 @@ const (
 	// outputTime is the maximum time to wait for more output after the program has ended. The limit
 	// is needed because another process can keep the output pipe open.
 	outputTime = time.Second
-	// remainingTime is the delay of OnRemaining. Helper processes, as in Python's multiprocessing, end just after their program.
+	// remainingTime is the time from the end of the program to the call of OnRemaining. The delay avoids needless calls for helper
+	// processes that end just after their program, as in Python's multiprocessing.
 	remainingTime = time.Second
-	// signalWait is how long Run waits for its own signal after a signal has ended the program. A service manager such as
-	// systemd sends SIGTERM to both processes, and the stop must not look like a crash of the program.
+	// signalWait is how long Run waits for this process to receive a signal too, after a signal has ended the program. A service manager
+	// such as systemd sends SIGTERM to both processes, and the stop must not look like a crash of the program.
 	signalWait = 200 * time.Millisecond
 )
 
@@ -53,7 +54,7 @@ type process struct {
 	status  Status    // valid if ended
 	endedAt time.Time // valid if ended
 	ended   bool      // whether the program has ended; other processes can still run
-	// sent contains the signals that Run has sent to the program for the user or to terminate it.
+	// sent contains the signals that Run has sent to the program, either to forward them or to terminate the program.
 	sent map[syscall.Signal]bool
 	// finishingSince is when Run received the first SIGINT or SIGTERM and called Finish instead of forwarding it.
 	finishingSince time.Time
@@ -172,7 +173,7 @@ func withShell(cmd *exec.Cmd) *exec.Cmd {
 	}
 }
 
-// wait returns after the program has ended, and with it all processes that must not outlive it.
+// wait returns after the program has ended, and also all descendants that must not outlive it.
 func (p *process) wait(ctx context.Context) {
 	canceled := ctx.Done()
 	for {
@@ -299,7 +300,8 @@ func (p *process) setStopping() {
 // lastSignal is the highest number of a standard signal.
 const lastSignal = 31
 
-// finished reports whether Run can return; if not, it schedules the next check. The program has ended.
+// finished is called after the program has ended, and reports whether Run can return. If Run must still wait for descendants,
+// finished schedules the next check.
 func (p *process) finished(ctx context.Context) bool {
 	p.collect(ctx)
 	if ctx.Err() != nil {
@@ -370,7 +372,7 @@ func (p *process) terminateGroup() {
 	p.signalGroup(syscall.SIGCONT) // a suspended process does not receive SIGTERM
 }
 
-// extendGuard sends the current deadline to the guard, and schedules the next call well before it.
+// extendGuard sends the current deadline to the guard process. It schedules its own next call well before that deadline.
 func (p *process) extendGuard() {
 	if p.guard != nil {
 		deadline := p.Deadline()

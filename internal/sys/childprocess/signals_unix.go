@@ -145,7 +145,7 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	case p.suspending:
 		p.suspendSelf(by)
 	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
-		// This process keeps running. The sender of the signal is responsible for continuing the program.
+		// In this case, do not suspend this process. Whoever has suspended the program is responsible for resuming it.
 	case needsTerminal && p.terminal.isForeground():
 		p.foreground = true
 		p.continueProgram(ctx)
@@ -164,8 +164,8 @@ func (p *process) inspectGroup(ctx context.Context) {
 	p.inspect = time.After(inspectInterval)
 }
 
-// suspendSelf suspends this process. If only the program has received the signal, it also suspends the
-// other processes of the job, as the terminal does.
+// suspendSelf suspends this process. If the suspending signal has reached only the program, suspendSelf also suspends the other processes
+// of the shell job, as Ctrl-Z would.
 func (p *process) suspendSelf(by syscall.Signal) {
 	if by == syscall.SIGSTOP {
 		by = syscall.SIGTSTP
@@ -175,7 +175,8 @@ func (p *process) suspendSelf(by syscall.Signal) {
 		p.extendGuard()
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// If no shell can resume this process, it was not suspended and receives no SIGCONT.
+	// Also resume the program after a short delay. If no shell can resume this process, the system has not suspended
+	// it, and no SIGCONT will arrive.
 	p.resume = time.After(maxPoll)
 }
 

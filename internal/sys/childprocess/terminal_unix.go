@@ -72,7 +72,7 @@ func (t *terminal) isShared() bool {
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// checkLent notices if the shell has taken the terminal from the program, as it does after SIGSTOP.
+// checkLent updates t.lent if the shell has taken control of the terminal back from the program, as it does after SIGSTOP.
 func (t *terminal) checkLent(group int) {
 	if !t.isLent() {
 		return

@@ -1,4 +1,5 @@
-// Package cmdline removes credentials from the command line of this process, for pages and for the process list.
+// Package cmdline removes credentials from the command line of this process, so that they appear neither on HTTP
+// pages nor in the process list.
 package cmdline
 
 import (

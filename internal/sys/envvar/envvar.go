@@ -1,5 +1,5 @@
-// Package envvar is the table of the environment variables of Concord. A member rejects other variables
-// with their prefix, so that a misspelled setting is not ignored.
+// Package envvar is the table of the environment variables of Concord. A member rejects unknown variables that start with CONCORD_, so that
+// a misspelled setting is not ignored.
 package envvar
 
 import "strings"

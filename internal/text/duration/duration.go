@@ -9,7 +9,8 @@ import (
 	"unicode"
 )
 
-// ErrSyntax completes the message "invalid value X for Y: ". It does not contain the value, which can be a secret.
+// ErrSyntax is the error for an invalid duration. Its text is meant to follow "invalid value X for Y: ". It does not contain
+// the value, which can be a secret.
 var ErrSyntax = errors.New("must be a duration, for example 500ms, 30s, 5m or 7d")
 
 const digits = "0123456789."

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// parseZone returns the zone of a time. Several zones share abbreviations such as CST or IST, so an abbreviation
-// can only mean the local zone. [inZone] checks it.
+// parseZone returns the zone of a time. Several zones share abbreviations such as CST or IST, so an abbreviation is accepted only as a name
+// of the local zone. [inZone] checks that the local zone has this name.
 func parseZone(text string, local *time.Location) (zone *time.Location, abbreviation string, err error) {
 	switch upper := strings.ToUpper(text); {
 	case upper == "Z", upper == "UTC", upper == "GMT":

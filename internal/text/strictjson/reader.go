@@ -18,7 +18,8 @@ type Reader struct {
 
 // NewReader returns a reader that does not copy text.
 func NewReader(text []byte) *Reader {
-	// Raw accepts all that encoding/json accepts. The other methods check the strings that they decode.
+	// Configure the decoder so that Raw accepts every value that encoding/json accepts. The other methods
+	// validate the strings that they decode.
 	return &Reader{text, jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))}
 }
 

@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-// Errors for which a caller can have better advice.
+// These errors are exported so that a caller can recognize them, and give more specific advice.
 var (
 	ErrEncoding   = errors.New("the text is not valid UTF-8")
 	ErrTrailing   = errors.New("unexpected data after the JSON value")
@@ -65,7 +65,7 @@ func Check(text []byte) error {
 	return NewReader(text).check(field{Type: anyType})
 }
 
-// field is the destination of a value.
+// field describes the Go value into which a JSON value is decoded.
 type field struct {
 	reflect.Type
 	name             string
@@ -127,7 +127,8 @@ func (f field) checkScalar(raw []byte) error {
 	return nil
 }
 
-// element returns the destination of the values in a list or map. In a list of texts, null would become "".
+// element returns the field into which the elements of the slice, array or map f are decoded. That field rejects null unless its type can
+// represent null, because null would otherwise silently become a zero value such as "".
 func (f field) element() field {
 	if k := f.Kind(); k != reflect.Slice && k != reflect.Array && k != reflect.Map {
 		return field{Type: anyType}
