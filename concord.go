@@ -24,14 +24,15 @@ const Version = member.Version
 // and joins the cluster with a new member ID.
 var ErrRemoved = member.ErrRemoved
 
-// ErrRemovedWhileAbsent is an [ErrRemoved] that no operator has requested: the autopilot has removed this member
-// after a long time without contact. Call [Node.Close], and [Open] with the same arguments. Open then renames
-// the old directory, and joins the cluster with a new member ID.
+// ErrRemovedWhileAbsent is an [ErrRemoved] for a removal that no operator has requested: the autopilot has removed this member
+// after a long time without contact. To rejoin, call [Node.Close], and then call [Open] with the same arguments as before.
+// Open renames the old data directory, and joins the cluster with a new member ID.
 var ErrRemovedWhileAbsent = member.ErrRemovedWhileAbsent
 
-// ErrLostEntries ends a member whose log lacks entries that it has acknowledged, for example because its directory is an
-// old copy. With the option [Heal], call [Node.Close], and [Open] with the same arguments. The member never runs with
-// this data again. An error of Open matches ErrLostEntries only while another attempt can succeed.
+// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged, for example
+// because its data directory is an old copy. The member never runs with this data again. If the option [Heal] is set, call
+// [Node.Close] and then [Open] with the same arguments, so that the member gets new data from the cluster. An error of Open
+// matches ErrLostEntries only if another call of Open can succeed.
 var ErrLostEntries = member.ErrLostEntries
 
 // ErrClusterConflict means that another cluster has the same name and secret as this one, but
@@ -101,10 +102,10 @@ func (n *Node) Done() <-chan struct{} { return n.member.Done() }
 // while the member runs, and after Close.
 func (n *Node) Err() error { return n.member.Err() }
 
-// Close ends the member and releases its directory and ports. It first hands its vote to a ready
-// learner, within five election timeouts, and transfers the leadership. The member remains in the
-// cluster; Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress
-// return an error. Further calls of Close return the result of the first.
+// Close stops the member and releases its directory and ports. If the member is a voter and a learner is ready to replace it,
+// Close first waits up to five election timeouts for that replacement. A leader also transfers the leadership. The member
+// remains in the cluster; Admin().Leave removes it. All acknowledged writes are already durable. Calls in progress return an
+// error. Further calls of Close return the result of the first.
 func (n *Node) Close() error {
 	n.registry.Close()
 	return n.member.Close()
@@ -190,8 +191,9 @@ func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, so an omitted field does not keep its value. It refuses to turn off the
-// autopilot and the retention in one call, which is the effect of omitting both.
+// SetSettings replaces all cluster settings, so a field that is omitted in s loses its current value. SetSettings returns an
+// error if s turns off both the autopilot and the retention of old revisions, because this is what happens if a caller omits
+// both fields.
 //
 // Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {
@@ -202,8 +204,8 @@ func (n *Node) SetSettings(ctx context.Context, s Settings) error {
 	return n.member.SetSettings(ctx, member.Settings(s))
 }
 
-// History returns the past changes of the cluster with their time and author, and the settings for them.
-// History is disabled by default; see [EnableHistory].
+// History returns the interface for reading the past changes of the cluster, with their time and author, and for configuring
+// how they are recorded. The recording is disabled by default; see [EnableHistory].
 func (n *Node) History() kv.History { return n.member.History() }
 
 // Subscribe returns a subscription to the member's events with these names, or to all

@@ -7,8 +7,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// serverMethods contains the methods of [Node] that concord.go does not declare. The list is final, and exists because
-// released programs call these methods. Package internal/keys/wiring describes how to add a function of a member.
+// serverMethods contains the methods of [Node] that concord.go does not declare. They exist because released programs call
+// them. Do not add methods here: package internal/keys/wiring describes how to make a new function of a member available to a
+// server.
 type serverMethods interface {
 	Admin
 	kv.CallbackWatcher
@@ -35,11 +36,11 @@ type serverMethods interface {
 	//
 	// Deprecated: use [Node.Subscribe]. Servers use the field Observe of [Node.Capabilities].
 	Listen(o observe.Observer, count func(observe.API)) (stop func())
-	// TellLimit passes a limit event of a server to the observers.
+	// TellLimit reports to the observers that a limit of a server was reached, or is no longer reached.
 	//
 	// Deprecated: only servers need it, and they use the field ReportLimit of [Node.Capabilities].
 	TellLimit(l observe.Limit)
-	// TellServed sets the source of the statistics of a server.
+	// TellServed sets the function that the member calls to get the statistics of its server.
 	//
 	// Deprecated: only servers need it, and they use the field ServerStats of [Node.Capabilities].
 	TellServed(source func() kv.ServerStats)

@@ -41,9 +41,9 @@ func Name(name string) Option { return func(c *config) { c.Name = name } }
 // autopilot spreads the voters over the zones. The zone can change at each start.
 func Zone(name string) Option { return func(c *config) { c.Zone = name } }
 
-// NeverVote keeps the member a learner, for example in a distant region. The member only joins an existing
-// cluster. If it is a voter, the autopilot gives its vote to a learner. Below feature level 3, [Open] or
-// [Node.Err] returns [kv.ErrLevelTooLow].
+// NeverVote keeps the member a learner, for example in a distant region. Such a member can join an existing cluster, but
+// cannot form one. If the member is already a voter, the autopilot replaces it by a learner and demotes it. The option needs
+// feature level 3; otherwise [Open] or [Node.Err] returns [kv.ErrLevelTooLow].
 func NeverVote() Option { return func(c *config) { c.NeverVote = true } }
 
 // ClientAddrs sets the addresses at which this program serves clients. They are
@@ -64,12 +64,11 @@ func Schemas(compile kv.SchemaCompiler) Option { return func(c *config) { c.Comp
 // MemoryLimit sets how much memory the process may use, in bytes, at least 64 MiB.
 // 0, the default, means no limit.
 //
-// At seven eighths of the limit, the member is full. If a majority of the voters has room, they
-// continue without it, and its writes and linearizable reads fail with [kv.ErrNoLeader] until the
-// data fits again. Otherwise all members reject writes that increase the data, with
-// [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction then continue, and fewer old
-// revisions are retained. The member is no longer full when its memory use is below this
-// threshold by a sixteenth of the limit.
+// A member that uses seven eighths of the limit is called full. If a majority of the voters is not full, these voters continue
+// without the full member. Writes and linearizable reads on the full member then fail with [kv.ErrNoLeader] until the data
+// fits into its memory again. Without such a majority, all members reject writes that increase the data, with
+// [kv.ErrNoMemory]. Reads, deletes, lease renewals and compaction then continue, and fewer old revisions are retained. The
+// member is no longer full when its memory use has fallen to 13/16 of the limit.
 //
 // The last eighth is reserved for memory that the garbage collector has not freed yet. If
 // the process mostly runs the member, also call [debug.SetMemoryLimit], as 'concord serve'
@@ -171,9 +170,10 @@ func NewSecret() string { return secret.New() }
 // Rejoin needs the option [Cluster] or [Peers].
 func Rejoin() Option { return func(c *config) { c.Rejoin = true } }
 
-// Heal lets a member whose data is damaged or outdated rejoin by itself, as 'concord serve' does. In contrast to
-// [Rejoin], [Open] first checks that the other voters have a leader and the committed entries that the member can
-// still read. It heals at most once per day, and needs feature level 4.
+// Heal lets a member whose data is damaged or outdated discard that data and rejoin automatically, as 'concord serve' does. In
+// contrast to [Rejoin], [Open] first checks that nothing is lost: the other voters must have a leader, and they must have all
+// committed entries that are still readable on this member. A member heals at most once per day. Healing needs feature level
+// 4.
 func Heal() Option { return func(c *config) { c.Heal = true } }
 
 // KeepData resolves a conflict between two clusters that have the same name and secret. It declares
@@ -181,8 +181,9 @@ func Heal() Option { return func(c *config) { c.Heal = true } }
 // [Rejoin]. Without KeepData, a cluster with a single voter rejects writes during a conflict. This
 // prevents clients from using two separate stores as if they were one.
 //
-// In a recovered cluster, KeepData only forgets the old members that were found before this start and
-// no longer respond. If they return with a leader, the recovered cluster rejects writes again.
+// KeepData has a narrower effect in a cluster that an operator has recovered from a single member. It makes the member forget
+// those members of the original cluster that it had found before this start and that no longer respond. If they return and
+// have a leader, the recovered cluster rejects writes again.
 func KeepData() Option { return func(c *config) { c.KeepData = true } }
 
 // ServeConflict makes [Open] return a member instead of the error [ErrClusterConflict]. This member
@@ -268,8 +269,8 @@ func Listen(addr string, advertise ...string) ClusterOption {
 // free port, on the addresses of [Listen].
 func Gossip(addr string) ClusterOption { return func(c *clusterConfig) { c.Gossip = addr } }
 
-// JoinOnly prevents a member without data from forming a cluster. It waits until it finds the existing
-// cluster, so that members that have lost their disks never start an empty one.
+// JoinOnly prevents a member without data from forming a new cluster. The member waits until it finds the existing cluster.
+// Members that have lost their disks therefore never start a new, empty cluster.
 func JoinOnly() ClusterOption { return func(c *clusterConfig) { c.JoinOnly = true } }
 
 // NoMulticast disables discovery by multicast.

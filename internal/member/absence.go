@@ -13,25 +13,28 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ErrRemovedWhileAbsent is an [ErrRemoved] that no operator has requested. The next Open joins with a new ID.
+// ErrRemovedWhileAbsent is an [ErrRemoved] for a removal by the autopilot, not by an operator. The next call of Open joins the
+// cluster with a new member ID.
 var ErrRemovedWhileAbsent = &kv.Error{
 	Code: kv.FailedPrecondition, Err: ErrRemoved,
 	Message: "the cluster removed this member while it was absent; when it is opened again, it joins with a new member ID",
 }
 
-// absence decides whether a removed member joins again. At feature level 3, the cluster stores the cause of each
-// removal. Below, the member joins again if it was out of contact for so long that the autopilot may have removed it.
+// absence tracks for how long this member has had no contact with a leader, and decides whether the member rejoins after its
+// removal. From feature level 3, the decision uses the cause of the removal, which the cluster stores. At lower feature
+// levels, the member rejoins if it was out of contact for so long that the autopilot may have removed it.
 type absence struct {
 	node *Node
 
 	lastContact time.Time // zero until the first contact after the start
-	// gap is the longest recent time between two contacts, and gapEnd is its end. It is reset gapMemory after its end.
+	// gap is the length of the longest recent period without contact with a leader, and gapEnd is the time at which that
+	// period ended. gap is reset gapMemory election timeouts after gapEnd.
 	gap    time.Duration
 	gapEnd time.Time
 }
 
-// gapMemory is the number of election timeouts for which a time without contact still explains a removal. After
-// a pause of the process, the member needs some time to notice that its leader has removed it.
+// gapMemory is how long the member remembers a period without contact as a possible cause of its removal, in election
+// timeouts. This is necessary because a process that was paused needs some time to notice that the leader has removed it.
 const gapMemory = 10
 
 // inContact reports whether messages pass in both directions between this member and a leader.
@@ -63,12 +66,13 @@ func (a *absence) observe(now time.Time, inContact bool) {
 	a.lastContact = now
 }
 
-// length returns the length of the current absence, or of a longer one that has just ended.
+// length returns the time since the last contact with a leader. If a longer period without contact has just ended, it returns
+// the length of that period instead.
 func (a *absence) length(now time.Time) time.Duration {
 	if a.lastContact.IsZero() {
 		return math.MaxInt64 // the member was stopped for an unknown time
 	}
-	// Only the wall clock continues while the machine is suspended.
+	// Also measure with the wall clock, because the monotonic clock stops while the machine is suspended.
 	return max(a.gap, now.Sub(a.lastContact), now.Round(0).Sub(a.lastContact.Round(0)))
 }
 
@@ -85,7 +89,7 @@ func (a *absence) end(ctx context.Context) error {
 			"to add the member again, start it with an empty data directory", ErrRemoved)
 	}
 	r := n.closing.removal.Load()
-	// The member notices the start of an absence later than the leader, so half the time is sufficient.
+	// Compare with only half of DeadAfter, because this member notices the loss of contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot

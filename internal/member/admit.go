@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// serveJoin admits a member. The response also contains the recoveries that have led to this history.
+// serveJoin handles the request of a new member to join the cluster. The response also lists the disaster recoveries that this
+// cluster has gone through.
 func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, error) {
 	members, err := n.admitMember(ctx, r)
 	return joinResponse{membersResponse: members, Recoveries: n.histories.Recoveries()}, err
@@ -25,8 +26,8 @@ func (n *Node) serveJoin(ctx context.Context, r joinRequest) (joinResponse, erro
 func (n *Node) admitMember(ctx context.Context, r joinRequest) (membersResponse, error) {
 	m := r.Member
 	n.endConflict(m)
-	// Record a voter that has lost its data before the barrier. The barrier fails without a majority, and the status must
-	// then explain why the majority is lost.
+	// If the request comes from a voter that has lost its data, record that now, before the linearizable read below. That read
+	// fails without a majority, and the status report must then be able to explain why the majority is lost.
 	for _, other := range n.machine.Members() {
 		takesItsPlace := other.ID != m.ID && other.Name == m.Name && membership.SharesAddr(other, m)
 		if takesItsPlace && !other.Learner {
@@ -80,9 +81,9 @@ func (n *Node) admissionChanges(m kv.Member) []machine.MemberChange {
 	return changes
 }
 
-// confirmClaim answers a process that claims the ID of an added member. The first response contains this ID
-// and no cluster ID; the process saves the ID and sends a second request. Then the member gets the name of
-// the process, so that no other process can claim the ID.
+// confirmClaim handles the request of a new process for the ID of a member that an operator has added. This takes two
+// requests. The first response contains the member ID, but no cluster ID. The process saves the member ID and sends the second
+// request. confirmClaim then writes the name of the process into the member list, so that no other process can claim the ID.
 //
 // If a majority needs the new process, for example after a cluster of one member has added a second voter,
 // the name cannot change yet. The process then sets its name after its start.

@@ -20,8 +20,9 @@ import (
 // bootstrapCluster forms a new cluster together with other processes, or joins the cluster if it exists
 // already. It can be interrupted at any point and repeated.
 func (n *Node) bootstrapCluster(ctx context.Context, id memberfile.File, h *peerHandler) (memberfile.File, error) {
-	// A member that rejoins, has discarded its data or never votes must not form a cluster. If it has only a cluster name, the
-	// last two kinds search for the cluster with the bootstrap protocol, and newBootstrapper forbids the forming there.
+	// A member must not form a new cluster if it rejoins, has discarded its data, or never votes. In the last two cases, a
+	// member without a fixed list of peers still runs the bootstrap protocol below, but only to find the existing cluster:
+	// newBootstrapper does not allow it to form one.
 	rejoins := n.cfg.Rejoin || len(id.RejoinAt) > 0
 	onlyJoins := n.cfg.NeverVote || id.JoinOnly
 	joinsListedPeers := onlyJoins && n.cfg.Peers != nil

@@ -25,23 +25,24 @@ var ErrClusterConflict = kv.Errorf(kv.FailedPrecondition, "another cluster has t
 const resolveConflict = "stop all members whose data is not needed, and then start them with --rejoin (option Rejoin); " +
 	"if the remaining member still rejects writes, start it again with --keep-data (option KeepData)"
 
-// resolveManagedConflict is the next step for members that do not join automatically, such as those of 'concord etcd'.
+// resolveManagedConflict tells the operator how to resolve a conflict between clusters if the members do not join
+// automatically, as with 'concord etcd'.
 const resolveManagedConflict = "stop all members whose data is not needed, delete their data directories, and add them to the " +
 	"remaining cluster; if its only voter still rejects writes, start that member once with --force-new-cluster (option KeepData)"
 
-// resolveRecovery is the next step on both sides if a recovered cluster and its old members have found each other. It does
-// not suggest --rejoin for the old members. Old members that were stopped during the conflict have not recorded it, so they
-// would ignore --rejoin and elect a leader.
+// resolveRecovery tells the operator what to do if a recovered cluster and the members of the original cluster have found each
+// other. Both clusters show this text. It does not suggest --rejoin for the original members: those that were stopped during
+// the conflict have not recorded it, so they would ignore --rejoin and elect a leader.
 const resolveRecovery = "to keep the old data, as after a rehearsal, stop all recovered members, and then start them with --rejoin " +
 	"(option Rejoin); to keep the recovered data, stop all old members, rename their data directories, and add them to the " +
 	"recovered cluster as new members; " +
 	"if the old members are gone and writes are still rejected, restart one recovered member with --keep-data (option KeepData)"
 
-// rejoinIgnored explains the rule of [Node.saveMismatch].
+// rejoinIgnored tells the operator why --rejoin has not discarded the data of this member; see [Node.saveMismatch].
 const rejoinIgnored = "this member keeps its data despite --rejoin, because that was set before the member found the conflict: " +
 	"first restart it without --rejoin, and wait until it reports the conflict again; then, "
 
-// keepIgnored is the counterpart of rejoinIgnored for two histories.
+// keepIgnored tells the operator why --keep-data has not resolved a conflict that a disaster recovery has caused.
 const keepIgnored = "--keep-data has no effect, because it was set before this member last found the other side: " +
 	"first restart it without --keep-data; then, "
 
@@ -72,11 +73,13 @@ const conflictSearch = 300 * time.Millisecond
 // conflict.
 const conflictExpiry = 10 * time.Minute
 
-// copyExpiry replaces conflictExpiry for a copy of this member's data, which this member contacts regularly. Its unit is
-// the election timeout.
+// copyExpiry is how long a member still reports a process that runs on a copy of its data directory after that process has
+// stopped responding, in election timeouts. It is used instead of conflictExpiry, because the member contacts such a process
+// regularly.
 const copyExpiry = 8
 
-// resolveCopy is the next step if the cluster works although a process runs on a copy of a member's data.
+// resolveCopy tells the operator what to do if a process runs on a copy of a member's data directory, but the cluster still
+// works.
 const resolveCopy = "stop the copy; to make its machine a new member, delete its data directory, and give it another name"
 
 // maxConflicts is the maximum number of conflicting clusters that a member records.
@@ -124,7 +127,8 @@ func (c *conflicts) forgetExpired(electionTimeout time.Duration) {
 	c.exist.Store(c.recorded || len(c.others) > 0)
 }
 
-// copyAddrs returns the addresses of a process on a copy of this member's data, if it has responded within maxAge.
+// copyAddrs returns the addresses of a process that runs on a copy of this member's data directory, if that process has
+// responded within maxAge.
 func (c *conflicts) copyAddrs(cluster uint64, maxAge time.Duration) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -186,7 +190,8 @@ func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	onlyVoter := n.isOnlyVoter()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// The conflict of the only voter does not expire. A silent cluster may still have other data, so an operator must decide.
+	// If this member is the only voter, conflicts do not expire until an operator sets KeepData. The other cluster may still
+	// have different data although it no longer responds.
 	if !onlyVoter || n.cfg.KeepData {
 		c.forgetExpired(n.cfg.ElectionTimeout)
 	}
@@ -352,7 +357,8 @@ func (n *Node) checkCopy(a discovery.Announcement) {
 func (n *Node) loadConflicts(id memberfile.File) {
 	n.loadDifference(id.DataMismatch)
 	isMismatch := func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch }
-	// The flag in member.json does not name its cause. Without an alarm that explains it, the cause may be a conflict.
+	// The flag DataMismatch in member.json is set both for a quarantine and for a conflict with another cluster. If no alarm
+	// shows a quarantine, assume that there may have been a conflict.
 	if id.DataMismatch && n.transport != nil && !slices.ContainsFunc(n.machine.Alarms(), isMismatch) {
 		n.conflicts.change(func() { n.conflicts.recorded = true })
 	}

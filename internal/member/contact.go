@@ -13,14 +13,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// contactMessage is both the request and the response.
+// contactMessage carries a [contacts.Card] between two members. Requests and responses both have this type.
 type contactMessage struct {
 	Card *contacts.Card `json:"contact"`
-	// Introduction replaces the content of the card if an operator manages the sender.
+	// Introduction is set, and Card is empty, if the sender runs with the option OperatorManaged.
 	Introduction *introduction `json:"introduction,omitempty"`
 }
 
-// introduction contains the address of the sender, which the member list of the receiver lacks if that list is outdated.
+// introduction tells another member the peer addresses of the sender. The receiver needs them if its member list is so
+// outdated that it lacks them.
 type introduction struct {
 	Cluster   kv.ClusterID  `json:"cluster,string"`
 	Member    kv.MemberID   `json:"member,string"`
@@ -30,7 +31,8 @@ type introduction struct {
 
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
 
-// openContacts sets the addresses and the histories of n. The state of n must be open.
+// openContacts creates the parts of n that track the addresses of the members and the disaster recoveries of the cluster.
+// The state machine must already be restored.
 func (n *Node) openContacts(id memberfile.File) error {
 	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
@@ -98,8 +100,9 @@ func (n *Node) contactLoop() func(context.Context) error {
 	}
 }
 
-// introduceRegularly sends an introduction to each member that accepts connections, but opens none. Such a member
-// cannot respond to this one, so it would never receive the log entry that contains this member's address.
+// introduceRegularly sends this member's address to each member that accepts connections from this member, but does not
+// connect back. Without the address, such a member cannot respond to Raft messages, so it would never receive the log entry
+// that contains the address.
 func (n *Node) introduceRegularly(ctx context.Context) {
 	for {
 		select {
@@ -116,8 +119,9 @@ func (n *Node) introduceRegularly(ctx context.Context) {
 	}
 }
 
-// acceptIntroduction adds the sender as a peer. A sender that lacks one of this member's removals is outdated, or belongs
-// to the cluster from which this member was recovered. Its snapshot would replace the recovered data.
+// acceptIntroduction adds the sender of an introduction to the peers of the transport. It ignores a sender that does not know
+// all removals of members that this member knows. Such a sender is outdated, or belongs to the original cluster from which
+// this member was recovered. In the second case, a snapshot from the sender would overwrite the recovered data.
 func (n *Node) acceptIntroduction(from *introduction) {
 	isUnknown := func(id kv.MemberID) bool { return !slices.Contains(from.Removed, id) }
 	if from.Cluster != n.machine.Cluster() {
@@ -140,7 +144,8 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 	return nil
 }
 
-// firstContactTimeout limits how long the start of a recovered member waits for the members of older histories.
+// firstContactTimeout limits how long a member waits at its start, after a disaster recovery, for responses from the members
+// of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
 // searchHistories contacts the old members before the start of a recovered member returns. The member would otherwise accept
@@ -153,8 +158,9 @@ func (n *Node) searchHistories(ctx context.Context) {
 	}
 }
 
-// seekOtherHistory makes a member that discards its data join the other history that it has found. The configured
-// seed addresses may not lead there.
+// seekOtherHistory is for a member that discards its data because a disaster recovery has split its cluster in two. It
+// configures the member to join the other of the two clusters, by adding the saved addresses of that cluster's members to the
+// seed addresses. The configured seed addresses alone may not reach that cluster.
 func (c *Config) seekOtherHistory() {
 	saved, _ := memberfile.LoadBranches(c.Hooks.Files, c.Dir) // a damaged file is discarded too
 	for _, o := range saved.Others {

@@ -38,8 +38,10 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	hasOthers := len(n.machine.Members()) > 1
 	if n.cfg.OperatorManaged {
-		// Such members exchange no cards, so the history is unknown. But a recovery removes all other members, so a recovered
-		// member does not take its former self for an original.
+		// Members with the option OperatorManaged exchange no contacts.Card, so it is unknown whether a disaster recovery has
+		// separated the other process from this member. A recovery removes all other members, however. Returning false for a
+		// single member therefore ensures that a recovered member is not mistaken for a copy of the member from which it was
+		// recovered.
 		if !hasOthers {
 			return false
 		}
@@ -55,25 +57,27 @@ func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	}
 	sameMember := r.Card.Member == n.id && r.Card.Cluster == n.machine.Cluster()
 	sameHistory := lastRecovery(r.Card.Recoveries) == lastRecovery(n.histories.Recoveries())
-	// The local member list is that of the snapshot, because the log is replayed later. The cluster may have grown since then.
+	// Also use the member list of the other process. The local list comes from the snapshot, because the log is not replayed
+	// yet, and so it can lack members that have joined since then.
 	hasSeveralMembers := hasOthers || len(r.Card.Members) > 1
 	return sameMember && sameHistory && hasSeveralMembers
 }
 
-// copyMark returns the path of the file that marks a copy. The name contains the member ID and the history, so the mark
-// ends when the data is replaced or recovered.
+// copyMark returns the path of the marker file which records that this data directory is a copy. The file name contains the
+// member ID and the ID of the last disaster recovery. The marker therefore no longer applies after the data is replaced or
+// recovered.
 func (n *Node) copyMark(id memberfile.File) string {
 	branches, _ := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir) // the start reports a damaged file
 	return filepath.Join(n.cfg.Dir, fmt.Sprintf("copy-of-%x-%x", id.ID, lastRecovery(branches.Recoveries)))
 }
 
-// recordCopy makes all later starts fail, and returns errCopy.
+// recordCopy marks the data directory as a copy, so that all later starts fail. It returns errCopy.
 func (n *Node) recordCopy(id memberfile.File) error {
 	mark := n.copyMark(id)
 	return errors.Join(copyError(mark), vfs.ReplaceFile(n.cfg.Hooks.Files, mark, nil))
 }
 
-// checkNoCopy returns errCopy if an earlier start has found the original.
+// checkNoCopy returns errCopy if an earlier start has found that this data directory is a copy of that of a running member.
 func (n *Node) checkNoCopy(id memberfile.File) error {
 	mark := n.copyMark(id)
 	f, err := n.cfg.Hooks.Files.OpenFile(mark, os.O_RDONLY)

@@ -39,7 +39,7 @@ func (n *Node) lockDir() error {
 	return nil
 }
 
-// dirError adds the next step for an operator to an error of the file system.
+// dirError wraps an error of the file system, and adds advice for the operator.
 func dirError(action string, err error) error {
 	next := ""
 	switch {
@@ -63,8 +63,8 @@ func (n *Node) corruptionError(err error) error {
 	return n.dataLossError(fmt.Errorf("%w; no file was changed", err))
 }
 
-// dataLossError gives err the code [kv.DataLoss], and adds the next step for an operator. For a member with peers, the result
-// wraps a *damageError, because the peers may be able to replace the data.
+// dataLossError gives err the code [kv.DataLoss], and adds advice for the operator. For a member with peers, the result wraps
+// a *damageError, because the peers may be able to replace the data.
 func (n *Node) dataLossError(err error) error {
 	if n.cfg.OperatorManaged && len(n.cfg.Peers) > 1 {
 		return kv.Errorf(kv.DataLoss, "%w; remove this member from its cluster, add it again, and start it with an empty data directory",

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/internal/storage/start"
 )
 
-// discardError makes Open discard the data when all its files are closed, and start again.
+// discardError tells Open to close all files of the member, discard its data, and start the member again.
 type discardError struct {
 	error // the cause
 
@@ -24,8 +24,8 @@ func (e *discardError) Unwrap() error { return e.error }
 
 // discard returns the error that makes Open execute the action [start.Discard].
 //
-// The next identity has a new ID, because the member no longer knows its votes and entries. It has JoinOnly, because a member
-// with an empty directory could otherwise form a second cluster while its peers are unreachable.
+// The member gets a new ID for its next start, because it will no longer know its Raft votes and log entries. JoinOnly is set
+// too, because a member with an empty directory could otherwise form a second cluster while its peers are unreachable.
 func (s *startup) discard(d start.Decision) *discardError {
 	old := s.facts.File
 	e := &discardError{
@@ -70,7 +70,8 @@ func (c *Config) discardData(e *discardError) error {
 	return nil
 }
 
-// removeOlderCopies deletes the copies from earlier automatic discards when this member has caught up.
+// removeOlderCopies deletes the old data directories that earlier automatic rejoins have left behind. It first waits until
+// this member has caught up with the leader.
 func (n *Node) removeOlderCopies(ctx context.Context) error {
 	files := n.cfg.Hooks.Files
 	older := func() []string {

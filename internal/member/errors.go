@@ -35,7 +35,8 @@ func isOwnError(err error) bool {
 	return found
 }
 
-// mapReadError is like mapError, but keeps the cause of an ended context, because a read has no effect.
+// mapReadError is like mapError, but keeps the cause with which a context was canceled. This is safe for a read, because a
+// read changes nothing, so its outcome is never in doubt.
 func mapReadError(err error) error {
 	if isOwnError(err) {
 		return err

@@ -19,11 +19,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A member that fails sends the cause to another member, so that the status of the cluster shows it. If its data is damaged,
-// it also asks whether the cluster has all of that data. To heal means to discard the damaged data after a positive answer,
-// and to join again with a new ID.
+// A member that fails sends the cause to another member, so that the status of the cluster shows the cause. If the data of the
+// failed member is damaged, it also asks whether the cluster has all of that data. If so, the member can heal: it discards the
+// damaged data, and joins again with a new ID.
 
-// ErrLostEntries ends a member whose log lacks entries that it has acknowledged.
+// ErrLostEntries is the error with which a member stops if its Raft log lacks entries that it has acknowledged.
 var ErrLostEntries = replica.ErrLostEntries
 
 var errCopy = kv.Errorf(kv.FailedPrecondition, "the data directory is a copy of that of a running member, as on a cloned machine: "+
@@ -36,13 +36,14 @@ var errNoAnswer = errors.New("no other member with a leader responds, so this da
 const (
 	// healPause is the minimum time between two healings. If the data is damaged again sooner, the disk is probably broken.
 	healPause = 24 * time.Hour
-	// healWait limits the search for the cluster, in election timeouts.
+	// healWait limits how long a member with damaged data searches for its cluster, in election timeouts.
 	healWait = 12
 	// announceWait limits how long a member that cannot start tries to report the cause, in election timeouts.
 	announceWait = 5
 )
 
-// damageError is a failed start that a new copy of the data would repair.
+// damageError is the error of a start that has failed because of damaged data. A new copy of the data from the other members
+// would repair the member.
 type damageError struct{ error }
 
 func (e *damageError) Unwrap() error { return e.error }
@@ -54,9 +55,10 @@ type (
 		Member  kv.MemberID  `json:"member,string"`
 		// Committed is the last committed entry that is readable. It is nil unless the member wants to heal.
 		Committed *wal.Position `json:"committed,omitempty"`
-		// Recovery is the ID of the last recovery in the history of the member, or 0.
+		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there was none.
 		Recovery uint64 `json:"recovery,string"`
-		// Addrs are the peer addresses of a member that cannot read its cluster and its ID. Both are then 0.
+		// Addrs contains the peer addresses of the sender if it cannot read its cluster ID and member ID from its disk. Both
+		// IDs in the request are then 0.
 		Addrs []string `json:"addrs,omitempty"`
 	}
 	failureResponse struct {
@@ -67,7 +69,8 @@ type (
 	}
 )
 
-// lastRecovery returns the ID of the last recovery, or 0 if there is none. This ID identifies a history of a cluster.
+// lastRecovery returns the ID of the last disaster recovery, or 0 if there is none. The ID distinguishes a recovered cluster
+// from the original cluster.
 func lastRecovery(all []memberfile.Recovery) uint64 {
 	if len(all) == 0 {
 		return 0
@@ -103,8 +106,9 @@ func (n *Node) announceFailure(ctx context.Context, cause error) (isCopy bool) {
 	return false
 }
 
-// announceFailedStart lets the status of the other members show why a member that does not know its ID cannot start.
-// It only sends calls and takes no part in Raft, so a temporary ID is safe.
+// announceFailedStart tells another member why this member cannot start, so that the status of the cluster shows the cause. It
+// is for a member that cannot read its own ID, and therefore connects with a random ID. That is safe, because the member takes
+// no part in Raft.
 func (n *Node) announceFailedStart(ctx context.Context, cause error, peers *peerHandler) {
 	if !n.cfg.hasPeers() {
 		return
@@ -226,8 +230,9 @@ func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response fai
 	return response, n.checkReplaceable(ctx, *r.Committed, mayJoinAgain)
 }
 
-// checkReplaceable returns nil if the cluster can replace the data of a damaged member, whose last readable committed entry
-// is committed. mayJoinAgain is false if that member is unknown, has left, or was removed by an operator.
+// checkReplaceable returns nil if the cluster can replace the data of a damaged member. The parameter committed is the
+// position of the last committed entry that the damaged member can still read. mayJoinAgain is false if that member is
+// unknown, has left, or was removed by an operator.
 func (n *Node) checkReplaceable(ctx context.Context, committed wal.Position, mayJoinAgain bool) error {
 	// The damaged member runs no Raft, so a linearizable read proves that the other voters have a leader without it.
 	// Damaged members that are a majority therefore never discard their data.

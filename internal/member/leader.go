@@ -64,7 +64,8 @@ func (n *Node) leaderTasks() []func(context.Context) error {
 	return loops
 }
 
-// wallClock returns the time for the leader's next entries, or 0 if a member may be unable to read it.
+// wallClock returns the wall-clock time that the leader writes into new log entries, in milliseconds since 1970. It returns 0
+// if the feature level is below [machine.HistoryLevel], because a member may then be unable to decode entries with that time.
 func (n *Node) wallClock() int64 {
 	if n.machine.ClusterLevel() < machine.HistoryLevel {
 		return 0

@@ -25,8 +25,9 @@ func (n *Node) Grant(ctx context.Context, g kv.Grant) (kv.LeaseResult, error) {
 	random := g.ID == 0
 	err := n.admit(leaseBytes, func() error {
 		err := n.memory.Admit(ctx, leaseBytes)
-		// A full member still grants some leases from its reserve. The worker of a queue needs a lease to free memory; see
-		// [Node.jobMemory]. A member needs one to run health checks. Unlike most clients, both choose the ID of the lease.
+		// A member at its memory limit still grants a lease from its reserved memory if the caller has chosen the lease ID.
+		// Most clients do not choose the ID, but two important callers do. A queue worker needs a lease to finish jobs and
+		// thereby free memory; see [Node.jobMemory]. A member needs a lease to run health checks.
 		mayBorrow := errors.Is(err, kv.ErrNoMemory) && !random
 		if mayBorrow && n.memory.Borrow(leaseBytes) {
 			return nil

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// watchMemory regularly measures the memory use. While the cluster needs a voter that is full, watchMemory
-// repeatedly tells the other members to reject puts.
+// watchMemory regularly measures the memory use. If a voter has reached its memory limit and the other voters are no majority
+// without it, watchMemory repeatedly tells the other members to reject puts.
 func (n *Node) watchMemory(ctx context.Context) error {
 	var last memoryReport
 	for {
@@ -34,7 +34,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if last.Full && next.Member != last.Member {
 			n.reportMemory(ctx, memoryReport{Member: last.Member})
 		}
-		// Repeat the report after each measurement. A receiver ignores it while it wrongly assumes that the others have room.
+		// Repeat the report after each measurement, because a receiver may have ignored the previous one. A receiver does that
+		// while it wrongly assumes that a majority of the voters has free memory.
 		if next.Full {
 			n.reportMemory(ctx, next)
 		}
@@ -47,8 +48,9 @@ func (n *Node) watchMemory(ctx context.Context) error {
 	}
 }
 
-// neededFullVoter returns the report about a full voter without which no majority has free memory. It returns the zero value
-// if there is no such voter. The leader reports for a paused voter, because that voter's own list of voters may be outdated.
+// neededFullVoter returns a report about a voter that has reached its memory limit, if the voters with free memory are no
+// majority without that voter. Otherwise it returns the zero value. The voter is usually this member. The leader also reports
+// for a voter that has paused for lack of memory, because that voter's own list of voters may be outdated.
 func (n *Node) neededFullVoter(full bool) memoryReport {
 	s := n.replica.Status()
 	isFullAndNeeded := full && !s.Paused && !s.OthersHaveRoom
@@ -101,9 +103,10 @@ func (n *Node) reportMemory(ctx context.Context, r memoryReport) {
 	group.Wait()
 }
 
-// setPeerMemory records whether the memory of another member is full, as it or the leader reports. A learner does not count,
-// because it must not stop the writes of the cluster. Nor does a voter that is about to pause: after its start, it does not
-// know yet that the others have room.
+// setPeerMemory records whether another member has reached its memory limit, which makes this member reject writes. The report
+// comes from that member or from the leader. A learner does not count as full, because it must not stop the writes of the
+// cluster. A voter that can pause does not count either if a majority has free memory without it. Such a voter has just
+// started, and will pause when it learns of that majority.
 func (n *Node) setPeerMemory(_ context.Context, r memoryRequest) (emptyResponse, error) {
 	willPause := r.Memory.CanPause && n.replica.HasRoomWithout(uint64(r.Memory.Member))
 	for _, m := range n.machine.Members() {

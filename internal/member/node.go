@@ -38,7 +38,8 @@ import (
 // Node is one member. It implements [kv.Store] and [kv.Cluster]. All methods are safe for concurrent use.
 // After Close, or after the member has failed, methods return [kv.ErrClosed].
 type Node struct {
-	// The parts with public methods. No part holds the Node; parts.go gives each one what it needs.
+	// These embedded components provide public methods of Node. None of them has a reference to the Node; the constructors in
+	// parts.go pass each one only the dependencies that it needs.
 	*access.Access
 	*membership.Membership
 	*reports.Reporter
@@ -123,7 +124,7 @@ func newNode(cfg Config) *Node {
 	}
 }
 
-// closer is a resource that Open has opened.
+// closer describes how to close one resource that Open has opened.
 type closer struct {
 	name  string
 	close func() error

@@ -160,7 +160,8 @@ func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peer
 // startServing starts the loops of a member whose state is open. It fails if the directory is a copy of that of a running
 // member, or if the member is the only voter and finds another cluster with its name.
 func (n *Node) startServing(ctx context.Context, id memberfile.File, members []kv.Member, peers *peerHandler) error {
-	// Search for the original before connecting to the peers. The connections of a copy could displace those of the original.
+	// Check whether this data directory is a copy of that of a running member before connecting to the peers. Otherwise the
+	// connections of the copy could displace those of the running member.
 	if n.originalRuns(ctx) {
 		return n.recordCopy(id)
 	}
@@ -256,8 +257,8 @@ func (n *Node) maxCommandBytes() int {
 func (n *Node) runReplica(ctx context.Context) error {
 	err := n.replica.Run(ctx)
 	if errors.Is(err, replica.ErrLostEntries) {
-		// Save the loss before anything else, because only the present leader can detect it. Without the record, the member
-		// would vote after a restart, and could elect a leader that lacks an acknowledged write.
+		// First record in member.json that log entries are lost, because only the current leader can detect the loss. Without
+		// the record, the member would vote after a restart, and could elect a leader that lacks an acknowledged write.
 		saveErr := n.updateMemberFile(func(f *memberfile.File) { f.LogLost = true })
 		err = n.dataLossError(fmt.Errorf("%w: the disk has lost data that it had reported as synced, or the data directory is an old copy", err))
 		isCopy := n.announceFailure(ctx, err)

@@ -94,7 +94,8 @@ func (n *Node) openState(id memberfile.File) (err error) {
 		return n.restoreError(id, err)
 	}
 	n.machine.LimitRestore() // all further snapshots come from a leader
-	// Check before the closer of the journal is registered, because closing can change the files that show the loss.
+	// Check the journal before it is registered for closing. Closing it can change the journal files that prove that log
+	// entries were lost.
 	if err := n.checkJournal(); err != nil {
 		return err
 	}
@@ -143,7 +144,9 @@ func (n *Node) startsWithLeaderSnapshot() bool {
 		return false
 	}
 	newest := all[0].Index
-	// A received snapshot replaces the log. After a member's own snapshot, the log still reaches back to the previous one.
+	// The position of the log shows where the snapshot came from. A snapshot from a leader replaces the whole log, so the log
+	// starts directly after it. After a snapshot that the member has taken itself, the log still reaches back to the previous
+	// snapshot.
 	replacedLog := newest+1 == n.wal.FirstIndex()
 	term, err := n.wal.Term(newest)
 	isInLog := err == nil && term == all[0].Term
@@ -164,7 +167,8 @@ func (n *Node) checkJournal() error {
 	return nil
 }
 
-// awaitViews gives a snapshot or a backup of the old state time to finish.
+// awaitViews waits up to 20 seconds until closed reports that all read views of the old state are closed. This gives a running
+// snapshot or backup time to finish.
 func awaitViews(closed func() bool) {
 	for end := time.Now().Add(20 * time.Second); !closed() && time.Now().Before(end); {
 		<-time.After(10 * time.Millisecond)

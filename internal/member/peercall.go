@@ -77,13 +77,15 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause means that the member pauses when it learns that a majority has room. Older programs never pause.
+		// CanPause is true if the full member will pause, instead of stopping the writes of the cluster, once it learns that a
+		// majority of the voters has free memory. Older versions of Concord never pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 
 	hashesRequest struct {
 		Indexes []kv.Index `json:"hashes"`
-		// Differing is the receiver if the leader has found that its state differs at the first index. Older programs ignore it.
+		// Differing is set to the ID of the receiver if the leader has found that the receiver's state differs from that of
+		// the majority, at the first requested log index. Older versions of Concord ignore this field.
 		Differing kv.MemberID `json:"differing,string,omitempty"`
 	}
 	hashesResponse struct {

@@ -26,7 +26,8 @@ type peerHandler struct {
 	node         atomic.Pointer[Node]
 	serving      chan struct{} // closed by serve
 	timeout      time.Duration
-	// callerAddrs are the peer addresses of the last member that has sent its card before serve.
+	// callerAddrs contains the peer addresses of the last member that has sent a [contacts.Card] before [peerHandler.serve]
+	// was called.
 	callerAddrs atomic.Pointer[[]string]
 }
 
@@ -103,8 +104,8 @@ func (h *peerHandler) PeerDown(id uint64) {
 	}
 }
 
-// inOtherHistory reports whether a member of another history of this cluster responds at one of addrs. It first waits
-// until this member is ready.
+// inOtherHistory reports whether the process at one of addrs belongs to a cluster that a disaster recovery has separated from
+// this one. It first waits until this member is ready.
 func (h *peerHandler) inOtherHistory(addrs []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), h.timeout)
 	defer cancel()
@@ -158,8 +159,9 @@ func (n *Node) rejectRemovedPeers() {
 	}
 }
 
-// addOutgoingVoter makes a removed voter a peer. The member list lacks its address, so after a restart the transport may
-// have to try all addresses. The handshake compares the ID.
+// addOutgoingVoter lets the transport connect to a removed voter that is still part of the joint configuration. The member
+// list no longer has the address of that voter, so after a restart the transport may have to try all known addresses. This is
+// safe, because the handshake verifies the member ID.
 func (n *Node) addOutgoingVoter(id kv.MemberID) {
 	addrs := n.peerAddrs(kv.Member{ID: id})
 	isPeer := slices.ContainsFunc(n.transport.Peers(), func(p transport.PeerStatus) bool { return p.ID == uint64(id) })

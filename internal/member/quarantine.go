@@ -29,10 +29,11 @@ var errNotCompared = kv.WithNextStep(&kv.Error{
 	Message: "this member had other data before its start, and has not matched a majority of the voters since then",
 }, "use another member, or start the voters that are down")
 
-// difference is what a member knows about its own data in addition to the alarms. The cluster may be unable to commit an
-// alarm, and a member that differs may never apply it.
+// difference records this member's own knowledge that its data differs from that of the majority. The replicated alarms are
+// not sufficient for this: the cluster may be unable to commit an alarm, and a member with wrong data may never apply it.
 type difference struct {
-	// index is the lowest index at which a match with the majority ends the difference. It is 0 without a difference.
+	// index is the lowest log index at which this member's state hash must equal that of the majority to end the quarantine.
+	// It is 0 if no difference is known.
 	index atomic.Uint64
 	// onlySaved is true while member.json is the only reason for the quarantine. The data may then be correct, because a
 	// conflict of clusters sets the same flag in that file.
@@ -43,9 +44,10 @@ type difference struct {
 	found    chan struct{} // wakes watchAlarms
 }
 
-// loadDifference continues the quarantine from before the start. Otherwise the member would serve wrong data until it has
-// applied its alarm again, or forever if the alarm was never committed. The difference cannot be after the last entry of the
-// log, so a match at that index ends it.
+// loadDifference restores a quarantine from before the restart, if saved is true. Otherwise the member would serve wrong data
+// until it has applied its alarm again, or forever if the alarm was never committed. The quarantine ends when the state hash
+// equals that of the majority at the current end of the log or later, because the states cannot have diverged after that
+// index.
 func (n *Node) loadDifference(saved bool) {
 	n.service.difference.found = make(chan struct{}, 1)
 	if saved {
@@ -183,8 +185,9 @@ func (n *Node) watchAlarms(ctx context.Context) error {
 	}
 }
 
-// endDifferenceAfterMatch waits for a match with the majority. The member compares by itself, because a new leader
-// knows nothing about a difference whose alarm was not committed.
+// endDifferenceAfterMatch waits until the state hash of this member equals that of the majority, and then ends the quarantine
+// that the difference has caused. The member compares the hashes itself, because a new leader does not know about the
+// difference if no alarm was committed.
 func (n *Node) endDifferenceAfterMatch(ctx context.Context) {
 	d := &n.service.difference
 	var index uint64

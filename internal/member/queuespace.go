@@ -11,12 +11,14 @@ import (
 const (
 	// jobOverhead is the number of bytes for the name of the worker and the reason of a failure.
 	jobOverhead = 4 << 10
-	// jobKeyCopies is the number of keys, each as long as the key of the claim.
+	// jobKeyCopies is the number of keys that the transaction has space for. Each key is assumed to be as long as the key that
+	// marks the job as claimed.
 	jobKeyCopies = 16
 )
 
-// jobMemory reports whether t claims, delays or moves an existing job of a coord.Queue, and returns the memory that t needs until
-// the next compaction. A full member accepts such transactions, because a worker cannot delete a job without them.
+// jobMemory reports whether the transaction t claims, delays or moves an existing job of a coord.Queue. If so, it also returns
+// the bytes of memory that t occupies until the next compaction. A member accepts such transactions even at its memory limit,
+// because workers need them to finish and delete jobs.
 func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	comparesClaim := len(t.Compare) > 0 && bytes.Contains(t.Compare[0].Key, []byte(queuekey.Claims))
 	if !comparesClaim || hasPut(&kv.Txn{Success: t.Failure}) {

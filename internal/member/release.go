@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// release is the domain of the pods of one installation of the Helm chart, NAME-headless.NAMESPACE.svc, or "" elsewhere.
+// release identifies one installation of the Helm chart by the DNS domain of its pods, NAME-headless.NAMESPACE.svc. It is
+// empty if the member was not installed with the chart.
 //
 // A copy of the volumes in another namespace has the IDs, the keys and the stored addresses of the original. A member
 // therefore connects only to the pods of its own release. The transport also compares the releases, because a pod of the
@@ -19,16 +20,18 @@ type release string
 
 type releaseKey struct{}
 
-// WithRelease makes [Open] confine the member to the pods in domain, unless that is empty. It is no option of package
-// concord, because only the Helm chart has these names.
+// WithRelease returns a context with which [Open] starts a member that connects only to the Kubernetes pods in the given DNS
+// domain. An empty domain has no effect. Package concord has no option for this, because only the Helm chart uses such
+// domains.
 func WithRelease(ctx context.Context, domain string) context.Context {
 	return context.WithValue(ctx, releaseKey{}, release(domain))
 }
 
-// podHost matches the host name of a pod of any release. Its group is the number of the pod.
+// podHost matches the host name of a pod of any Helm release. The capturing group is the ordinal number of the pod.
 var podHost = regexp.MustCompile(`[-a-z0-9]+-(\d+)\.[-a-z0-9]+-headless\.[-a-z0-9]+\.svc\b`)
 
-// ownAddr replaces a pod in an address or URL by the pod of r with the same number.
+// ownAddr rewrites an address or URL that names a pod of any Helm release, so that it names the pod of the release r with the
+// same ordinal number.
 func (r release) ownAddr(addr string) string {
 	if r == "" {
 		return addr
@@ -37,8 +40,9 @@ func (r release) ownAddr(addr string) string {
 	return podHost.ReplaceAllString(addr, set+"-${1}."+string(r))
 }
 
-// withOwnClientAddrs returns members with the client addresses of r. A member that has not started since its volume was
-// copied is still listed with those of the original, to which clients must not fail over.
+// withOwnClientAddrs returns a copy of members in which all client addresses name pods of the Helm release r. After the
+// volumes were copied from another release, the member list still has the old addresses for each member that has not started
+// yet. Clients must not fail over to those addresses, because they belong to the other release.
 func (r release) withOwnClientAddrs(members []kv.Member) []kv.Member {
 	members = slices.Clone(members)
 	for i := range members {

@@ -52,8 +52,9 @@ func (n *Node) isRemoved() bool {
 	return n.machine.Removed(n.id) || n.closing.removal.Load() != nil || len(n.rejections()) > 0
 }
 
-// awaitRemoval returns when a remaining member has confirmed that the removal of this member is complete. This member
-// must not end for good before that: voters that restart with the previous configuration would lack its vote.
+// awaitRemoval waits until a remaining member has confirmed that the removal of this member is complete. This member must not
+// stop permanently before that, because voters that restart with the previous configuration could need its vote for a
+// majority.
 func (n *Node) awaitRemoval(ctx context.Context) error {
 	var pause time.Duration
 	for !n.confirmRemoval(ctx) {
@@ -148,7 +149,8 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// retire hands over the vote, and removes this member. It retries, because an attempt can fail while other members leave.
+// retire lets a learner replace this member as a voter, and then removes this member from the cluster. It retries, because an
+// attempt can fail while other members leave.
 func (n *Node) retire(ctx context.Context) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc

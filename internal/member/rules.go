@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkRules checks t against the schemas and quotas, and returns the verdict that is proposed with t. size is the size of t
-// in bytes. checkRules delays t if the writes to its prefix with a quota are too fast.
+// checkRules checks the transaction t against the schemas and quotas. The result must be proposed together with t. size is the
+// size of t in bytes. If t writes to a prefix with a quota, and that prefix is written too fast, checkRules delays t.
 func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Check, error) {
 	check := n.rules.Check(ctx, t)
 	prefix := n.machine.QuotaOf(t)
@@ -30,7 +30,8 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 		}
 	}
 	if n.authorizeTxn(ctx, t) != nil {
-		// The state machine will reject t. A caller without permission must not delay the writes of the prefix's owner.
+		// The caller lacks a permission, so the state machine will reject t. Skip the rate limit, because such a caller could
+		// otherwise use up the write rate of the prefix and delay permitted writers.
 		return check, nil
 	}
 	machine.EachWrite(t, func(op *kv.Op) {
@@ -42,9 +43,10 @@ func (n *Node) checkRules(ctx context.Context, t *kv.Txn, size int64) (rules.Che
 	return check, n.memory.Pace(ctx, prefix, size, func() bool { return shrinks(n.machine, t) })
 }
 
-// storesReason reports whether op stores a text that a worker omits when the quota is full: the reason of a failure, or the
-// name of the worker in its claim. The name counts too, because the space of a claim becomes space for a reason when the job
-// ends. Reasons could otherwise fill the reserve that workers need to empty the queue.
+// storesReason reports whether op stores optional text for a job of a queue: the reason of a failure, or the name of the
+// worker that claims the job. Workers omit this text when the quota is full, because it could fill the reserved space that
+// they need to empty the queue. The name of the worker is included because its space can be reused for a reason when the job
+// ends.
 func storesReason(op kv.Op) bool {
 	inClaim := len(op.Value) > 0 && bytes.HasSuffix(op.Key[:bytes.LastIndexByte(op.Key, '/')+1], []byte(queuekey.Claims))
 	withTTL := len(op.Value) > 0 && op.TTL > 0

@@ -82,7 +82,8 @@ func readSecretFile(path string) (string, error) {
 	return string(data), nil
 }
 
-// watchSecretFile reloads the secret file regularly. secretGrace after a change, it closes the connections with removed secrets.
+// watchSecretFile reloads the secret file regularly. When the time secretGrace has passed after a change, it closes the
+// connections that still use a removed secret.
 func (n *Node) watchSecretFile(ctx context.Context) {
 	tick := time.NewTicker(cmp.Or(n.cfg.Hooks.SecretPoll, secretPoll))
 	defer tick.Stop()

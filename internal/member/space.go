@@ -36,8 +36,9 @@ func (n *Node) checkSpace(ctx context.Context, t *kv.Txn, size int64) error {
 	})
 }
 
-// borrowFor reports whether a full member accepts t from its reserve. Workers need the reserve to empty a queue. Health checks
-// and maintenance need it to mark an instance as down, because a dead instance would otherwise remain in service.
+// borrowFor reports whether a member that has reached its memory limit accepts the transaction t nevertheless, using its
+// reserved memory. Two kinds of transactions may use that memory. Queue workers need it to empty a queue. Health checks and
+// maintenance mode need it to mark a service instance as down, because a dead instance would otherwise remain in service.
 func (n *Node) borrowFor(t *kv.Txn, size int64) bool {
 	needed, isJob := n.jobMemory(t, size)
 	if isJob && n.memory.Borrow(needed) {
@@ -47,9 +48,9 @@ func (n *Node) borrowFor(t *kv.Txn, size int64) bool {
 	return puts > 0 && n.memory.Borrow(size+int64(puts)*keyOverhead)
 }
 
-// admit returns an error if the memory has no room for a write that adds size bytes. The function reserve asks the memory
-// monitor. Clients do not retry after its error [kv.ErrNoMemory], so admit replaces that error if another member could accept
-// the write.
+// admit returns an error if there is not enough free memory for a write that adds size bytes. The callback reserve requests
+// the memory from the memory monitor, and can fail with [kv.ErrNoMemory]. Clients do not retry after that error. If another
+// member could accept the write, admit therefore returns errLacksMemory instead.
 func (n *Node) admit(size int64, reserve func() error) error {
 	if n.replica.Paused() {
 		return errLacksMemory

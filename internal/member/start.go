@@ -104,7 +104,8 @@ func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err
 	return err
 }
 
-// cause returns the error for a state in which the member cannot run. The error contains the next step for an operator.
+// cause returns the error that explains why the member cannot run with a data directory in the given state. The error contains
+// advice for the operator.
 func (s *startup) cause(state start.State) error {
 	n := s.node
 	switch state {
@@ -114,7 +115,7 @@ func (s *startup) cause(state start.State) error {
 	case start.Removed:
 		return n.removedError()
 	case start.RemovedWhileAbsent:
-		// ErrRemovedWhileAbsent would make the caller repeat a start that cannot succeed.
+		// Do not return ErrRemovedWhileAbsent here, because the caller would then repeat a start that cannot succeed.
 		return kv.Errorf(kv.FailedPrecondition, "%w while it was absent; with the cluster name or the list of peers, it joins again", ErrRemoved)
 	case start.OtherOwner:
 		return s.ownerErr
@@ -135,7 +136,8 @@ func (s *startup) cause(state start.State) error {
 	return s.damageErr
 }
 
-// refusal returns the error of a refused start. If the member has asked the others, the error also says why it has not healed.
+// refusal returns the error for a start that is refused. If the member has asked the other members to replace its damaged
+// data, the error also says why that has not happened.
 func (s *startup) refusal(state start.State) error {
 	cause := s.cause(state)
 	switch s.facts.Answer {

@@ -25,7 +25,8 @@ type timeline struct {
 	currentTerm func() uint64
 	opened      time.Time
 
-	// caughtUp is set by the first linearizable read. Earlier entries can have any age.
+	// caughtUp becomes true with the first linearizable read. Log entries that are applied before that may have been written
+	// long ago, so their arrival says nothing about the current cluster time.
 	caughtUp atomic.Bool
 
 	// last is the last entry. Only the goroutine that applies entries uses it.
@@ -37,7 +38,8 @@ type timeline struct {
 
 // termClock describes the cluster time during one term.
 type termClock struct {
-	// start and revision are the state before the first entry that this member has applied in the term.
+	// start and revision are the cluster time and the revision just before the first entry that this member has applied in the
+	// term.
 	start    kv.Time
 	revision kv.Revision
 	// offset is the local time minus the cluster time, for the entry that arrived with the least delay.

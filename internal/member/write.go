@@ -136,7 +136,8 @@ func (n *Node) runTxn(ctx context.Context, c *events.Call, t *kv.Txn, size int64
 	}
 	measuresResult := t.Reserve != nil && returnsKeys(t)
 	registers := servicekey.Registers(t.Success) || servicekey.Registers(t.Failure)
-	// Both steps read keys with the rights of the member. A caller without permission must not learn anything from them.
+	// Check the permissions now, because measuring the result and registering service instances both read keys without a
+	// permission check. A caller without permission could otherwise learn something about these keys.
 	if measuresResult || registers {
 		if err := n.authorizeEarly(ctx, t); err != nil {
 			return kv.TxnResult{}, err
@@ -228,7 +229,8 @@ func (n *Node) authorizeTxn(ctx context.Context, t *kv.Txn) error {
 	return view.AuthorizeTxn(t)
 }
 
-// authorizeEarly checks t before its proposal. Before it denies t, it waits for all committed changes of the permissions.
+// authorizeEarly checks the caller's permissions for t before t is proposed. If the check fails, it waits until this member
+// has applied all committed entries and checks again, because the local permissions may be outdated.
 func (n *Node) authorizeEarly(ctx context.Context, t *kv.Txn) error {
 	if n.authorizeTxn(ctx, t) == nil {
 		return nil

@@ -17,7 +17,8 @@ var libraryErrors = []string{
 	"service/check.go",                         // encoding/json
 }
 
-// shortensErrors is the file that removes a repetition from a message before it is printed.
+// shortensErrors is a file that may examine the text of errors, because it removes repeated parts from a message before
+// printing it.
 const shortensErrors = "internal/cli/clierr/errors.go"
 
 var searchFunction = regexp.MustCompile(`^(Contains|Has(Prefix|Suffix)|(Last)?Index|Cut|EqualFold|MatchString|FindString)`)
@@ -44,7 +45,8 @@ func checkErrorTexts(t *tree) (out []finding) {
 // errorTexts contains the variables of a function that hold the message of an error.
 type errorTexts map[string]bool
 
-// visit records assignments, and reports whether n decides by a message.
+// visit records the variables to which the node n assigns the message of an error. It reports whether n searches or compares
+// such a message.
 func (texts errorTexts) visit(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.AssignStmt:
@@ -76,7 +78,8 @@ func (texts errorTexts) isMessage(e ast.Expr) bool {
 	return false
 }
 
-// embedded lists the directories whose errors reach programs that may not have the command concord.
+// embedded lists the packages that other programs use as libraries. Their errors must not suggest a concord command, because
+// the users of such a program may not have that command.
 var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
 	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 

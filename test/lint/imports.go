@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// helpers are the groups that know nothing of keys or members. All packages except the state machine and the shared
-// types may import them.
+// helpers lists the utility packages, which know nothing about keys or members. All packages except the state machine and the
+// shared types may import them.
 const helpers = "internal/sys/... internal/text/... "
 
-// anyStore is the code that needs only a [kv.Store].
+// anyStore lists the packages that work with any [kv.Store], and so do not depend on the implementation of a member.
 const anyStore = helpers + "kv internal/layout/... internal/keys/... "
 
 // mayImport maps a group of packages to the packages of this module that they may import. An entry applies to all
@@ -66,7 +66,7 @@ var mayImport = map[string]string{
 		"internal/telemetry/metrics",
 	"server": anyStore + "internal/api/... internal/server/... internal/setup/certs internal/telemetry/metrics",
 
-	// Packages that connect both sides. Commands use the HTTP API only through package client.
+	// These packages connect the member with the APIs. Commands use the HTTP API only through package client.
 	".": "kv observe internal/api/dnsapi internal/cluster/secret internal/keys/wiring internal/layout/... " +
 		"internal/member/... internal/registry",
 	"examples":    ". kv server",
@@ -178,7 +178,8 @@ func checkPackageNames(t *tree) []finding {
 
 var commandConstructor = regexp.MustCompile(`(?m)^func New\w*Command\(`)
 
-// checkCommandImports reports imports of a package with commands. Only package cli assembles them.
+// checkCommandImports reports packages in internal/cli that import another package that defines CLI commands. Only package cli
+// itself may import such packages, to build the command tree.
 func checkCommandImports(t *tree) (out []finding) {
 	packages := t.packages()
 	hasCommand := func(f *file) bool { return commandConstructor.Match(f.source) }

@@ -10,7 +10,8 @@ import (
 )
 
 var (
-	// pageName matches a page of the manual with all directories before it, or a name such as those of version 0.2.0.
+	// pageName matches the path of a page of the manual, including any leading directories. It also matches the upper-case
+	// file names that the pages had in version 0.2.0.
 	pageName = regexp.MustCompile(`([\w./-]*?)\b(docs/[\w/-]+\.md|[A-Z][A-Z-]+\.md)`)
 	// uncheckedBlock matches shell examples whose output .ci/manual does not check.
 	uncheckedBlock = regexp.MustCompile("(?m)^```(sh|shell|bash)$")
@@ -48,7 +49,7 @@ func checkPages(t *tree) (out []finding) {
 	return out
 }
 
-// withInventedPages are tests whose data contains names of pages.
+// withInventedPages lists the test files that mention pages of the manual that do not exist, as test data.
 var withInventedPages = []string{"test/lint/rules_test.go", "test/lint/manual_test.go", "tools/packages/markdown_test.go"}
 
 // checkPageNames reports paths of missing pages in code, scripts and charts. It also reports paths of pages

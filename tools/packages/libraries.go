@@ -83,7 +83,8 @@ func wheelMetadata() (stem string, metadata []byte, err error) {
 	return strings.ReplaceAll(p.Name, "-", "_") + "-" + p.Version, metadata, err
 }
 
-// wheel needs no Python, whose build tools would write their own version into the archive.
+// wheel writes the Python library as a wheel archive. It does not use Python's build tools, because they would write their own
+// version into the archive.
 func wheel(out string) (string, error) {
 	stem, metadata, err := wheelMetadata()
 	info, source := stem+".dist-info/", pythonDir+"/src/concord/"
@@ -119,7 +120,8 @@ func wheel(out string) (string, error) {
 	})
 }
 
-// npmArchive does not use 'npm pack', whose result depends on the modes of the files.
+// npmArchive writes the TypeScript library as an npm archive. It does not run 'npm pack', because the output of that command
+// depends on the permission bits of the files.
 func npmArchive(out string) (string, error) {
 	compiled, err := os.MkdirTemp("", "typescript-")
 	if err != nil {

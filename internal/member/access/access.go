@@ -23,11 +23,12 @@ type Host struct {
 	Passwords       *password.Hasher
 	ElectionTimeout time.Duration
 
-	// Barrier waits until the state is recent enough for a read.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
 	Barrier func(context.Context, kv.ReadLevel) error
-	// Propose appends a command to the log, and waits until it is applied. The call can be nil.
+	// Propose appends a command to the Raft log, and waits until it is applied. The *events.Call argument can be nil.
 	Propose func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (kv.Header, error)
-	// ProposeInConflict is like Propose, but also works while a conflict of clusters stops the writes.
+	// ProposeInConflict is like Propose, but also works while this member rejects writes because another cluster has the same
+	// name and secret.
 	ProposeInConflict func(_ context.Context, _ *events.Call, encode func([]byte) []byte) (any, error)
 	// ProposeObserved is like Propose, and reports the operation to the observers.
 	ProposeObserved func(_ context.Context, _ observe.Op, encode func([]byte) []byte) (kv.Header, error)

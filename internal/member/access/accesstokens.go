@@ -76,9 +76,10 @@ func (a *Access) checkRootRemains(ctx context.Context, id kv.TokenID) error {
 	return nil
 }
 
-// recordRevocation writes the key [revokedkey.Of] if id is a root token without expiry, and the caller
-// may revoke it. It runs before the revocation, so that a crash cannot leave a revoked token without
-// the key. The key has no effect while the token exists.
+// recordRevocation records the revocation of a root token that never expires, by writing the key [revokedkey.Of]. It does
+// nothing for other tokens, or if the caller may not revoke the token. It must run before the revocation, because a crash
+// could otherwise leave a revoked token without the key. Writing the key early is safe: it has no effect while the token
+// exists.
 func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	var permitted bool
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
@@ -100,7 +101,7 @@ func (a *Access) recordRevocation(ctx context.Context, id kv.TokenID) error {
 	if err == nil || kv.CodeOf(err) == kv.Unavailable {
 		return err
 	}
-	// A full store must not prevent a revocation.
+	// Only log the error, because a revocation must succeed even if the disk or the memory is full.
 	a.host.Log.Warn("cannot record the revocation of a root token; remove the token from --root-token-file on all members",
 		"token", id, "error", err)
 	return ctx.Err()

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Expired reports whether the access token or external login with a [kv.TokenID.Mark] has expired by the clock of this
-// machine. The cluster time stops while the cluster is down, so the state machine may delete the token only later.
+// Expired reports whether an access token or external login has expired according to the wall clock of this machine. mark
+// identifies the token; see [kv.TokenID.Mark]. An expired token can still exist in the state machine, which uses the cluster
+// time, because the cluster time stops while the cluster is down.
 func Expired(m *machine.Machine, mark uint64) bool {
 	deadline := m.WallDeadline(mark)
 	return deadline != 0 && m.AuthTables().Enabled() && time.Now().UnixMilli() >= deadline
@@ -21,7 +22,8 @@ func Expired(m *machine.Machine, mark uint64) bool {
 // the reported expiry at each request.
 const ignoredDowntime = 10 * time.Second
 
-// withRealExpiry subtracts the downtime of the cluster from the remaining time of the tokens.
+// withRealExpiry corrects the field Expires of the tokens, so that it matches their wall-clock deadline. Expires is in cluster
+// time, which stops while the cluster is down, so it can be too late by the length of that downtime.
 func withRealExpiry(t *auth.Tables, now kv.Time, tokens ...kv.AccessToken) []kv.AccessToken {
 	for i := range tokens {
 		deadline := t.Deadline(tokens[i].ID.Mark())

@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// admitChange checks the right of the caller and the feature level. feature names the change in an error message.
+// admitChange returns an error if the caller lacks the given right, or if the feature level of the cluster is too low. The
+// parameter feature names the requested change in the error message.
 func (a *Access) admitChange(ctx context.Context, right kv.Right, feature string) error {
 	if err := a.Authorize(ctx, right); err != nil {
 		return err

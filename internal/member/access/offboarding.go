@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Offboard implements [wiring.Access]. It plans again after the changes, because the credentials can create new ones meanwhile.
+// Offboard implements [wiring.Access]. It lists the credentials to end, ends them, and then repeats both steps. The repetition
+// is necessary because the owner can use a credential to create new ones until it has ended.
 func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiring.OffboardingStep, _ error) {
 	const maxRounds, parallel = 10, 64
 	if time.Until(r.KeepBefore) > time.Minute { // clocks differ
@@ -53,7 +54,8 @@ func (a *Access) Offboard(ctx context.Context, r wiring.Offboarding) (all []wiri
 	return all, kv.Errorf(kv.FailedPrecondition, "the credentials of %q keep creating new ones; block their address, and try again", r.Who)
 }
 
-// planOffboarding returns the steps of one round. outcome says in an error what the earlier rounds have done.
+// planOffboarding returns the actions for one iteration of the loop in Offboard. The text outcome is added to error messages,
+// and tells the user whether earlier iterations have already changed something.
 func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wiring.Offboarding, outcome string) ([]auth.Step, error) {
 	tables, _, err := a.readAuth(ctx, func(s auth.Subject) error {
 		o.Caller = s
@@ -77,7 +79,8 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 		}
 	}
 	steps, err := tables.PlanOffboarding(*o)
-	// A credential counts as old if the audit has no recent record of it. A thief can erase records, so a gap proves nothing.
+	// A credential is considered old if the audit log has no recent record of it. Refuse to rely on that if the audit log is
+	// incomplete, because someone who has stolen a credential may have erased the record.
 	if i := slices.IndexFunc(steps, func(s auth.Step) bool { return s.Old }); i >= 0 && gap != "" {
 		return nil, kv.WithNextStep(
 			kv.Errorf(kv.FailedPrecondition, "cannot tell the age of %q, because %s; %s", steps[i].Credential, gap, outcome),
@@ -90,13 +93,15 @@ func (a *Access) planOffboarding(ctx context.Context, o *auth.Offboarding, r *wi
 	return steps, err
 }
 
-// changingActions maps the actions in the audit that create a credential, or give it to others, to the prefix of its name.
+// changingActions lists the actions in the audit log that create a credential or let other people use it. Each value is the
+// prefix of the name of such a credential, for example "token:".
 var changingActions = map[string]string{
 	"token create": "token:", "user add": "user:", "user passwd": "user:", "rule set": "rule:", "issuer set": "issuer:",
 }
 
-// changedSince returns the names of the credentials that were created or changed since a time. It reads the audit, because only
-// that has wall-clock times. If the audit may lack a record since that time, gap describes the reason.
+// changedSince returns the names of the credentials that were created or changed since the given time. It reads the audit log,
+// because no other source has the wall-clock times of these changes. The result gap is empty if the audit log is complete
+// since that time. Otherwise gap explains why records may be missing.
 func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map[string]bool, gap string, err error) {
 	changed = map[string]bool{}
 	q := kv.HistoryQuery{Audit: true, Series: kv.SeriesAdmin, Since: since, Limit: kv.MaxHistoryLimit}
@@ -127,7 +132,7 @@ func (a *Access) changedSince(ctx context.Context, since time.Time) (changed map
 	return changed, gap, nil
 }
 
-// end executes one step of an offboarding. It succeeds if the credential is already gone.
+// end executes one action of an offboarding, such as the revocation of a token. It succeeds if the credential is already gone.
 func (a *Access) end(ctx context.Context, s *auth.Step) (err error) {
 	change := auth.Change{Op: auth.SetPassword, Name: s.User} // an empty hash accepts no password
 	switch {

@@ -35,7 +35,7 @@ func (h *Host) write(ctx context.Context, w io.Writer) error {
 	if err := h.DataBarrier(ctx, kv.Strong); err != nil {
 		return err
 	}
-	// Unlike Host.SendTo, this source continues if the disk is full.
+	// Read from the snapshot store directly, because Host.SendTo can abort the transfer if the disk is full.
 	source := struct {
 		*replica.Replica
 		*snapshot.Store

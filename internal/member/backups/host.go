@@ -30,7 +30,8 @@ type Host struct {
 	Events    *events.Events
 
 	Authorize func(context.Context, kv.Right) error
-	// DataBarrier is like Barrier, but also fails while the data may be wrong.
+	// DataBarrier is like Barrier, but also fails while the members have different data and it is unknown whose data is
+	// correct.
 	Barrier, DataBarrier func(context.Context, kv.ReadLevel) error
 	Overview             func(context.Context) (kv.Overview, error)
 	Propose              func(ctx context.Context, encode func([]byte) []byte) error
@@ -43,7 +44,8 @@ type Host struct {
 	scheduler atomic.Pointer[Scheduler]
 }
 
-// Handle gives a public type a Host without an exported method: the type embeds it, and is then an [Owner].
+// Handle lets internal packages get the [Host] of a public type, without adding an exported method to that type. The public
+// type embeds a Handle, and thereby implements [Owner].
 type Handle struct{ host *Host }
 
 func (h Handle) backupHost() *Host { return h.host }
@@ -113,8 +115,9 @@ func (r snapshotReleaser) Write(b []byte) (int, error) {
 
 // CheckSpace returns an error if further files in dir would use disk space that the member needs.
 func (h *Host) CheckSpace(dir string) error {
-	// Equal free space shows that both directories are on one disk. Device numbers do not, because they differ between
-	// subvolumes that share their space. maxDifference allows for the writes between the two measurements.
+	// Assume that both directories are on the same disk if they have the same free space. Comparing device numbers would not
+	// work, because subvolumes that share their space have different numbers. maxDifference is the tolerance for data that is
+	// written between the two measurements.
 	const maxDifference, margin = 16 << 20, 64 << 20
 	own := stats.DiskFree(h.Dir)
 	other := stats.DiskFree(dir)
@@ -139,7 +142,7 @@ func (h *Host) BackupEnded(b observe.Backup) {
 // SetStats sets the value of [kv.Stats.Backups].
 func (h *Host) SetStats(s kv.BackupStats) { h.stats.Store(&s) }
 
-// Stats returns the last value of SetStats. Only the leader reports a failure.
+// Stats returns the statistics that were last passed to SetStats. The field Failure is set only on the leader.
 func (h *Host) Stats() (s kv.BackupStats) {
 	if last := h.stats.Load(); last != nil {
 		s = *last

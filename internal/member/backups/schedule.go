@@ -13,13 +13,14 @@ import (
 type Scheduler interface {
 	// Prepare returns the schedule that results from a change, after it has tested the destination.
 	Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error)
-	// Report returns the settings of the member, and its last test of a destination or nil.
+	// Report returns the backup settings of this member, and the result of its last test of a backup destination. That result
+	// can be nil.
 	Report() (kv.BackupSchedule, *kv.BackupTest)
 }
 
 var _ kv.BackupScheduler = (*Host)(nil)
 
-// SetScheduler permits changes of the schedule.
+// SetScheduler registers the scheduler of this program. The backup schedule can be changed only after this call.
 func (h *Host) SetScheduler(s Scheduler) { h.scheduler.Store(&s) }
 
 // AppliedSchedule returns the schedule in the local state, and a channel that is closed when it may have changed.

@@ -15,7 +15,8 @@ import (
 // Announcement contains the peer addresses that a member has announced.
 type Announcement struct {
 	Addrs []string `json:"addrs"`
-	// Start counts the starts of the member, and Change the changes of its addresses since that start.
+	// Start is the number of times that the member has started. Change is the number of times that its addresses have changed
+	// since the last start.
 	Start  uint64 `json:"start"`
 	Change uint64 `json:"change"`
 }
@@ -32,8 +33,9 @@ type Network struct {
 	Route func(peer string) []string
 }
 
-// MachineNetwork returns the network of a member whose peer listener has the address listen. It returns nil
-// for a listener on one address, which cannot accept connections at another one.
+// MachineNetwork returns the [Network] of this machine for a member whose peer listener has the address listen. It returns nil
+// unless listen is a wildcard address, because a listener that is bound to one IP address cannot follow a change of the
+// machine's address.
 func MachineNetwork(listen net.Addr) *Network {
 	if tcp, ok := listen.(*net.TCPAddr); !ok || !tcp.IP.IsUnspecified() {
 		return nil
@@ -82,8 +84,9 @@ type Addresses struct {
 	changed     chan struct{}            // closed and replaced after each change
 }
 
-// NewAddresses returns the addresses of the member self, which has started start times. If network is not nil,
-// they follow the addresses of the machine, and moved is called after each change.
+// NewAddresses returns the Addresses for the member self. start is the number of times that this member has started. If
+// network is not nil, the member's addresses are updated when the IP addresses of the machine change, and the callback moved
+// runs after each update.
 func NewAddresses(self kv.Member, start uint64, network *Network, moved func(peer, client []string)) *Addresses {
 	a := &Addresses{
 		configured: self, network: network, moved: moved, own: Announcement{Addrs: self.PeerAddrs, Start: start},
@@ -133,8 +136,8 @@ func (a *Addresses) Announced(id kv.MemberID) []string {
 	return a.announced[id].Addrs
 }
 
-// Listed returns the peer addresses in the member list of another member, if that list is newer than the log
-// index applied. The caller must not change the result.
+// Listed returns the peer addresses from the member list that another member has sent. It returns nil unless that list is from
+// a log index greater than applied. The caller must not change the result.
 func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -144,7 +147,7 @@ func (a *Addresses) Listed(applied uint64) map[kv.MemberID][]string {
 	return a.listed
 }
 
-// learn records the addresses in the card of another member of this history.
+// learn records the addresses that another member of this cluster has sent in the card other. own is the card of this member.
 func (a *Addresses) learn(own, other *Card) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -168,8 +171,9 @@ func (a *Addresses) learn(own, other *Card) {
 			changed = changed || !slices.Equal(next.Addrs, old.Addrs)
 		}
 	}
-	// The other member may know a wrong address of this one, from a copy of this member or from a run before its directory was
-	// replaced by an older one. Raise the counters above those of that announcement, so that the right address replaces it.
+	// The other member may have stored a wrong address for this member. It can come from a process on a copy of this member's
+	// data, or from a run before the data directory was replaced by an older one. Raise the counters Start and Change above
+	// those of the wrong announcement, so that the other member accepts the right address as newer.
 	known := other.Announced[own.Member]
 	isWrong := len(known.Addrs) > 0 && !slices.Equal(known.Addrs, a.own.Addrs)
 	if isWrong && !a.own.newerThan(known) {
@@ -186,8 +190,9 @@ func (a *Addresses) learn(own, other *Card) {
 	}
 }
 
-// followMachine replaces each configured address that the machine had at the start and has lost since then.
-// Host names, and the addresses of a NAT or a load balancer, never change.
+// followMachine updates the addresses of this member after the IP address of the machine has changed. It replaces a configured
+// address only if the machine had that IP address at the start and no longer has it. Host names, and the addresses of a NAT or
+// a load balancer, are therefore never replaced.
 func (a *Addresses) followMachine(members []kv.Member) {
 	if a.network == nil {
 		return
@@ -225,7 +230,7 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	a.moved(peer, client)
 }
 
-// replacement returns the address of this machine on the route to another member.
+// replacement returns the local IP address that this machine uses to reach one of the other members.
 func (a *Addresses) replacement(members []kv.Member) (_ netip.Addr, ok bool) {
 	peer := ""
 	if i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID != a.configured.ID && len(m.PeerAddrs) > 0 }); i >= 0 {

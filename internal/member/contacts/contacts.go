@@ -1,6 +1,7 @@
-// Package contacts lets members exchange a [Card] outside of Raft. A member thereby announces a new address
-// without a leader, and detects another history of its cluster. A cluster whose members are all connected,
-// and that was never recovered, exchanges no cards.
+// Package contacts lets members exchange a description of themselves, a [Card], outside of Raft. With cards, a member can
+// announce a new address while there is no leader. It can also detect that a disaster recovery has split its cluster into two
+// clusters with separate data, which this package calls histories. No cards are exchanged if all members are connected and the
+// cluster was never recovered.
 package contacts
 
 import (
@@ -19,12 +20,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Card describes a member. It is both the request and the response of a contact.
+// Card describes a member to another process. When one member contacts another, it sends its card and receives the other's
+// card.
 type Card struct {
 	Cluster kv.ClusterID `json:"cluster,string"`
 	Member  kv.MemberID  `json:"member,string"`
 	Name    string       `json:"name"`
-	// Process is random. It distinguishes a member from a process on a copy of its data directory.
+	// Process is a random number that identifies the running process. It distinguishes a member from a process that runs on a
+	// copy of the member's data directory, and so has the same member ID.
 	Process uint64       `json:"process,string"`
 	Address Announcement `json:"address"`
 
@@ -36,11 +39,13 @@ type Card struct {
 	Announced map[kv.MemberID]Announcement `json:"announced,omitempty"`
 
 	Recoveries []memberfile.Recovery `json:"recoveries,omitempty"`
-	// Others are the members of other histories that have responded to this member itself.
+	// Others lists the members that a disaster recovery has separated from this member's cluster. It contains only those that
+	// have responded directly to this member.
 	Others []memberfile.Other `json:"others,omitempty"`
 	// Leader is true if the member has a leader.
 	Leader bool `json:"leader,omitempty"`
-	// Decided is the time since an operator has selected the data of the member, or 0 without a recent decision.
+	// Decided is the time that has passed since an operator resolved a conflict in favor of this member's data. It is 0 if
+	// that has not happened recently.
 	Decided time.Duration `json:"decided,omitempty"`
 }
 
@@ -54,7 +59,7 @@ type Host struct {
 	Raft      func() replica.Status
 	Addresses *Addresses
 	Histories *Histories
-	// Interval is the shortest time between two rounds of contacts: the election timeout.
+	// Interval is the shortest time between two calls of [Exchange.Round]. It equals the election timeout.
 	Interval time.Duration
 	// Call sends a card to the process at addr, and returns its card.
 	Call func(ctx context.Context, addr string, own *Card) (*Card, error)
@@ -62,12 +67,13 @@ type Host struct {
 	PeerAddrs func(kv.Member) []string
 	// Discovered returns the addresses of the processes that have a cluster, but are not in the member list.
 	Discovered func() []string
-	// Copies returns the addresses of the known processes on a copy of this member's data. Copied reports one.
+	// Copies returns the addresses of the known processes that run on a copy of this member's data directory. Copied is called
+	// when such a process is found.
 	Copies func() []string
 	Copied func(name string, addrs []string)
 }
 
-// slowRounds is the longest time between two rounds, in units of [Host.Interval].
+// slowRounds is the longest time between two calls of [Exchange.Round], in units of [Host.Interval].
 const slowRounds = 5
 
 // Exchange sends and receives the cards of one member. All methods are safe for concurrent use.
@@ -77,7 +83,8 @@ type Exchange struct {
 	wake    chan struct{}
 }
 
-// New returns an Exchange. From now on, the transport rejects the members of other histories.
+// New returns an Exchange. It also makes the transport reject the members that a disaster recovery has removed from this
+// cluster.
 func New(host Host) *Exchange {
 	e := &Exchange{host: host, process: rand.Uint64(), wake: make(chan struct{}, 1)}
 	e.separate()
@@ -95,7 +102,7 @@ func (e *Exchange) separate() {
 	}
 }
 
-// Wake starts the next round early. It does not block.
+// Wake makes [Exchange.Run] contact the other processes without waiting for its timer. Wake does not block.
 func (e *Exchange) Wake() {
 	select {
 	case e.wake <- struct{}{}:
@@ -132,7 +139,7 @@ func (e *Exchange) Run(ctx context.Context) {
 	}
 }
 
-// Round contacts all processes that may know something new, and waits for their responses.
+// Round exchanges cards once with each process that the method targets selects, and waits for all responses.
 func (e *Exchange) Round(ctx context.Context) {
 	members := e.host.Machine.Members()
 	e.host.Addresses.followMachine(members)
@@ -143,9 +150,10 @@ func (e *Exchange) Round(ctx context.Context) {
 	calls.Wait()
 }
 
-// targets returns the addresses for a round. If one member is not connected in both directions, they include all
-// members, because any of them can know its new address. The same applies while the member list has an old address of this
-// member: after a swap of addresses, one member must learn all new ones to update the list in one command.
+// targets returns the addresses that [Exchange.Round] contacts. If any member is not connected in both directions, the result
+// includes all members, because any of them may know that member's new address. The result also includes all members while the
+// member list has an old address of this member. The reason is that members may have swapped addresses, and one member must
+// then learn all new addresses to update the list in a single command.
 func (e *Exchange) targets(members []kv.Member) []string {
 	h := &e.host
 	own := h.Addresses.announcement().Addrs
@@ -183,7 +191,8 @@ func overlap[T comparable](a, b []T) bool {
 	return slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
-// Contact exchanges cards with the process at addr. It reports whether that process belongs to another history.
+// Contact exchanges cards with the process at addr. It reports whether a disaster recovery has separated that process from
+// this member's cluster.
 func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool) {
 	other, err := e.host.Call(ctx, addr, e.card())
 	return err == nil && e.receive(other)
@@ -195,7 +204,8 @@ func (e *Exchange) Serve(other *Card) *Card {
 	return e.card()
 }
 
-// Lineage returns the current and the previous IDs of the cluster. Histories of one cluster have a common ID.
+// Lineage returns the current ID of the cluster and its previous IDs. Two clusters that a disaster recovery has separated have
+// at least one of these IDs in common.
 func (e *Exchange) Lineage() []uint64 {
 	return memberfile.Lineage(uint64(e.host.Cluster), e.host.Histories.Recoveries())
 }
@@ -214,7 +224,8 @@ func (e *Exchange) card() *Card {
 	return c
 }
 
-// receive processes the card of another process, and reports whether that process belongs to another history of this cluster.
+// receive handles the card of another process. It reports whether a disaster recovery has separated that process from this
+// member's cluster.
 func (e *Exchange) receive(other *Card) (otherHistory bool) {
 	h := &e.host
 	isRelated := overlap(e.Lineage(), memberfile.Lineage(uint64(other.Cluster), other.Recoveries))
@@ -237,7 +248,8 @@ func (e *Exchange) receive(other *Card) (otherHistory bool) {
 		h.Copied(other.Name, other.Address.Addrs)
 		return false
 	}
-	// Ignore the announced address if the member is still connected at another one. The announcement can come from a copy.
+	// Ignore the announced address if the member is still connected at a different address, because the announcement may come
+	// from a process that runs on a copy of that member's data.
 	for _, p := range h.Transport.Peers() {
 		if kv.MemberID(p.ID) == other.Member && p.Connected && !slices.Contains(other.Address.Addrs, p.Addr) {
 			other.Address = Announcement{}

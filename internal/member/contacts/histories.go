@@ -17,16 +17,19 @@ import (
 )
 
 const (
-	// otherExpiry is how long a member reports a member of another history that no longer responds. There is
-	// no limit while this member rejects writes because of it.
+	// otherExpiry is how long this member still reports a member of another history (see [Histories]) after that member has
+	// stopped responding. The limit does not apply if this member rejects writes because of that member.
 	otherExpiry = 10 * time.Minute
 	maxOthers   = 64
 
-	// neighbourRounds is how long the card of another member of this history is valid, in units of [HistoriesConfig.Interval].
+	// neighbourRounds is how long this member retains the last card of another member of its own cluster, in units of
+	// [HistoriesConfig.Interval].
 	neighbourRounds = 6 * slowRounds
-	// decisionRounds is how long a member passes the decision of an operator to its neighbours, in the same unit.
+	// decisionRounds is how long a member tells the other members of its cluster that an operator has chosen to keep their
+	// data (see [Card.Decided]), in units of [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
-	// silentRounds is how many contacts in a row must fail before an old member counts as gone. One timeout proves nothing.
+	// silentRounds is how many consecutive attempts to contact a member of another history must fail before that member counts
+	// as gone. It is more than 1, because a running member can also miss a single request.
 	silentRounds = 4
 )
 
@@ -44,21 +47,22 @@ type HistoriesConfig struct {
 	Logger  *slog.Logger
 }
 
-// Conflict describes the other histories of a cluster.
+// Conflict describes the situation in which a disaster recovery has split a cluster into several clusters with separate data;
+// see [Histories].
 type Conflict struct {
 	Found string
-	// Reject is true if this member must reject writes: it belongs to a recovered history, and another history has had
-	// a leader.
+	// Reject is true if this member must reject writes. This is the case if its cluster was created by a disaster recovery,
+	// and another cluster with the same origin has had a leader.
 	Reject bool
-	// BothRecovered is true if this history and another one come from separate recoveries.
+	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
 	// KeepIgnored is true if the member runs with [HistoriesConfig.Keep], but that does not apply to this conflict.
 	KeepIgnored bool
 }
 
-// Histories tracks the history of a member, and the other histories of its cluster. Only an operator selects one
-// of them: a member cannot distinguish a failover from a rehearsal behind a broken link. All methods are safe for
-// concurrent use.
+// Histories detects that a disaster recovery has split a cluster. After a recovery, the original cluster may still run beside
+// the recovered one; each of these clusters is called a history. Only an operator can choose which history to keep, because a
+// member cannot tell a real failover from a recovery test during a network partition. All methods are safe for concurrent use.
 type Histories struct {
 	cfg      HistoriesConfig
 	conflict atomic.Pointer[Conflict]
@@ -77,19 +81,20 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if the member counts only while it responds: since it last reported a leader, an operator has
-	// selected this history, or has discarded the data of a member of the other one.
+	// abandoned is true if the member is forgotten as soon as it stops responding. It is set when an operator chooses to keep
+	// our history, or discards the data of a member of the other history. It applies only if the member has not reported a
+	// leader since that decision.
 	abandoned bool
 	missed    int // rounds since its last card
 }
 
-// neighbour is the last card of another member of this history.
+// neighbour contains the last card that was received from another member of this member's own cluster.
 type neighbour struct {
 	*Card
 	at time.Time
 }
 
-// NewHistories returns the histories of a member with the saved state.
+// NewHistories returns a Histories that continues from the state that an earlier run of the member has saved.
 func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	h := &Histories{
 		cfg: cfg, recoveries: saved.Recoveries, saved: saved, others: map[kv.MemberID]*other{}, neighbours: map[kv.MemberID]neighbour{},
@@ -108,7 +113,8 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 // Conflict returns nil if no other history is known. It does not block.
 func (h *Histories) Conflict() *Conflict { return h.conflict.Load() }
 
-// Recoveries returns the recoveries that have led to this history. The caller must not change them.
+// Recoveries returns the disaster recoveries that this member's cluster has gone through. The caller must not change the
+// result.
 func (h *Histories) Recoveries() []memberfile.Recovery {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,9 +166,10 @@ const (
 	unknown // one of the members has no data
 )
 
-// compare returns the relation of two members, and the recoveries that only one of them has. A member lacks the
-// recoveries of its own history if an older program has run it or admitted it. The member list then shows the
-// relation, because a recovery removes all members except the recovered one.
+// compare determines from the cards own and c whether two members belong to the same history. If they do not, it also returns
+// the recoveries that only own lists (mine) and that only c lists (theirs). A card can lack recoveries of its own cluster if
+// an older version of Concord has run or admitted the member. In that case compare decides by the member lists, which is
+// possible because a recovery removes all members except the recovered one.
 func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	mine = own.Recoveries
 	theirs = c.Recoveries
@@ -239,8 +246,8 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members of other histories that had one of the addresses. The remaining ones then count only
-// while they respond, so that a destroyed machine does not prolong the conflict.
+// forget removes the members of other histories that had one of the addresses. If it removes any, the remaining members of
+// other histories are also forgotten once they stop responding. Otherwise a destroyed machine would prolong the conflict.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
@@ -249,14 +256,15 @@ func (h *Histories) forget(addrs []string) {
 	}
 }
 
-// abandon applies a decision for this history to the members that have not reported a leader since then.
+// abandon records that an operator has chosen to keep this member's history at the time decided. It marks the members of other
+// histories as abandoned, except those that have reported a leader after that time.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
 		o.abandoned = o.abandoned || !o.led.After(decided)
 	}
 }
 
-// describe adds the history to the card of this member.
+// describe sets the fields of this member's card c that describe its recoveries and the conflicts that it knows.
 func (h *Histories) describe(c *Card) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -274,7 +282,8 @@ func (h *Histories) ownOthers() (all []memberfile.Other) {
 	return all
 }
 
-// allOthers also returns the members that have responded only to a neighbour.
+// allOthers returns the known members of other histories: those that have responded to this member, and those that other
+// members of this cluster have reported.
 func (h *Histories) allOthers() []memberfile.Other {
 	all := h.ownOthers()
 	for _, id := range slices.Sorted(maps.Keys(h.neighbours)) {
@@ -296,7 +305,8 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound removes the members that no longer count after a round of contacts.
+// endRound runs after this member has contacted the other processes, which it started to do at the time began. endRound
+// deletes outdated cards, and forgets the members of other histories that have been silent for too long.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -331,8 +341,9 @@ func (h *Histories) update() {
 		}
 	}
 	state := memberfile.Branches{Recoveries: h.recoveries, Others: h.ownOthers()}
-	// Only an option that an operator sets after the conflict has begun counts as a decision. A forgotten option would otherwise
-	// discard or select the data at an ordinary restart.
+	// Record whether the options Rejoin and Keep may resolve the conflict at the next start. An option may do so only if it is
+	// not set now. Otherwise an option that an operator has set earlier and forgotten would discard or select the data at an
+	// ordinary restart.
 	state.Discardable = next != nil && !h.cfg.Rejoin
 	state.Keepable = next != nil && !h.cfg.Keep
 	if !reflect.DeepEqual(state, h.saved) {

@@ -49,8 +49,8 @@ func (d *Doctor) Serve(ctx context.Context, r Request) (*Response, error) {
 	return response, nil
 }
 
-// files returns the status, the metrics and the profiles of this member. The profiles have the format that contains only the
-// names of functions, and no arguments.
+// files returns the status, the metrics and the runtime profiles of this member. The profiles contain only the names of
+// functions, and not the values of their arguments.
 func (d *Doctor) files(ctx context.Context) (files []kv.MemberFile) {
 	add := func(name string, write func(io.Writer) error) {
 		var b bytes.Buffer
@@ -166,8 +166,8 @@ func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Dura
 	all.Files = append(all.Files, r.Files...)
 }
 
-// inRetrospect returns the texts of an episode that has ended. For an absent member, it uses the evidence of the first
-// measurement, because the last one describes only the return of the member.
+// inRetrospect returns the description and the advice for a problem that has ended. For a member that was down, it uses the
+// details from the first measurement, because the last measurement describes only the return of the member.
 func (e *episode) inRetrospect() (problem, next string) {
 	if e.Kind != "member_down" {
 		return e.Problem, cmp.Or(e.FirstNext, e.Next)

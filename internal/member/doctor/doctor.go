@@ -41,7 +41,7 @@ type Host struct {
 	Peers                        peercall.Client
 	Log                          *slog.Logger
 	Attempts                     *attempts.Tracker
-	// Store reads without a caller and without observers.
+	// Store reads keys without a permission check. Its reads are not reported to observers.
 	Store kv.KV
 	// GossipAddr returns "" for an unknown address.
 	GossipAddr func(kv.MemberID) string
@@ -53,7 +53,7 @@ type Doctor struct {
 	Sampler
 	host   Host
 	server atomic.Pointer[wiring.Examinations]
-	// runs is true after the start of Run. Only then does the member use the network of the machine.
+	// runs is true once Run has started. Before that, the Doctor must not connect to the ports of other members to test them.
 	runs atomic.Bool
 	// timerDelay is the result of [starvation] for the recent timers.
 	timerDelay atomic.Int64
@@ -62,7 +62,7 @@ type Doctor struct {
 	current map[string][]kv.Finding // by examination
 }
 
-// interval is the time between two runs of an examination.
+// interval is the time between two runs of each diagnostic check.
 const interval = 2 * time.Second
 
 // New returns the doctor of a member.
@@ -85,7 +85,8 @@ func (d *Doctor) InvalidToken(token string, from netip.Addr) *wiring.ExpiredToke
 	return nil
 }
 
-// Run examines the member until ctx ends. Each examination has a goroutine, because a disk or a link can block it.
+// Run repeats the diagnostic checks of the member until ctx ends. Each check has its own goroutine, because a hung disk or
+// network connection can block a check.
 func (d *Doctor) Run(ctx context.Context) error {
 	d.runs.Store(true)
 	dir := filepath.Join(d.host.Dir, datadir.DiagnosisDir)
@@ -141,8 +142,9 @@ func (d *Doctor) found(examination string) []kv.Finding {
 	return d.current[examination]
 }
 
-// AddReport adds the findings that the status shows. If the process lacks CPU time, that condition replaces a slow disk,
-// because the measured latency then includes the waits for the CPU.
+// AddReport adds the findings about ports and certificates to the status report r. If r reports a slow disk while the process
+// lacks CPU time, AddReport reports the lack of CPU time instead, because the measured disk latency then includes waiting for
+// the CPU.
 func (d *Doctor) AddReport(r *kv.MemberReport) {
 	r.Findings = slices.Clone(d.found("ports"))
 	for _, f := range d.found("own") {
@@ -156,7 +158,7 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 	}
 }
 
-// streaks counts how often in a row each finding was measured.
+// streaks contains, for each problem, the number of consecutive measurements that have found it.
 type streaks map[problem]int
 
 // minStreak contains the number of consecutive measurements that confirm a finding. It lists the kinds that also occur for a
@@ -179,8 +181,9 @@ func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 
 func (d *Doctor) leads() bool { return d.host.Reports.Status().Role == kv.LeaderRole }
 
-// clusterExamination examines the reports of all members. It requests them rarely while all members work. It runs only on the
-// leader, because a follower that misses other members could itself be cut off.
+// clusterExamination returns a check that looks for problems in the status reports of all members. While all members are
+// healthy, the check requests the reports only rarely. It runs only on the leader, because a follower that cannot reach other
+// members could itself be partitioned.
 func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	var seen streaks
 	last := time.Now()
@@ -202,8 +205,9 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering repeats each finding about a link for [wiring.Linger], because packet loss shows in only some measurements.
-// A repetition has the time of the last measurement in Ended.
+// lingering wraps the check examine, so that a finding about an unreachable member or a bad connection is still returned for
+// the time [wiring.Linger] after it was last measured. This is necessary because packet loss shows in only some measurements.
+// The field Ended of such a repeated finding is the time at which it was last measured.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding
@@ -246,7 +250,8 @@ func (d *Doctor) findingsOf(ctx context.Context, o *kv.Overview) []kv.Finding {
 	return found
 }
 
-// dataExamination examines the keys on the leader. Its pauses limit it to 0.5 % of one CPU core.
+// dataExamination returns a check that looks for problems in the stored keys, and runs only on the leader. The check pauses
+// between its runs, so that it uses about 0.5 % of one CPU core at most.
 func (d *Doctor) dataExamination() func(context.Context) []kv.Finding {
 	var next time.Time
 	var revision kv.Revision

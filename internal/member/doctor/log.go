@@ -10,7 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The record contains the warnings and errors of the member as events. These lists of message prefixes are the exceptions.
+// A [Record] stores the warnings and errors that the member logs, and no other log messages. The following lists of message
+// prefixes define the exceptions to this rule.
 var (
 	// recorded contains the messages that are recorded although they are no warnings.
 	recorded = []string{"member starts", "cluster formed", "joined the", "left the", "leader elected", "leadership", "membership changed"}

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ownExamination finds the problems that a member can measure alone.
+// ownExamination finds the problems that a member can detect without asking other members.
 type ownExamination struct {
 	*Doctor
 	crashed bool
@@ -77,7 +77,8 @@ func (e *ownExamination) checkDisk() {
 	}
 }
 
-// checkLinks blames the network only if this process runs in time, because a round trip includes its own delays.
+// checkLinks reports the peers with a long round-trip time. If this process lacks CPU time, checkLinks reports that instead of
+// a slow network, because the measured time then includes waiting for the CPU.
 func (e *ownExamination) checkLinks(peers []kv.PeerReport) {
 	h := &e.host
 	cpu, lacksCPU := e.lackOfCPU()
@@ -132,15 +133,17 @@ func (e *ownExamination) checkState(clusterTime kv.Time) {
 
 const cpuAdvice = "check the CPU limit, the load and the swapping of its machine, and whether something suspends it"
 
-// lackOfCPU returns the condition that replaces a slow disk or link while the timers of this process are late.
+// lackOfCPU returns the health condition "cpu". lacks is true if the timers of this process fire late. Callers then report
+// this condition instead of a slow disk or a slow network.
 func (d *Doctor) lackOfCPU() (_ kv.Condition, lacks bool) {
 	delay := time.Duration(d.timerDelay.Load())
 	reason := fmt.Sprintf("the process lacks CPU time: its timers are up to %v late", delay.Round(time.Millisecond))
 	return kv.Condition{Name: "cpu", Minor: true, Reason: reason, Next: cpuAdvice}, delay > 0
 }
 
-// starvation returns the longest delay of the timers if they can explain a write or a round trip of 100 ms, and otherwise 0.
-// Such an operation waits for the CPU several times.
+// starvation detects a lack of CPU time from the delays with which recent timers have fired. It returns the longest delay if
+// the delays could explain a disk write or a network round trip of 100 ms, and otherwise 0. Shorter delays than 100 ms can be
+// sufficient, because such an operation waits for the CPU several times.
 func starvation(delays []time.Duration) time.Duration {
 	const late, minLate, paused = 30 * time.Millisecond, 8, time.Second
 	count := 0
@@ -155,7 +158,8 @@ func starvation(delays []time.Duration) time.Duration {
 	return 0
 }
 
-// watchTimers measures the delays of the timers in the last 20 s, which is also the time for the latency of the disk.
+// watchTimers regularly measures how late a timer fires, and updates d.timerDelay. It uses the measurements of the last 20 s,
+// because the disk latency is measured over the same period.
 func (d *Doctor) watchTimers(ctx context.Context) {
 	const step, samples = time.Second / 4, 80
 	var delays []time.Duration

@@ -19,7 +19,8 @@ import (
 // ports connects to the ports of the other members.
 type ports struct {
 	*Doctor
-	// opened contains the kinds of ports that were reachable at some member. A firewall can close the others on purpose.
+	// opened contains the kinds of ports, such as the client port, that were reachable on at least one member. If a kind was
+	// never reachable on any member, a firewall may block it on purpose.
 	opened sync.Map
 }
 

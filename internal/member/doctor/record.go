@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The limits of a record. Together, they keep it below the size of one response between members.
+// These constants limit the content of a [Record], so that it fits into a single response to another member.
 const (
 	maxEvents, maxSlow, maxFindings, maxPerKind = 500, 100, 300, 30
 	maxText                                     = 400
@@ -27,12 +27,14 @@ type history struct {
 	Slow     []kv.SlowRequest  `json:"slow_requests"`
 }
 
-// episode is the latest measurement of a finding, with the texts of its first one. The last one can already show the repair.
+// episode describes one period during which a problem existed. It contains the latest finding about the problem, and also the
+// texts of the first finding, because the latest one may already describe the recovery from the problem.
 type episode struct {
 	kv.Finding
 	FirstProblem string `json:"first_problem,omitempty"`
 	FirstNext    string `json:"first_next,omitempty"`
-	// Quiet is the time since which a finding that still lingers was not measured, or 0.
+	// Quiet is the time, in milliseconds since 1970, since which the problem is no longer measured although it is still
+	// reported as current (see [wiring.Linger]). It is 0 while the problem is measured.
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
@@ -42,15 +44,16 @@ type Record struct {
 	history history
 	names   map[string]string // of the members, by ID
 	changed bool
-	// started is the time of the first call of lock in this run, and checked that of the last call. Only checked contains a
-	// reading of the monotonic clock.
+	// started is the time of the first call of the method lock in this process. checked is the time of the latest call. Of the
+	// two fields, only checked contains a reading of the monotonic clock.
 	started int64
 	checked time.Time
 }
 
 func now() int64 { return time.Now().UnixMilli() }
 
-// maxClockStep is the largest step of the clock that the times in a record do not follow.
+// maxClockStep is the largest jump of the system clock that a [Record] ignores. After a larger jump, the recorded times are
+// corrected.
 const maxClockStep = 5 * time.Second
 
 // lock locks the record, and returns the current time.
@@ -71,7 +74,9 @@ func (r *Record) lock() int64 {
 	return t.UnixMilli()
 }
 
-// followClock moves the times of this run by a step of the clock, so that they are right as soon as the clock is.
+// followClock corrects the recorded times after the system clock has jumped by step milliseconds. It shifts only the times
+// that this process has recorded. Times that were recorded with a wrong clock thereby become right when the clock is
+// corrected.
 func (r *Record) followClock(step int64) {
 	move := func(times ...*int64) {
 		for _, t := range times {
@@ -133,7 +138,9 @@ func (r *Record) RecordSlow(s kv.SlowRequest) {
 	r.changed = true
 }
 
-// setCurrent begins and ends findings. A finding whose field Ended is set lingers: it is current, but no longer measured.
+// setCurrent records which problems exist now. It adds the new findings in current, and marks the recorded findings that are
+// not in current as ended. If the field Ended is set in an element of current, the problem still counts as current, although
+// the latest measurement has not found it.
 func (r *Record) setCurrent(current []kv.Finding) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -171,7 +178,9 @@ func (r *Record) setCurrent(current []kv.Finding) {
 	r.history.Findings = all
 }
 
-// makeRoom removes an ended finding if necessary. A flood of one kind displaces only its own kind.
+// makeRoom makes space in all for a new finding of the given kind, by removing a finding that has ended if a limit is reached.
+// If this kind already has maxPerKind findings, only one of these can be removed, so that a frequent kind does not displace
+// the others. ok is false if no finding can be removed.
 func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	count := 0
 	for _, f := range all {
@@ -192,7 +201,8 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 	return slices.Delete(all, i, i+1), true
 }
 
-// recurrence is the time in which the earlier episodes of a current problem always count, so that a loop of crashes shows.
+// recurrence is how far back earlier occurrences of a current problem are always reported, even if the caller asks for a
+// shorter period. This makes a crash loop visible.
 const recurrence = 10 * time.Minute
 
 // since returns a copy of the recent history, and all current findings. It omits the times in the future, which an earlier
@@ -230,10 +240,12 @@ func (r *Record) Counts() map[string]int {
 	return counts
 }
 
-// A clean stop removes the file runningName, which also works on a full disk.
+// fileName is the file that stores the [Record]. The file runningName exists while the member runs, and so reveals a crash at
+// the next start. A clean stop deletes that file, which is possible even on a full disk.
 const fileName, runningName = "events.json", "running"
 
-// open adds the history of earlier runs, and reports whether the last one has crashed. A damaged file counts as empty.
+// open loads the events and findings that earlier runs of the member have saved in dir, and reports whether the previous run
+// has crashed. A damaged file counts as empty.
 func (r *Record) open(dir string) (crashed bool) {
 	var old history
 	if data, err := os.ReadFile(filepath.Join(dir, fileName)); err != nil || json.Unmarshal(data, &old) != nil {
@@ -253,7 +265,8 @@ func (r *Record) open(dir string) (crashed bool) {
 	return err == nil
 }
 
-// save writes a changed history. A lasting finding is written each minute, so that its end is known after a crash.
+// save writes the record to a file in dir if the record has changed. While a problem exists, save also writes the file once
+// per minute, so that the file shows after a crash how long the problem lasted.
 func (r *Record) save(dir string) {
 	lasts := len(r.Counts()) > 0
 	now := r.lock()

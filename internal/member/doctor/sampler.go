@@ -122,7 +122,8 @@ func (s *Sampler) sample() (uses []kv.KeyUse) {
 	return mostUsed(uses)
 }
 
-// mostUsed adds up equal uses, and returns the most expensive ones. 4 KiB cost about as much as a request.
+// mostUsed sums the requests and bytes of the elements that are otherwise equal, and returns the sums with the highest cost.
+// For the cost, 4 KiB of data count as one request.
 func mostUsed(all []kv.KeyUse) []kv.KeyUse {
 	sums := map[kv.KeyUse]kv.KeyUse{}
 	for _, use := range all {

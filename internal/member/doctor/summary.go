@@ -18,7 +18,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of findings that report a single event for [wiring.Linger]. Such findings have no duration.
+// occurrences lists the kinds of findings that describe a single event, such as a crash, and not a lasting state. Such a
+// finding is reported for the time [wiring.Linger], but has no duration of its own.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
@@ -27,7 +28,8 @@ const (
 	instability = "leader elections slow_requests"
 )
 
-// effects contains, for the kind of a cause, the kinds that it explains at the same member and in the whole cluster.
+// effects maps a kind of finding to the kinds of findings that it can cause. The field member lists the effects on the same
+// member, and the field cluster lists the effects anywhere in the cluster.
 var effects = map[string]struct{ member, cluster string }{
 	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
 	"certificate_expired": {member: absence, cluster: instability},
@@ -47,8 +49,9 @@ var effects = map[string]struct{ member, cluster string }{
 	"memory":              {member: "member_fault behind learner"},
 }
 
-// summarize returns one finding for each problem, with its count and duration. The worst cause is first, and its symptoms follow it.
-// A finding from a record has the length of its episode in Millis.
+// summarize returns one finding for each problem, with the number of its occurrences and their duration. The most serious
+// cause is first, and its symptoms follow it. For an input finding that comes from a [Record], the field Millis is how long
+// that occurrence lasted.
 func summarize(all []kv.Finding) []kv.Finding {
 	periods := map[problem][]period{}
 	for _, f := range all {
@@ -100,8 +103,9 @@ func mayCause(cause, effect kv.Finding) bool {
 	return slices.Contains(strings.Fields(kinds), effect.Kind)
 }
 
-// coincide reports whether the cause was present at each time of the effect. A cause that has ended must not hide a current
-// problem. The tolerance allows for a member that reports its crash only after its absence.
+// coincide reports whether the problem cause existed during every occurrence of the problem effect. The result is false if
+// cause has ended and effect has not, because a past problem must not hide a current one. Times are compared with a tolerance,
+// because a member can report its crash only after it has restarted.
 func coincide(cause, effect kv.Finding, periods map[problem][]period) bool {
 	if cause.Ended != 0 && effect.Ended == 0 {
 		return false

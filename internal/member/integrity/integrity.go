@@ -54,14 +54,16 @@ type checker struct {
 
 const (
 	poll = time.Second / 4
-	// minFree is the size of a log segment. With less space, only the files that the log has prepared accept writes.
+	// minFree is the free disk space below which the disk counts as full. It is the size of a log segment: with less space,
+	// the Raft log can write only to the files that it has already allocated.
 	minFree = 16 << 20
 
 	// These times are multiples of checker.unit.
 	probeInterval = 2 // between two test writes
 	probeLimit    = 2 // after which a test write counts as stalled
-	// lossDelay is the wait before a member without its directory ends. The same command may delete the directories of the
-	// other members too, and the memory of this member would then be the last copy of the data.
+	// lossDelay is how long a member waits before it stops because its data directory is gone. The wait is necessary because
+	// the command that deleted the directory may also delete those of the other members. The memory of this member would then
+	// hold the last copy of the data.
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
@@ -71,8 +73,9 @@ const (
 	averageRate = 256 << 10
 )
 
-// Loops returns the background loops. They are separate, because a hung disk blocks all but the first.
-// beforeStop must be called while the replica runs.
+// Loops returns the background loops that check and repair the data directory. Each loop needs its own goroutine, because a
+// hung disk blocks all of them except the first, which reports the faults. beforeStop repairs damaged files one last time;
+// call it before a clean stop, while the replica still runs.
 func Loops(h Host) (loops []func(context.Context) error, beforeStop func()) {
 	c := &checker{host: h, unit: max(h.ElectionTimeout, 2*poll)}
 	c.logDir, _ = vfs.Identify(h.Files, filepath.Join(h.Dir, "wal"))
@@ -133,7 +136,8 @@ func (c *checker) watchDirectory(ctx context.Context) error {
 	return nil
 }
 
-// isDetached reports whether the directory is lost. A deleted log file in the same directory is only damage.
+// isDetached reports whether the directory of the Raft log was deleted or replaced. If only a log file was deleted from that
+// directory, isDetached records this as damage that can be repaired, and returns false.
 func (c *checker) isDetached() bool {
 	h := &c.host
 	dir := filepath.Join(h.Dir, "wal")
@@ -155,7 +159,8 @@ func (c *checker) lacks(name string) bool {
 	return c.logDir.IsKnown() && errors.Is(err, os.ErrNotExist)
 }
 
-// sampleFiles finds the files that another program has deleted or overwritten, long before checkFiles would.
+// sampleFiles is a quick check for files that another program has deleted or overwritten. It finds them much earlier than the
+// complete check in checkFiles.
 func (c *checker) sampleFiles() {
 	h := &c.host
 	log := filepath.Join(h.Dir, "wal")
@@ -174,8 +179,8 @@ func (c *checker) sampleFiles() {
 	}
 }
 
-// probeDisk makes a test write while the log does not grow. A member with a hung or full disk would otherwise count as
-// working until the next write of a client.
+// probeDisk regularly makes a test write to the data directory while no entries are appended to the Raft log. Otherwise a
+// member with a hung or full disk would appear healthy until the next write of a client.
 func (c *checker) probeDisk(ctx context.Context) error {
 	var logged uint64 // the last index of the log at the previous check
 	for idle := 0; sleep(ctx, c.unit); idle++ {
@@ -264,8 +269,8 @@ func (c *checker) findDamage(read *pacer) (damage error) {
 	return damage
 }
 
-// repair takes snapshots until no damaged file is needed. One snapshot may not be sufficient, because it can be older than the
-// end of a damaged segment.
+// repair takes new snapshots until the member no longer needs any damaged file. One snapshot may not be sufficient, because a
+// damaged log segment can contain entries that are newer than that snapshot.
 func (c *checker) repair(ctx context.Context) error {
 	h := &c.host
 	for pause := 2 * poll; sleep(ctx, pause); pause = backoff.Next(pause, 0, time.Minute) {
@@ -292,7 +297,8 @@ func (c *checker) canRepair() bool {
 	return c.trustsMemory() && !c.detached.Load() && !c.lacks("wal")
 }
 
-// trustsMemory is false on a quarantined member. A repair would delete files that may be right, and keep the wrong state.
+// trustsMemory reports whether files may be repaired from the state in memory. It is false on a quarantined member, whose
+// state in memory may be wrong: a repair would save that state, and delete files that may be correct.
 func (c *checker) trustsMemory() bool { return !c.host.Quarantined() }
 
 func (c *checker) replaceFiles(ctx context.Context) error {

@@ -19,7 +19,8 @@ var _ kv.History = (*Service)(nil)
 // maxHistoryQueries is the number of queries that read the journal at the same time. Others wait.
 const maxHistoryQueries = 4
 
-// query waits until the state is recent enough, and calls run. It reports denied calls to the observers.
+// query waits until this member can serve a read with the consistency level, and then calls run. If the caller lacks a
+// permission, query reports that to the observers.
 func (s *Service) query(ctx context.Context, level kv.ReadLevel, run func() error) error {
 	if level > kv.Eventual {
 		return kv.Errorf(kv.InvalidArgument, "invalid read level %d", level)
@@ -97,7 +98,8 @@ func (s *Service) viewer(ctx context.Context, q *kv.HistoryQuery) (*journal.View
 		return v, subject.CheckKeys(kv.ReadAccess, q.Key, q.End)
 	}
 	if permitted, err := subject.Prefixes(q.Own); err == nil {
-		// A revision in a series of quotas always has a key with a quota, so only the writers of such keys can own it.
+		// The journal stores the revisions for prefixes with a quota in separate series. Each revision in such a series
+		// changes a key under such a prefix, so it can be the caller's own change only if the caller may write that prefix.
 		v.Scope = func(prefix string) bool {
 			if !permitted(prefix) {
 				return false

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Members have different gaps, for example because their disks differ. Before a member reports that records do not exist,
-// it therefore asks the others.
+// A gap is a range of revisions that is missing from the journal of a member. Members can have different gaps, for example
+// because their disks differ in size. A member therefore asks the other members before it reports that records do not exist.
 
 // askOthers sends a call to the members that have started, at the same time. The response of a member is nil after an error.
 func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.MemberID) bool) ([]kv.Member, []*Response) {
@@ -26,13 +26,14 @@ func (s *Service) askOthers(ctx context.Context, call journalCall, skip func(kv.
 	return members, responses
 }
 
-// silentPause is the time for which queries do not wait again for a member that has not responded.
+// silentPause is how long queries skip a member after it has failed to respond, so that they do not wait for it again.
 const silentPause = 10 * time.Second
 
 // isLocal reports whether a gap may exist only on this member, so that other members can have its records.
 func isLocal(g kv.HistoryGap) bool { return g.Reason == kv.GapExpired || g.Reason == kv.GapMissing }
 
-// nameHolders adds to each gap the member that has most of its records between two revisions. to can be 0 for no bound.
+// nameHolders sets the fields Holder and HolderAddr of each gap to the member that has the most of the records that are
+// missing here. Only the revisions between from and to count. If to is 0, there is no upper bound.
 func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, to kv.Revision) {
 	if !slices.ContainsFunc(gaps, isLocal) {
 		return
@@ -62,7 +63,8 @@ func (s *Service) nameHolders(ctx context.Context, gaps []kv.HistoryGap, from, t
 	}
 }
 
-// revisionsOutside returns the number of revisions of g that are in no other gap of its series.
+// revisionsOutside returns how many revisions of the gap g are not covered by the gaps in others. Only gaps with the same
+// Series as g count.
 func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	n := g.To - g.From + 1
 	for _, o := range others {
@@ -73,14 +75,15 @@ func revisionsOutside(g kv.HistoryGap, others []kv.HistoryGap) kv.Revision {
 	return n
 }
 
-// search selects the changes of a range of keys up to a revision.
+// search is a query for the changes to a range of keys, up to a given revision.
 type search struct {
 	Key      []byte      `json:"key"`
 	End      []byte      `json:"end"`
 	Revision kv.Revision `json:"revision"`
 }
 
-// find reports whether this member has a selected change, and otherwise whether other members can have one.
+// find searches the journal of this member for a change that matches r. If there is none, the result elsewhere reports whether
+// the journal has a gap for which other members may have the records.
 func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _ error) {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, MaxRevision: r.Revision, NoChanges: true, Limit: 1}
 	for {
@@ -94,7 +97,7 @@ func (s *Service) find(ctx context.Context, r *search) (found, elsewhere bool, _
 	}
 }
 
-// mayHaveRecords returns false only if it is certain that no member has a selected change.
+// mayHaveRecords reports whether the journal of any member may contain a change that matches r. If in doubt, it returns true.
 func (s *Service) mayHaveRecords(ctx context.Context, r *search) bool {
 	found, elsewhere, err := s.find(ctx, r)
 	if found || err != nil {

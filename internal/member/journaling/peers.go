@@ -24,11 +24,13 @@ type (
 		// File and Offset request a part of a file.
 		File   string `json:"file,omitempty"`
 		Offset int64  `json:"offset,omitempty"`
-		// PurgedOf requests the number of purges that the files of this history include.
+		// PurgedOf asks how many purges the receiver has executed on its journal files. The value is the ID of the history;
+		// see [machine.History].
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
-		// MissingOf requests the records of this history that the receiver has yet to copy.
+		// MissingOf asks which records the receiver still has to copy from other members. The value is the ID of the history.
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
-		// GapsOf requests all gaps of this history. Members of version 0.2.0 reject both GapsOf and Search.
+		// GapsOf asks for all gaps in the journal of the receiver. The value is the ID of the history. Members of version
+		// 0.2.0 reject both GapsOf and Search.
 		GapsOf uint64  `json:"gaps_of,string,omitempty"`
 		Search *search `json:"search,omitempty"`
 	}
@@ -44,7 +46,7 @@ type (
 	}
 )
 
-// callTimeout limits a call for a part of a file.
+// callTimeout is the timeout for fetching one part of a journal file from another member.
 const callTimeout = 5 * time.Second
 
 // Serve responds to the request of another member.
@@ -163,7 +165,8 @@ const (
 	purgePoll = 25 * time.Millisecond
 )
 
-// awaitPurge waits until all members have executed the purges of h, and returns those that have not.
+// awaitPurge waits for a limited time until all members have executed the purges that h lists. It returns the members that
+// have not done so in time.
 func (s *Service) awaitPurge(ctx context.Context, h *machine.History) []kv.Member {
 	wait := purgeWait
 	if deadline, ok := ctx.Deadline(); ok {

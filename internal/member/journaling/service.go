@@ -35,7 +35,7 @@ type Host struct {
 	// Done is closed when the member has ended.
 	Done <-chan struct{}
 
-	// Barrier waits until the state is recent enough for a read.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
 	Barrier    func(context.Context, kv.ReadLevel) error
 	Propose    func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
 	RaiseLevel func(ctx context.Context, level uint32) error
@@ -62,7 +62,7 @@ type Service struct {
 	feed    *machine.Feed
 	// replayEnd is the last index of the log when the member started.
 	replayEnd uint64
-	// queries contains a value for each running query.
+	// queries is a semaphore that limits the number of concurrent queries.
 	queries chan struct{}
 	// silent maps the ID of a member to the time at which it last failed to report its gaps.
 	silent sync.Map
@@ -86,7 +86,7 @@ func (s *Service) Close() error {
 // Stats returns the statistics of the journal.
 func (s *Service) Stats() kv.JournalStats { return s.journal.Stats() }
 
-// Wrap returns m with the calls that the journal needs.
+// Wrap returns a state machine that behaves like m, and also keeps the journal in step with log replay and snapshots.
 func (s *Service) Wrap(m replica.Machine) replica.Machine { return journaledMachine{Machine: m, s: s} }
 
 type journaledMachine struct {
@@ -94,7 +94,8 @@ type journaledMachine struct {
 	s *Service
 }
 
-// Apply waits for the journal while the member replays its log, because a replay produces records faster than any client.
+// Apply applies a log entry. While the member replays its log after a start, Apply also waits until the journal has caught up,
+// because a replay produces journal records faster than any client does.
 func (m journaledMachine) Apply(at replica.Position, commands [][]byte, results []any) {
 	m.Machine.Apply(at, commands, results)
 	if at.Index <= m.s.replayEnd {
@@ -115,7 +116,7 @@ func (m journaledMachine) Snapshot() (write func(io.Writer) error, release func(
 }
 
 const (
-	// journalDelay is how long the writer collects records.
+	// journalDelay is how long [Service.Write] collects records before it passes them to the journal.
 	journalDelay = 20 * time.Millisecond
 	// journalFlush is the time after which an incomplete block is written.
 	journalFlush = 5 * time.Second
@@ -204,8 +205,9 @@ const (
 	logReserve = 128 << 20
 	// fullDiskStep is the size by which the journal shrinks while the log cannot allocate space.
 	fullDiskStep = 32 << 20
-	// smallJournal is the size that the journal may have until the log cannot allocate space. Its removal would
-	// lose the latest changes, and free too little for a snapshot.
+	// smallJournal is the size up to which the journal is kept on a nearly full disk, as long as the Raft log can still
+	// allocate space. Deleting such a small journal would lose the latest changes, and would not free enough space for a
+	// snapshot.
 	smallJournal = 1 << 20
 )
 
@@ -220,7 +222,8 @@ func (s *Service) journalSpace() journal.Space {
 	return d.space()
 }
 
-// journalDisk contains the bytes of a file system, of the journal and of the next snapshot. size is 0 if it is unknown.
+// journalDisk contains the sizes in bytes of the file system, the journal and the next snapshot. The field size is 0 if the
+// size of the file system is unknown.
 type journalDisk struct {
 	size, free, journal, snapshot int64
 	logFull                       bool
@@ -237,8 +240,8 @@ func (d journalDisk) space() journal.Space {
 	return space
 }
 
-// Limit applies the limits of the disk. If the journal is too large, it removes the series Busy. It returns
-// the size to which the journal must still shrink, and false if that is not necessary.
+// Limit keeps the journal within the disk space that it may use. If the journal is too large, Limit deletes records of
+// [kv.SeriesBusy]. tooLarge is true if that was not sufficient; size is then the size to which the journal must shrink.
 func (s *Service) Limit() (size int64, tooLarge bool) {
 	if !s.machine.History().Enabled {
 		return math.MaxInt64, false
@@ -252,10 +255,12 @@ func (s *Service) Limit() (size int64, tooLarge bool) {
 	return space.Budget, !fits
 }
 
-// maxRetainedForJournal is the size of the compacted changes that a slow journal may retain while memory is full.
+// maxRetainedForJournal limits the memory, in bytes, that a slow journal can block while the member is at its memory limit.
+// Records that wait to be written keep old revisions in memory, even after a compaction has deleted these revisions.
 const maxRetainedForJournal = 16 << 20
 
-// FreeMemory drops waiting records that retain much memory.
+// FreeMemory discards records that wait to be written to the journal, if they keep more than maxRetainedForJournal bytes in
+// memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
 // FreeDisk removes records of all series until the journal is within the limits of the disk.

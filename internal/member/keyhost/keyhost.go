@@ -1,5 +1,5 @@
-// Package keyhost connects a member to the code that replaces the keys of its cluster. Only the program
-// links that code.
+// Package keyhost connects a member to the code that rotates the cryptographic keys of its cluster. That code is linked only
+// into the concord command, not into programs that embed a member.
 package keyhost
 
 import (
@@ -43,7 +43,8 @@ type Host struct {
 	service atomic.Pointer[Service]
 }
 
-// Handle gives a public type a Host without an exported method: the type embeds it, and is then an [Owner].
+// Handle lets internal packages get the [Host] of a public type, without adding an exported method to that type. The public
+// type embeds a Handle, and thereby implements [Owner].
 type Handle struct{ host *Host }
 
 func (h Handle) keyHost() *Host { return h.host }
@@ -83,7 +84,8 @@ func (h *Host) Rotate(ctx context.Context, r kv.KeyRotation) (none kv.KeyRotatio
 	return (*s).Rotate(kv.WithoutCaller(ctx), r) // a step can revoke the token of the caller
 }
 
-// CheckLevel returns an error if the cluster cannot record the machines of tokens.
+// CheckLevel returns an error if the feature level of the cluster is below 3. Key rotation needs that feature level to record
+// which machine an access token belongs to.
 func (h *Host) CheckLevel() error {
 	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
 }
@@ -98,7 +100,7 @@ func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
 	return err
 }
 
-// Request is the peer call for a [Service].
+// Request is a request that one member sends to the [Service] of another member.
 type Request struct {
 	Content json.RawMessage `json:"keys"`
 }

@@ -15,7 +15,7 @@ import (
 // Admin implements [kv.LevelAdmin] with the parts of a member.
 type Admin struct {
 	Machine *machine.Machine
-	// Barrier waits until the state is recent enough for a read.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Authorize func(context.Context, kv.Right) error
 	Propose   func(ctx context.Context, encode func(dst []byte) []byte) (kv.Header, error)
@@ -44,7 +44,8 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	if err := a.admit(ctx, kv.ManageCluster); err != nil {
 		return err
 	}
-	// A request for level 3 succeeds at a higher level too, because programs for version 0.3.0 send it to each new cluster.
+	// Accept a request for feature level 3 even if the cluster already has a higher one, because programs that were written
+	// for version 0.3.0 send this request to each new cluster.
 	if current := a.Machine.ClusterLevel(); level < min(current, machine.Level3) {
 		return kv.Errorf(kv.FailedPrecondition, "cannot lower the feature level from %d to %d", current, level)
 	}
@@ -73,8 +74,9 @@ func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {
 	return nil
 }
 
-// change returns the settings for a higher level. From level 3, the autopilot demotes the voters above its target. A
-// default target therefore rises to the number of voters that an operator has promoted.
+// change returns the change of the cluster settings that raises the feature level. From feature level 3, the autopilot demotes
+// voters if there are more than its target number. If that target still has its default, change therefore raises it to the
+// current number of voters, rounded down to an odd number. Otherwise the autopilot would undo the promotions of an operator.
 func (a *Admin) change(level uint32) machine.SettingsChange {
 	c := machine.SettingsChange{Level: &level}
 	voters := len(slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool { return m.Learner }))
@@ -86,7 +88,8 @@ func (a *Admin) change(level uint32) machine.SettingsChange {
 	return c
 }
 
-// below returns the members that have started with a program that does not support the level.
+// below returns the members whose version of Concord does not support the given feature level. It omits members that have
+// never started.
 func (a *Admin) below(level uint32) []kv.Member {
 	return slices.DeleteFunc(a.Machine.Members(), func(m kv.Member) bool {
 		neverStarted := m.Level == 0 && m.Name == ""
@@ -94,7 +97,8 @@ func (a *Admin) below(level uint32) []kv.Member {
 	})
 }
 
-// olderMembers returns an error that names the members that prevent the level, or nil if the cluster has the level.
+// olderMembers returns nil if the cluster has reached the given feature level. Otherwise it returns an error that names the
+// members that are too old for it.
 func (a *Admin) olderMembers(level uint32) error {
 	if a.Machine.ClusterLevel() >= level {
 		return nil

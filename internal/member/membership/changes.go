@@ -61,7 +61,8 @@ func (ms *Membership) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return ms.ChangeMembers(ctx, append(changes, machine.MemberChange{Op: machine.PromoteMember, Member: promoted})...)
 }
 
-// RemoveMember removes a member, after the others have copied its history.
+// RemoveMember removes a member. It first waits until the other members have copied the history records that only this member
+// has.
 func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	change := machine.MemberChange{Op: machine.RemoveMember, Member: kv.Member{ID: id}}
 	if ms.host.Access.CheckRight(ctx, kv.ManageCluster) == nil { // a denial is reported below
@@ -83,7 +84,7 @@ func (ms *Membership) RemoveMember(ctx context.Context, id kv.MemberID) error {
 
 // UpdateMember changes the name and the addresses of a member.
 func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
-	// An update ignores these fields, and older programs cannot decode them.
+	// Clear the fields that an update does not use, because older versions of Concord cannot decode them.
 	m.Zone = ""
 	m.NeverVote = false
 	m.Demoted = false
@@ -91,7 +92,7 @@ func (ms *Membership) UpdateMember(ctx context.Context, m kv.Member) error {
 	return err
 }
 
-// MoveLeader transfers the leadership. With 0, the leader selects the voter.
+// MoveLeader transfers the leadership to the voter with the ID to. If to is 0, the leader selects a voter.
 func (ms *Membership) MoveLeader(ctx context.Context, to kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err
@@ -161,7 +162,8 @@ func (ms *Membership) leaderAddr() string {
 	return ""
 }
 
-// errIncomplete means that a change is committed, but a restart of the new voters could bring back the previous ones.
+// errIncomplete means that a membership change is committed, but a majority of the new voters has not stored that fact yet. If
+// these voters restarted now, they could return to the previous configuration.
 var errIncomplete = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrUnavailable,
 	Message: "the outcome is unknown: a majority of the new voters has not yet stored the change; " +

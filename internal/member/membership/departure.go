@@ -20,8 +20,9 @@ type (
 	}
 )
 
-// Depart announces that this member stops or leaves. If a learner can take its vote, Depart waits until the autopilot has moved
-// the vote. It reports whether the time ran out first. Without the autopilot, Depart does nothing.
+// Depart announces to the leader that this member is about to stop or to leave. If a learner can replace this member as a
+// voter, Depart waits until the autopilot has made that change. It returns true if the wait has timed out. If the autopilot is
+// off, Depart does nothing.
 func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinished bool) {
 	h := &ms.host
 	if h.Transport == nil || h.OperatorManaged || !h.Machine.Settings().Autopilot {
@@ -43,7 +44,8 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 		case <-time.After(pause):
 		}
 	}
-	// A learner gets the vote before it has copied the history. A member that leaves waits for the copy in RemoveMember.
+	// A learner can replace this voter before it has copied the history records, so wait for that copy if this member only
+	// stops. A member that leaves the cluster waits for the copy in RemoveMember instead.
 	mayHaveHeir := d == replica.Stopping && len(before.Learners) > 0
 	if mayHaveHeir && ms.reachesMajority() {
 		if err := h.AwaitHandover(ctx, h.ID); err != nil {
@@ -53,11 +55,11 @@ func (ms *Membership) Depart(ctx context.Context, d replica.Departure) (unfinish
 	return false
 }
 
-// isNeeded asks the leader whether this member should delay its end.
+// isNeeded asks the leader whether this member should keep running for now, instead of stopping or leaving.
 func (ms *Membership) isNeeded(ctx context.Context) bool {
 	s := ms.host.Replica.Status()
 	request := departRequest{Member: ms.host.ID}
-	// Count the member list, because s lacks a voter that is being demoted.
+	// Count the members in the member list and not in the Raft status s, because s omits a voter that is being demoted.
 	if !ms.reachesMajority() || len(ms.host.Machine.Members()) < 2 {
 		return false
 	}
@@ -70,7 +72,8 @@ func (ms *Membership) isNeeded(ctx context.Context) bool {
 		err = ms.host.Peers.Call(ctx, addr, request, &response)
 	}
 	if err != nil {
-		// The leadership may be moving. Wait if a later request can succeed, and a learner could take the vote.
+		// The request may have failed because of a leadership transfer. Keep this member running if a later request can
+		// succeed, and if there is a learner that could replace this member as a voter.
 		canRetry := kv.CodeOf(err) != kv.Unsupported && !s.Leaderless
 		return canRetry && slices.ContainsFunc(ms.host.Machine.Members(), func(m kv.Member) bool { return m.Learner })
 	}
@@ -91,7 +94,8 @@ func (ms *Membership) reachesMajority() bool {
 	return len(reachedVoters) > len(voters)/2
 }
 
-// ServeDeparture tells a member whether it should delay its end.
+// ServeDeparture answers a member that wants to stop or to leave: the response says whether that member should keep running
+// for now.
 func (ms *Membership) ServeDeparture(ctx context.Context, r departRequest) (departResponse, error) {
 	v, leads := ms.localView(ctx)
 	if !leads {

@@ -44,7 +44,8 @@ func (u *unfitLearners) reason(id kv.MemberID) string {
 	return u.reasons[id].text
 }
 
-// statusAttempts is the number of requests for the status of a connected learner. Scarce memory makes a member slow.
+// statusAttempts is how many times the status of a connected learner is requested. One attempt is not sufficient, because a
+// learner that is low on memory responds slowly.
 const statusAttempts = 5
 
 // learnerStatus returns nil if the learner does not respond.

@@ -45,7 +45,8 @@ type Host struct {
 	AwaitHandover func(context.Context, kv.MemberID) error
 	// AwaitRemoval waits until another member confirms that the removal of this member is complete.
 	AwaitRemoval func(context.Context) error
-	// Conflict returns an error while a conflict of clusters stops the writes.
+	// Conflict returns an error while this member rejects writes because it has found a conflicting cluster with the same
+	// name.
 	Conflict func() error
 }
 

@@ -87,7 +87,8 @@ func (ms *Membership) NewEntry(m kv.Member) (kv.Member, error) {
 			return m, kv.Errorf(kv.Unsupported, "it needs feature level 3, but the cluster has level %d", ms.host.Machine.ClusterLevel())
 		}
 	}
-	// A demotion also applies to a member that has lost its data.
+	// If a member with this name was demoted, the new entry is demoted too. The demotion would otherwise end when that member
+	// loses its data and rejoins.
 	m.Demoted = slices.ContainsFunc(ms.host.Machine.Members(), func(old kv.Member) bool { return old.Demoted && old.Name == m.Name })
 	return m, nil
 }
@@ -99,7 +100,7 @@ func (ms *Membership) IsAbsent(id kv.MemberID, d time.Duration) bool {
 	})
 }
 
-// DemoteMember takes the vote of a member until it is promoted.
+// DemoteMember makes a voter a learner. The member remains a learner until an operator promotes it.
 func (ms *Membership) DemoteMember(ctx context.Context, id kv.MemberID) error {
 	if err := ms.host.Access.Authorize(ctx, kv.ManageCluster); err != nil {
 		return err

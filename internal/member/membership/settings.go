@@ -23,7 +23,8 @@ func (ms *Membership) SetAutopilot(ctx context.Context, a kv.Autopilot) error {
 	return ms.ChangeAutopilot(ctx, func(old *kv.Autopilot) { *old = a })
 }
 
-// ChangeAutopilot stores only the settings that edit changes, so that concurrent changes of others are not lost.
+// ChangeAutopilot calls edit with the current autopilot settings, and stores only the fields that edit has changed. Concurrent
+// changes of other fields are therefore not lost.
 func (ms *Membership) ChangeAutopilot(ctx context.Context, edit func(*kv.Autopilot)) error {
 	if ms.host.OperatorManaged {
 		return kv.Errorf(kv.FailedPrecondition, "this cluster has no autopilot: its members are added and removed manually, as in etcd")

@@ -34,9 +34,9 @@ const (
 	// A member that has reached its memory limit accepts writes again when its memory use is at
 	// least 1/resumeShare of the limit below [Monitor.Usable].
 	resumeShare = 16
-	// Clients can fill their memory (see [resources.ClientMemoryDivisor]) faster than a compaction frees memory.
-	// If too little memory is free for them (see Monitor.isTight), the history of revisions is
-	// therefore limited to 1/tightHistory of the limit.
+	// While memory is scarce (see Monitor.isTight), the old revisions may use at most 1/tightHistory of the memory limit. This
+	// keeps memory free for client connections (see [resources.ClientMemoryDivisor]), which can allocate it faster than a
+	// compaction could free it.
 	tightHistory = 16
 	// Until a garbage collection has confirmed that the member is full, clients can write up to
 	// 1/collectShare of the limit beyond [Monitor.Usable].
@@ -83,7 +83,8 @@ type Monitor struct {
 	mu    sync.Mutex
 	used  int64
 	other int64 // the part of used that is not the state
-	// maxState is the size that the state may reach until the next measurement, however late that is.
+	// maxState is the size in bytes up to which the replicated state may grow before the next measurement. The limit also
+	// protects the member if that measurement is delayed.
 	maxState int64
 	// collecting is a channel that is closed when the running garbage collection ends. It is nil if
 	// none is running. The field allowance is the number of bytes that clients can still write
@@ -224,7 +225,7 @@ func (m *Monitor) Usage() (limit, used int64, full bool) {
 	return m.limit, m.used, m.full
 }
 
-// ForReplica returns the last measurement.
+// ForReplica returns the last measurement of the memory use, in the form that package replica needs.
 func (m *Monitor) ForReplica() replica.Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -240,8 +241,9 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers reports whether another member whose memory is not scarce would accept a write of size bytes. The result is false
-// for a large write, and while a full peer stops the writes of the whole cluster.
+// FitsOthers reports whether a member with enough free memory would accept a write of size bytes. The result is false if size
+// exceeds 1/resumeShare of the memory limit. It is also false while the whole cluster rejects writes because another member
+// has reached its memory limit.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -369,8 +371,9 @@ func (m *Monitor) tryAdmit(size int64, upload bool) (collecting <-chan struct{},
 	return nil, nil // the state can have changed since free was read
 }
 
-// Borrow reports whether a write that [Monitor.Admit] has rejected fits into the first half of the reserved memory. It is for
-// writes without which clients cannot delete their data.
+// Borrow accepts a write that [Monitor.Admit] has rejected, if the write fits into the first half of the reserved memory (see
+// reserveShare). It reports whether the write was accepted. Use Borrow for writes that clients need in order to delete their
+// data, such as claiming a job of a queue.
 func (m *Monitor) Borrow(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

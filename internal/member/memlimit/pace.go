@@ -11,27 +11,31 @@ import (
 )
 
 const (
-	// paceTime is the time in which the writes to one prefix with a quota may use all free memory. Old values and log
-	// entries are freed sooner, even if several members accept such writes.
+	// paceTime sets the maximum write rate for a key prefix with a quota: at that rate, the writes would need paceTime to fill
+	// all free memory. This is slow enough that old values and log entries are freed in time, even if several members accept
+	// such writes.
 	paceTime = 10 * time.Second
-	// A prefix can be paceBurst ahead of its pace without a delay. A write that would wait longer than maxPaceWait is rejected.
+	// Writes to a prefix are delayed only when they are more than paceBurst ahead of the permitted rate. A write that would
+	// have to wait longer than maxPaceWait is rejected.
 	paceBurst, maxPaceWait = 250 * time.Millisecond, 2 * time.Second
 )
 
-// paces contains the time until which each prefix has used its share of the free memory.
+// paces limits the write rate of each key prefix with a quota. For each prefix, it stores the time at which the writes so far
+// would have ended at the permitted rate.
 type paces struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 }
 
-// Pace delays a write of size bytes to a prefix with a quota. A quota counts only current values, so a fast writer could
-// otherwise fill the memory with old ones. A write for which shrinks returns true is never rejected.
+// Pace limits the write rate of a key prefix with a quota: it delays a write of size bytes, or rejects it if the delay would
+// be too long. A quota counts only current values, so a fast writer could otherwise fill the memory with old revisions. The
+// callback shrinks reports whether the write reduces the data; such a write is never rejected.
 func (m *Monitor) Pace(ctx context.Context, prefix string, size int64, shrinks func() bool) error {
 	free := m.free.Load()
 	if m.limit == 0 || free < 0 {
 		return nil
 	}
-	// The write costs the same share of paceTime that it takes of the free memory.
+	// Convert the size to a time: a write that takes 1 % of the free memory costs 1 % of paceTime.
 	available := max(free, m.limit/fullHistory, size)
 	cost := time.Duration(float64(paceTime) * float64(size) / float64(available))
 	wait := m.paces.reserve(prefix, cost)

@@ -10,17 +10,19 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Unit is the base of all deadlines between members: the election timeout, but at least a second.
+// Unit returns the duration from which all timeouts of requests between members are derived. It is the election timeout, but
+// at least one second.
 func Unit(electionTimeout time.Duration) time.Duration { return max(time.Second, electionTimeout) }
 
-// Timeout limits a request that waits for the log.
+// Timeout returns the timeout for a request whose receiver must wait for the Raft log before it can respond.
 func Timeout(electionTimeout time.Duration) time.Duration { return 5 * Unit(electionTimeout) }
 
 // Client sends requests. A request is a JSON object, and the name of its first field identifies its type.
 type Client struct {
 	// Addrs returns the addresses at which a member may be reachable.
 	Addrs func(kv.Member) []string
-	// Limit returns the time for a request that a member answers from its memory.
+	// Limit returns the timeout for a request that the given member can answer from its memory, without waiting for the Raft
+	// log.
 	Limit func(kv.MemberID) time.Duration
 	// Call sends a request to one address. It is nil for a member without peers.
 	Call func(ctx context.Context, addr string, request, response any) error

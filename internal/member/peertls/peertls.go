@@ -117,7 +117,7 @@ const (
 	otherSecret = "the process at this address uses another secret or another cluster name; use the same name and secret on all members; " +
 		"a machine that has missed a replacement of the keys must join again with a new join token"
 	otherAuthority = "the certificates are signed by different authorities; use certificates of one authority on all members"
-	// The alert of a peer does not contain the reason.
+	// The text refers to the log of the peer, because the TLS alert that the peer sends does not contain the reason.
 	otherCause = "its log shows the reason, for example a name that it does not allow, an expired certificate or an unknown authority"
 )
 

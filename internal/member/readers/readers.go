@@ -1,5 +1,6 @@
-// Package readers stores the reports of programs about their configuration. Each is the JSON of a [kv.ConfigReader] in a key with a
-// lease. The member writes it, so that a program needs no write permission, and cannot state another caller.
+// Package readers stores the reports in which programs state which configuration they use. Each report is a [kv.ConfigReader],
+// stored as JSON in a key with a lease. The member writes the key on behalf of the program. The program therefore needs no
+// write permission, and cannot report in the name of another caller.
 package readers
 
 import (
@@ -61,8 +62,8 @@ func (h *Host) authorize(ctx context.Context, prefixes, keys []string) (err erro
 	return err
 }
 
-// keepPermitted removes the prefixes and keys that the caller may not read from r, and fails if none remains. A program that has
-// lost one permission must stay visible to the authors of its other keys.
+// keepPermitted removes from the report r the prefixes and keys that the caller may not read. It fails only if none remains,
+// because a program that has lost the permission for one key must still be listed as a reader of its other keys.
 func (h *Host) keepPermitted(ctx context.Context, r *kv.ConfigReader) error {
 	denial := h.authorize(ctx, r.Prefixes, r.Keys)
 	if denial == nil {
@@ -111,8 +112,9 @@ func (h *Host) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	return err
 }
 
-// forgetForeignRevisions removes the revisions that this cluster has not reached. They are from the cluster that it has replaced,
-// and would count as a verdict on changes that the program has never seen.
+// forgetForeignRevisions clears the revisions in the report r that are greater than the current revision of this cluster. Such
+// revisions come from an earlier cluster that this one has replaced. If they remained, the program would seem to have accepted
+// or rejected changes that it has never seen.
 func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	if r.Rejected > int64(current) {
 		r.Revision = 0
@@ -124,7 +126,8 @@ func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	}
 }
 
-// admit grants the lease of a new report. Concurrent calls can exceed the limit by their number.
+// admit grants the lease for a new report, unless the caller already has maxPerCaller reports. The check is not atomic, so
+// each concurrent call can exceed that limit by one.
 func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
 	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
 	if err != nil {
@@ -149,7 +152,7 @@ func (h *Host) RemoveReader(ctx context.Context, id string) error {
 func (h *Host) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
 	own, cancel := asMember(ctx)
 	defer cancel()
-	// The linearizable read of one key brings the permissions up to date.
+	// Make a linearizable read of an arbitrary key, so that this member has applied all changes of the permissions.
 	_, err := h.Store.Range(own, kv.Range{Key: []byte(keyPrefix)})
 	if err = cmp.Or(err, h.authorize(ctx, []string{prefix}, nil)); err != nil {
 		return nil, err

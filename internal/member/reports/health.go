@@ -42,7 +42,8 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 	memory := rep.host.Memory.Condition()
 	caughtUp := lagCondition(rep.history.Commits(now), kv.Index(s.Applied), kv.Index(s.Commit))
-	// A full learner is a serious condition: the cluster continues to write, so its clients must use other members.
+	// The memory limit of a learner is a serious condition: the cluster continues to accept writes without the learner, so the
+	// learner's clients must use other members.
 	if slices.Contains(s.Learners, uint64(rep.host.ID)) {
 		_, _, full := rep.host.Memory.Usage()
 		memory.Minor = !full
@@ -68,7 +69,9 @@ func (rep *Reporter) Conditions() []kv.Condition {
 	}
 }
 
-// memoryUsage counts a paused member as full. It can pause before it has received the data that would not fit.
+// memoryUsage returns the memory limit and the memory use in bytes, and whether the limit is reached. A member that has paused
+// for lack of memory counts as full even if its use is low, because it can pause before it receives the data that would not
+// fit.
 func (rep *Reporter) memoryUsage() (limit, used int64, full bool) {
 	limit, used, full = rep.host.Memory.Usage()
 	return limit, used, full || rep.host.Replica.Paused()
@@ -82,7 +85,7 @@ func (rep *Reporter) CopyProgress() *kv.CopyProgress {
 	return nil
 }
 
-// These texts describe a member of a larger cluster that runs without a transport.
+// These texts are for a member whose cluster has other members, but that was started without a network connection to them.
 const (
 	NoPeersReason = "the cluster has other members, but this member was started without their addresses"
 	NoPeersAdvice = "start it with --peers (option Peers), as before"

@@ -45,13 +45,15 @@ func (rep *Reporter) ReportOf(ctx context.Context, m kv.Member) *kv.MemberReport
 type memberStatus struct {
 	// Now is in milliseconds since 1970. Older programs omit it.
 	Now int64 `json:"now,omitempty"`
-	// Fault is why the member stores no writes, or "". It explains the failure if no leader has a verdict.
+	// Fault is the reason why the member cannot store writes, or "". It is used to explain the failure if no leader has sent
+	// the field Verdict.
 	Fault   string               `json:"fault,omitempty"`
 	Report  kv.MemberReport      `json:"report"`
 	Commits []stats.CommitSample `json:"marks"`
-	// Members is the member list. Older programs send neither it nor Acknowledging.
+	// Members is the member list. Older versions of Concord send neither Members nor Acknowledging.
 	Members []kv.Member `json:"members,omitempty"`
-	// Acknowledging contains the leader and the working members, for older programs. Only a leader sends it and Verdict.
+	// Acknowledging lists the leader and the healthy members. It exists for older versions of Concord, which do not read
+	// Verdict. Only a leader sets Acknowledging and Verdict.
 	Acknowledging []kv.MemberID `json:"acknowledging,omitempty"`
 	Verdict       *verdict      `json:"verdict,omitempty"`
 	// Failures contains the errors with which other members have ended.
@@ -231,7 +233,8 @@ func (rep *Reporter) requestStatus(ctx context.Context, m kv.Member) statusResul
 	}
 	result := statusResult{status: response.Status}
 	if response.Status.Now != 0 {
-		// The member has read its clock at some moment during the call, so only a time outside the call shows a difference.
+		// Calculate the clock offset of the other member. It has read its clock at an unknown moment between the request and
+		// the response, so only the distance by which its time lies outside that interval counts as an offset.
 		theirs := time.UnixMilli(response.Status.Now)
 		result.clock = new(max(0, time.Until(theirs)) + min(0, theirs.Sub(sent)))
 	}

@@ -55,7 +55,7 @@ type Reporter struct {
 	failures    sync.Map // maps a member ID to a failure
 	emptyStarts sync.Map // maps the ID of a member whose data is lost to an emptyStart
 
-	// Set by the server or the program around the member.
+	// These fields are set by the server, or by the program that embeds the member.
 	serverStats   atomic.Pointer[func() kv.ServerStats]
 	serverCallers atomic.Pointer[func() []kv.CallerUsage]
 	equalSettings atomic.Pointer[map[string]string]

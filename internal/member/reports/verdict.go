@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// verdict is the part of [replica.Peers] that the status and the metrics show.
+// verdict is the leader's assessment of the other members. It contains the parts of [replica.Peers] that the status and the
+// metrics show.
 type verdict struct {
 	Tolerance int                           `json:"tolerance"`
 	Members   map[kv.MemberID]memberVerdict `json:"members"`
@@ -120,7 +121,8 @@ func (rep *Reporter) EmptyStarts(d time.Duration) (names []string) {
 	return names
 }
 
-// withoutData returns the members that have not run since a process without data has taken their place.
+// withoutData returns the members that seem to have lost their data. For each of them, a process with an empty data directory
+// has asked to join under the member's name and address, and the member has sent no message since then.
 func (rep *Reporter) withoutData() (ids []kv.MemberID) {
 	if rep.host.Transport == nil {
 		return nil

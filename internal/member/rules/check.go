@@ -25,8 +25,9 @@ type Check struct {
 	rejection error   // the cause of Verdict.Rejected
 }
 
-// Check checks the writes in all branches of t against the schemas that this member knows. Only the state machine
-// rejects t, because it selects the branches, and detects newer schemas and repeated requests.
+// Check validates the writes in all branches of the transaction t against the schemas that this member knows. Check only
+// records the result, and leaves the rejection of t to the state machine. The reason is that only the state machine knows
+// which branch runs, whether the schemas have changed since, and whether t repeats an earlier request.
 func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	schemas := h.Machine.Schemas()
 	concerned := false
@@ -84,7 +85,8 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge validates the new schemas of t, and its strict prefixes. The effect is nil if t fails for another reason.
+// judge validates the schemas that the transaction t sets, and all keys under each affected prefix with a strict schema. The
+// returned Effect is nil if t would fail for a reason other than a schema, such as a missing permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -136,8 +138,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the subject of a violation. In keys, name can be a key, a map of the keys
-// below name+"/", or both. The caller must be permitted to read each of these that exists.
+// mayRead reports whether the caller may read the data that a schema violation refers to by name. Among keys, name can be a
+// single key, the parent of the keys with the prefix name+"/", or both. The caller needs the read permission for each of the
+// two that exists.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })

@@ -21,7 +21,7 @@ type Host struct {
 	Log     *slog.Logger
 	// Compile is nil in a program without a validator.
 	Compile kv.SchemaCompiler
-	// Barrier waits until the state is recent enough for a read.
+	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
 	Barrier   func(context.Context, kv.ReadLevel) error
 	Caller    func(context.Context) *kv.Caller
 	Authorize func(context.Context, kv.Right) error
@@ -33,7 +33,7 @@ type Host struct {
 	loggedAt             atomic.Int64 // the second of the last warning
 }
 
-// hidden returns a function that reports whether the caller must not see the rule of a prefix.
+// hidden returns a function that reports whether the quota or schema of a prefix must be hidden from the caller.
 func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	if err := h.Barrier(ctx, kv.Strong); err != nil {
 		return nil, err
@@ -153,7 +153,8 @@ func (h *Host) changeSchema(ctx context.Context, s *kv.Schema) error {
 	steps := []*kv.Schema{s}
 	old := h.Machine.Schemas().Get(s.Prefix)
 	if old != nil {
-		// A schema from before feature level 4 has no key. Write that key first, so that an undo can restore the old schema.
+		// A schema that was set below feature level 4 is not stored as a key. Write the old schema to its key first, so that
+		// undoing this change can restore it.
 		steps = []*kv.Schema{&old.Schema, s}
 	}
 	for _, step := range steps {

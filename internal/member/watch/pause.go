@@ -2,10 +2,12 @@ package watch
 
 import "time"
 
-// A response costs the member and the client much more CPU time than a further event in it. If many
-// watches are busy, they therefore pause after each delivery, and then deliver several revisions at once.
+// Sending a separate response costs the member and the client much more CPU time than adding an event to a response. If many
+// watches receive frequent changes, each of them therefore pauses after a delivery, and then delivers several revisions in one
+// response.
 const (
-	// A watch is busy if it has delivered several revisions at once, and more than one per busyInterval.
+	// A watch counts as busy if its last delivery contained several revisions, and its keys change more often than once per
+	// busyInterval.
 	busyInterval = 6 * time.Millisecond
 	// A pause lasts pausePerWatch for each watch in the queue, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
@@ -25,9 +27,9 @@ func (p *pace) delivered(revisions int, now time.Duration) {
 	p.last = now
 }
 
-// pause adds w to the queue at the end of the current pause, or of a new one. It does nothing and
-// returns false if too few watches wait. All watches share the pause, so that they deliver the same
-// revisions, which are then encoded once.
+// pause delays the watch w: it adds w to the queue only when the current pause ends, and starts a pause if there is none. If
+// too few watches are queued to justify a new pause, it does nothing and returns false. All paused watches resume together, so
+// that they deliver the same revisions, and the events need to be encoded only once.
 func (q *queue) pause(w *Watch) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -106,10 +106,12 @@ func (w *Watch) read(r revisions) (more bool, err error) {
 	return true, nil
 }
 
-// OrderedHandler is a [kv.WatchHandler] whose events can have to wait for other watches.
+// OrderedHandler is a [kv.WatchHandler] that orders events across several watches. A watch may therefore have to wait until
+// other watches have delivered earlier revisions.
 type OrderedHandler interface {
-	// Admit waits until no other watch must deliver before the revision from. It returns the last revision between from and to
-	// that the handler can also take without a wait. The caller has passed all events before from to the handler.
+	// Admit waits until the handler can accept the events of the revision from, which is when no other watch has to deliver
+	// first. It returns the highest revision in the range [from, to] that the handler can accept without waiting again. The
+	// caller must already have passed all events of earlier revisions to the handler.
 	Admit(from, to kv.Revision) kv.Revision
 }
 

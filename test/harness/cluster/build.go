@@ -82,8 +82,9 @@ func cachePath(name string, flags ...string) (string, error) {
 	return filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, flags)))), os.MkdirAll(dir, 0o755)
 }
 
-// copyProgram replaces the file to in one step, because tests run side by side. cp writes it: a child process that another
-// goroutine starts would inherit a descriptor of this process, and the program could not be executed (ETXTBSY).
+// copyProgram copies an executable file, and replaces the destination atomically because tests run in parallel. It runs the
+// command cp instead of writing the file itself. Otherwise a child process that another goroutine starts could inherit the
+// open file descriptor, and executing the copy would fail with ETXTBSY.
 func copyProgram(from, to string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(to), "copy-")
 	if err != nil {

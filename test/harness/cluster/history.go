@@ -33,7 +33,8 @@ func EqualHistories(ctx context.Context, timeout time.Duration, members []*Membe
 	return records, err
 }
 
-// historySum returns a checksum of the records up to the revision last. If last is 0, it sets it.
+// historySum returns a checksum of the member's history records up to the revision *last. If *last is 0, historySum first sets
+// it to the current revision.
 func historySum(ctx context.Context, m *Member, last *kv.Revision) (sum string, records int, err error) {
 	c, err := client.New(client.Config{Endpoints: []string{m.ClientAddr}})
 	if err != nil {

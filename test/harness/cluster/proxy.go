@@ -199,7 +199,7 @@ func (p *Proxy) forward(e *entry, from net.Conn) {
 		ended <- struct{}{}
 	})
 	<-ended
-	// A cut also holds the end of a connection.
+	// During a simulated partition, also delay the closing of the connection, as the network would.
 	p.wait(r, false)
 	p.wait(r, true)
 	p.closeConns(from, to)

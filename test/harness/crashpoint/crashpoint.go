@@ -46,7 +46,8 @@ func (f Fault) err() error {
 	return syscall.ENOSPC
 }
 
-// faultsAt returns the faults for a kind of call. A crash at a read would equal one at the next call.
+// faultsAt returns the faults to inject into a file system call of the given kind. It returns no crashes for reads, because a
+// read changes nothing: a crash there has the same result as a crash at the next call.
 func faultsAt(kind vfs.OpKind) []Fault {
 	switch {
 	case kind == vfs.OpRead, kind == vfs.OpReadDir:
@@ -73,15 +74,16 @@ var randomID = regexp.MustCompile(`-[0-9a-f]{16}`)
 
 var all = flag.Bool("crashpoints.all", false, "inject every fault at every call also in the tests that need much time")
 
-// Each runs test without a fault, and then once for each fault at each call that this run has made in [Disk.Interrupt]. There
-// must be at least minCalls. Each run has a new disk and virtual time. The first failure ends the test.
+// Each first runs test without a fault, and records the file system calls that are made inside [Disk.Interrupt]. It fails if
+// there are fewer than minCalls. It then runs test again for each combination of a recorded call and a fault. Each run has a
+// new disk and uses virtual time. The first failure ends the test.
 func Each(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, true)
 }
 
-// EachOnce is [Each] for tests that need much time. Without the flag -crashpoints.all, it injects only one fault at each
-// call, and the faults take turns.
+// EachOnce is like [Each], but for slow tests. Unless the flag -crashpoints.all is set, it injects only one fault at each file
+// system call, and rotates through the kinds of faults.
 func EachOnce(t *testing.T, minCalls int, test func(*testing.T, *Disk)) {
 	t.Helper()
 	each(t, minCalls, test, *all)
@@ -108,7 +110,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// The number of calls of a member depends a little on the order of its goroutines.
+	// Allow some runs to miss the call at which their fault should occur, because the file system calls of a member depend a
+	// little on the scheduling of its goroutines.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
@@ -131,14 +134,14 @@ func run(t *testing.T, test func(*testing.T, *Disk), fault Fault, at call, seed 
 // Disk is the file system of one run. Its field Hook must not be changed.
 type Disk struct {
 	*vfs.Mem
-	// Rand has a seed that differs between the calls.
+	// Rand is a source of random numbers. Its seed depends on the file system call at which this run injects its fault.
 	Rand *rand.Rand
-	// MountPoint is a directory that files cannot leave, or empty.
+	// MountPoint, if not empty, is a directory that simulates a mount point: renaming a file to a path outside it fails.
 	MountPoint string
 	// FullFor is the number of further calls that fail after the fault [FullDisk]. The default has no limit.
 	FullFor int
-	// OnCrash is called at the moment of a crash, unless it is nil. The goroutines of the operation continue, so it should
-	// end their other effects.
+	// OnCrash, if not nil, is called at the moment of a simulated crash. The crash stops only the disk, and the goroutines of
+	// the operation keep running. OnCrash should therefore stop anything else that they could affect.
 	OnCrash func()
 
 	fault Fault // empty in the first run
@@ -167,8 +170,8 @@ func (d *Disk) Rename(from, to string) error {
 	return d.Mem.Rename(from, to)
 }
 
-// Interrupt injects the fault into operation, and then ends the process: its files and locks become invalid.
-// Afterwards, the disk works.
+// Interrupt calls operation, and injects the fault of this run into its file system calls. It then simulates the end of the
+// process: all open files and locks become invalid. Afterwards, the disk works normally again.
 func (d *Disk) Interrupt(operation func()) {
 	d.setInterrupting(true)
 	operation()

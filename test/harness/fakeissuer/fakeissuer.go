@@ -16,8 +16,9 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// Issuer listens on the loopback interface. Its token endpoint returns the code as the ID token, and /github responds like
-// the endpoint of GitHub Actions. /auth logs in alice without a question, and /sign signs the claims in the request.
+// Issuer is a fake OpenID Connect issuer on the loopback interface. Its token endpoint returns the authorization code that it
+// receives as the ID token. The path /github responds like the token endpoint of GitHub Actions. The path /auth logs in the
+// user alice without asking for credentials, and /sign signs the claims in the request.
 type Issuer struct {
 	*httptest.Server
 	// Down makes all requests fail.
@@ -80,7 +81,8 @@ func (i *Issuer) ReplaceKey() {
 	i.key.Store(&jose.JSONWebKey{Key: key, KeyID: rand.Text()})
 }
 
-// Sign returns a JWT with the subject web and the audience concord, which is valid for an hour. changes replaces claims.
+// Sign returns a JWT that is valid for an hour, with the subject "web" and the audience "concord". The claims in changes
+// override these defaults.
 func (i *Issuer) Sign(changes Claims) string {
 	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: i.key.Load()}, nil)
 	claims := Claims{"iss": i.URL, "aud": "concord", "sub": "web", "exp": time.Now().Add(time.Hour).Unix()}

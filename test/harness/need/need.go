@@ -1,5 +1,6 @@
-// Package need skips the tests that cannot run, with the reason. It is the only way to skip a test. The script .ci/run
-// repeats the skipped tests as long tests and as root, and fails if one of them has run in no way.
+// Package need skips tests whose requirements are not met, and reports the reason. Tests must not be skipped in any other way.
+// The script .ci/run runs the skipped tests again, with long tests enabled and as root. It fails if a test was skipped in all
+// of these runs.
 package need
 
 import (
@@ -24,7 +25,7 @@ func Long(t testing.TB) {
 	That(t, IsLong, "the tag long: go test -tags long")
 }
 
-// Root skips the test for all other users.
+// Root skips the test unless it runs as the user root.
 func Root(t testing.TB) {
 	t.Helper()
 	That(t, os.Geteuid() == 0, "root")

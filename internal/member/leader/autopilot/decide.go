@@ -141,7 +141,8 @@ func newCluster(v *View) *cluster {
 		case silent >= 0:
 			c.namesakes[c.voters[silent]] = m
 		case !m.Steady && slices.ContainsFunc(c.voters, sameName):
-			// A new leader counts the old process as in contact at first, so wait until its silence would show.
+			// Do not promote the learner yet: a voter has the same name, and may be its old process. A new leader initially
+			// treats all voters as in contact, so wait until the leader would have noticed that this voter is gone.
 		default:
 			c.promotable = append(c.promotable, m)
 		}
@@ -163,8 +164,8 @@ func (v *View) outOfContact(m *Member) bool {
 	return m.ID != v.Self && m.SilentFor >= 2*v.ContactTimeout
 }
 
-// works reports whether the member is in contact, and the replica knows no [replica.Fault] of it. This is stricter than the
-// replica, which permits twice the silence.
+// works reports whether the member is in contact with the leader and has no known [replica.Fault]. This test is stricter than
+// that of package replica, which tolerates twice as long a time without a message.
 func (v *View) works(m *Member) bool { return v.inContact(m) && m.Fault == replica.NoFault }
 
 // downFor returns the time that counts towards DeadAfter. For a voter, this includes the time with a fault. For a learner, only
@@ -217,7 +218,8 @@ func (c *cluster) canStay(voter *Member) bool {
 	return c.CanDemote && voter.Name != "" && !slices.ContainsFunc(c.learners, func(m *Member) bool { return shareAddr(m, voter) })
 }
 
-// takeVote adds the demotion of the voter to a, or else its removal.
+// takeVote adds the demotion of the voter to the action a. If the voter cannot remain as a learner, takeVote adds its removal
+// instead.
 func (c *cluster) takeVote(a *Action, voter *Member) {
 	if c.canStay(voter) {
 		a.Demote = append(a.Demote, voter.ID)
@@ -247,8 +249,8 @@ func (c *cluster) restoreVote(d *Decision) (action *Action) {
 	return action
 }
 
-// reduceVoters demotes one or two voters if there are more than TargetVoters. With such small steps, the
-// remaining voters are usually also a majority of the old ones.
+// reduceVoters demotes one or two voters if there are more than TargetVoters. It demotes so few at a time because the
+// remaining voters are then usually also a majority of the previous voters.
 func (c *cluster) reduceVoters(d *Decision) *Action {
 	n := len(c.voters)
 	if n <= c.TargetVoters {

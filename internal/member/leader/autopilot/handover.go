@@ -14,7 +14,8 @@ import (
 
 func departs(m *Member) bool { return m.Departure != replica.Staying }
 
-// Needs reports whether a member that wants to stop or leave should wait.
+// Needs reports whether the member id, which has announced that it will stop or leave, should keep running for now because the
+// cluster still needs it.
 func (v *View) Needs(id kv.MemberID) bool {
 	c := newCluster(v)
 	m := v.find(id)
@@ -28,7 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// If the stop would cost the majority, also wait for a learner with a high round-trip time: the first samples can be too high.
+	// If the cluster would lose its majority by this stop, also wait for a learner with a high round-trip time, because the
+	// first measurements of that time can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 
@@ -43,8 +45,9 @@ func (c *cluster) heirs(voter *Member) []*Member {
 	return slices.DeleteFunc(slices.Clone(c.learners), func(m *Member) bool { return !c.isHeir(m, voter) })
 }
 
-// mayPromoteBeforeLeave reports whether the voter hands over its vote without a demotion, which needs feature level 3. The
-// learner is then promoted first, and the voter removes itself. An even number of voters shows that the promotion is done.
+// mayPromoteBeforeLeave reports whether a learner may be promoted to replace a leaving voter, without demoting that voter.
+// This is the procedure below feature level 3, where demotions are not available: the learner is promoted first, and the voter
+// then removes itself. The result is false for an even number of voters, which means that the promotion has already happened.
 func (c *cluster) mayPromoteBeforeLeave(voter *Member) bool {
 	leavesNow := voter.Departure == replica.Leaving && c.inContact(voter)
 	return !c.CanDemote && leavesNow && len(c.voters)%2 == 1
@@ -58,8 +61,8 @@ func (c *cluster) isHeir(learner, voter *Member) bool {
 	return !hasNameOfOtherVoter
 }
 
-// hasLastingFault reports whether the learner has a fault for whose end a departing voter does not wait. The other faults
-// can end while the learner catches up.
+// hasLastingFault reports whether the learner has a fault that is unlikely to end soon, such as a storage fault. A voter that
+// stops or leaves does not wait for such a learner. Other faults can end while the learner catches up.
 func hasLastingFault(learner *Member) bool {
 	hasStorageFault := learner.Fault != replica.NoFault && learner.Fault < replica.FaultApply // includes the quarantine
 	return hasStorageFault || learner.Fault == replica.FaultSilent || learner.Fault == replica.FaultMemory
@@ -74,8 +77,10 @@ func (c *cluster) losesMajority() bool {
 	return staying < quorum(len(c.voters))
 }
 
-// suits reports whether the heir should take the vote. A voter that leaves accepts any heir. A voter that only stops usually
-// returns soon, so its heir must not make the placement worse, except to save the majority.
+// suits reports whether the learner heir should replace the departing voter. If the voter leaves the cluster, any learner is
+// suitable. A voter that only stops usually returns soon, so the conditions are stricter. The learner must not be much more
+// distant than the voters. It also must not worsen their spread over the zones, unless the cluster would otherwise lose its
+// majority.
 func (c *cluster) suits(heir, voter *Member) bool {
 	if voter.Departure == replica.Leaving {
 		return true
@@ -118,8 +123,8 @@ func (c *cluster) handOver(*Decision) *Action {
 	return action
 }
 
-// yield transfers the leadership to the best other voter that can lead, or returns nil. It ignores the pause between two
-// changes of the leader, because a leader that stops cannot wait.
+// yield returns an action that transfers the leadership to the best other voter, or nil if no other voter can lead. It ignores
+// the usual minimum time between two leadership transfers, because a leader that is stopping cannot wait.
 func (c *cluster) yield(self *Member) *Action {
 	next := c.bestLeader(slices.DeleteFunc(without(c.voters, self), func(m *Member) bool { return m.CannotLead }))
 	if next == nil {

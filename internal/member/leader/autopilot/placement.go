@@ -12,8 +12,8 @@ import (
 
 // This file selects the members that vote and lead. Members without a zone count as one zone.
 
-// distanceStep is the difference of round-trip times from which a member counts as more distant than another.
-// It is above the times between the zones of a region, and below most times between regions.
+// distanceStep is how much longer a member's round-trip time must be for it to count as more distant than another member. The
+// value is above the round-trip times between the zones of one region, and below most of those between regions.
 const distanceStep = 10 * time.Millisecond
 
 func distance(m *Member) int { return int(m.RoundTrip / distanceStep) }
@@ -56,7 +56,8 @@ func (c *cluster) mostUseful(learners, voters []*Member) *Member {
 	})
 }
 
-// leastUseful returns the selected voter whose vote the others need least, or nil. It never returns the leader.
+// leastUseful returns the voter that is the best one to demote, among those for which selected returns true. It returns nil if
+// there is none, and never returns the leader.
 func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Member {
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(m *Member) bool {
 		mayLoseVote := c.canStay(m) || c.isDead(m) // a voter that cannot stay as a learner would be removed
@@ -75,9 +76,9 @@ func (c *cluster) leastUseful(voters []*Member, selected func(*Member) bool) *Me
 	})
 }
 
-// moveVote gives the vote of a running voter to a learner. Each move improves one of these measures, and leaves
-// the earlier ones unchanged, so the moves end: the number of voters that should never vote, the spread over the
-// zones, and the presence of a voter in the leader zone.
+// moveVote promotes a learner and demotes a running voter if that improves the placement of the voters. The goals, by
+// priority, are: no voter that should never vote, an even spread over the zones, and a voter in the leader zone. Each change
+// improves one goal and leaves those of higher priority unchanged, so the changes cannot continue forever.
 func (c *cluster) moveVote(d *Decision) *Action {
 	if !c.CanDemote || c.workingVoters < len(c.voters) {
 		return nil
@@ -98,8 +99,8 @@ func (c *cluster) moveVote(d *Decision) *Action {
 	return nil
 }
 
-// betterVoter returns a voter and one of the learners that should have its vote, and the reason. to is nil if
-// there are none.
+// betterVoter returns a voter (from), the learner that should replace it (to), and the reason. The result to is nil if no
+// replacement would improve the placement.
 func (c *cluster) betterVoter(learners []*Member) (from, to *Member, why string) {
 	from = c.leastUseful(c.voters, func(m *Member) bool { return m.NeverVote })
 	if from != nil {
@@ -130,7 +131,8 @@ func (v *View) find(id kv.MemberID) *Member {
 	return nil
 }
 
-// Successors returns the voters in contact that are better placed than the leader. Usually there are none.
+// Successors returns the voters that are in contact with the leader, and would be a better leader according to misplacement.
+// Usually there are none.
 func (v *View) Successors() (voters []*Member) {
 	self := v.find(v.Self)
 	if self == nil {
@@ -199,11 +201,12 @@ func (v *View) Rank(id kv.MemberID) int {
 	return v.misplacement(m)*(maxDistance+1) + min(distance(m), maxDistance)
 }
 
-// steadyAfter is how long a member must work without a break before it gets a vote or the leadership from a running member.
+// steadyAfter returns how long a member must be healthy without interruption before it may replace a running voter or a
+// running leader.
 func (v *View) steadyAfter() time.Duration { return min(10*v.ContactTimeout, v.DeadAfter) }
 
-// Contacts records since when each member has worked for this leader, and derives [Member.Steady] from that. Without it, a member
-// that restarts again and again would take the vote or the leadership from a running one. The zero value is ready to use.
+// Contacts records since when each member has been healthy and in contact with this leader, and derives [Member.Steady] from
+// that. Otherwise a member in a crash loop could replace a running voter or leader. The zero value is ready to use.
 type Contacts struct {
 	term  kv.Term
 	since map[kv.MemberID]time.Duration

@@ -34,7 +34,8 @@ type View struct {
 	DeadAfter time.Duration
 	// RemoveAfter is the time without a message after which a dead learner is removed.
 	RemoveAfter time.Duration
-	// CanDemote is true if the cluster level permits demotions. Otherwise a voter loses its vote only by its removal.
+	// CanDemote is true if the feature level of the cluster allows a voter to be demoted to a learner. Otherwise a voter can
+	// only be removed.
 	CanDemote bool
 	// LeaderZone is the zone in which the leader should be, or empty.
 	LeaderZone string
@@ -42,7 +43,7 @@ type View struct {
 	LastPromoted kv.MemberID
 	// ChangePending means that an earlier membership change is still in progress.
 	ChangePending bool
-	// Unsettled means that the last change is not complete, or that a working voter has not applied it yet.
+	// Unsettled is true if the last membership change is not complete, or if a healthy voter has not applied that change yet.
 	Unsettled bool
 	Members   []Member
 }

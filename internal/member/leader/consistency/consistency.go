@@ -100,8 +100,8 @@ type Checker struct {
 	failure    error       // of the current round
 	lastLogged string      // last logged difference
 	lastSlow   kv.MemberID // the slow member that was compared last
-	// clearFrom contains the lowest index at which a match ends an alarm. An earlier match proves nothing, because a
-	// member matches at every index before its difference.
+	// clearFrom maps each alarm to the lowest log index at which equal state hashes may clear the alarm. Equal hashes at a
+	// lower index prove nothing, because they may be from before the state of the member diverged.
 	clearFrom map[kv.Alarm]kv.Index
 }
 
@@ -134,8 +134,9 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// follow is a round of a member that does not lead. It retains disputedAt until an alarm records the difference. The member
-// could otherwise lead again before another leader has found the difference, and copy disputed data to another member.
+// follow is the periodic step of the Checker while this member is not the leader. It resets the state of the comparisons, but
+// retains disputedAt until an alarm records that the members differ. Otherwise this member could become the leader again
+// before another leader has found the difference, and could send possibly wrong data to another member.
 func (c *Checker) follow() {
 	c.indexes = nil
 	c.noMajority = 0
@@ -147,8 +148,8 @@ func (c *Checker) follow() {
 	}
 }
 
-// check is a round of the leader. It compares the hashes at the indexes that the previous round has selected, and selects
-// those for the next round.
+// check is the periodic step of the Checker while this member is the leader. It compares the state hashes of the members at
+// the log indexes that the previous call has selected, and selects the indexes for the next call.
 func (c *Checker) check(ctx context.Context) {
 	members := c.cfg.Cluster.Members()
 	c.clearStaleAlarms(ctx, members)
@@ -211,8 +212,9 @@ func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, re
 	}
 }
 
-// trackAlarms sets clearFrom for the alarms that it sees for the first time. An alarm does not contain the index of its
-// difference, and an earlier leader may have raised it. But the difference is older than the entry with the alarm.
+// trackAlarms sets clearFrom to the last applied index for each alarm that it sees for the first time. The index at which the
+// states diverged is unknown, because an alarm does not contain it and an earlier leader may have raised the alarm. The last
+// applied index is a safe substitute, because the states diverged before the log entry that raised the alarm.
 func (c *Checker) trackAlarms() {
 	alarms := c.cfg.Cluster.Alarms()
 	applied := c.cfg.Cluster.LastApplied() // after the alarms, so that it includes their entries
@@ -224,13 +226,14 @@ func (c *Checker) trackAlarms() {
 	}
 }
 
-// FoundNoMajority reports whether this member has found different hashes and no majority, and has seen no majority at or
-// after that index since. The alarm follows only some rounds later.
+// FoundNoMajority reports whether this member has found a log index at which the state hashes differ and no hash has a
+// majority. The result becomes false again when a majority has equal hashes at that index or a later one. The
+// [NoMajorityAlarm] is raised only several comparisons later.
 func (c *Checker) FoundNoMajority() bool { return c.disputedAt.Load() != 0 }
 
-// trackDispute updates disputedAt after the comparison at an index. It must not receive the comparison of a slow member. Few
-// members still have a hash for that index, so it can lack a majority although a majority matches at a later index. The leader
-// would then refuse to send the snapshot that repairs the slow member.
+// trackDispute updates disputedAt with the result of comparing the state hashes at a log index. Do not call it for the
+// comparisons of checkSlowMember. Those use an old index for which few members still have a hash, so they can find no majority
+// although a majority agrees at a later index. The leader would then refuse to send the snapshot that repairs the slow member.
 func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	switch {
 	case result.NoMajority:
@@ -252,8 +255,9 @@ func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	}
 }
 
-// checkSlowMember selects one member that has not yet applied the index compared, and compares all members at that member's
-// last index. Each round selects the next such member, so that a round needs a fixed number of requests.
+// checkSlowMember checks a member that lags behind: its last applied index is below the parameter compared. checkSlowMember
+// compares the state hashes of all members at that member's last applied index. Each call checks only one such member, in
+// turn, so that the number of requests per call is fixed.
 func (c *Checker) checkSlowMember(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes, compared kv.Index) {
 	var slow []kv.MemberID
 	var responding []kv.Member
@@ -300,7 +304,8 @@ func (c *Checker) compareAt(ctx context.Context, members []kv.Member, responses 
 	for _, id := range result.Matching {
 		c.clearAlarm(ctx, MismatchAlarm(id), index)
 	}
-	// End the dispute only when each differing member has its own alarm. Such a member could otherwise serve its wrong data.
+	// Clear the NoMajorityAlarm only after each member with a different hash has its own alarm. Otherwise such a member
+	// could serve its wrong data.
 	if len(result.Matching) > 0 && allRaised {
 		c.clearAlarm(ctx, NoMajorityAlarm(), index)
 	}
@@ -313,13 +318,15 @@ func (c *Checker) quarantine(ctx context.Context, m kv.Member, index kv.Index) {
 	c.cfg.Cluster.Quarantine(ctx, m, index)
 }
 
-// raiseAlarm raises an alarm, or confirms it. The next round sets its clearFrom again.
+// raiseAlarm raises the alarm a, which may already be raised. It also deletes the alarm from clearFrom, so that the next call
+// of trackAlarms sets a newer index.
 func (c *Checker) raiseAlarm(ctx context.Context, a kv.Alarm) {
 	delete(c.clearFrom, a)
 	c.setAlarm(ctx, a, true)
 }
 
-// clearAlarm clears an alarm after a match at the given index, unless the match may be older than the difference.
+// clearAlarm clears the alarm a because the state hashes were equal at the log index matched. It does nothing if that index
+// may be from before the states diverged; see clearFrom.
 func (c *Checker) clearAlarm(ctx context.Context, a kv.Alarm, matched kv.Index) {
 	from, known := c.clearFrom[a]
 	if known && matched >= from {
