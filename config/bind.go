@@ -115,7 +115,8 @@ func bind[T any](ctx context.Context, s kv.Store, prefix string, single bool, de
 	})
 }
 
-// start calls run in a goroutine, and waits until it has set a value or has returned the reason for its end.
+// start creates a binding and calls run in a goroutine. It waits until run has set the first value of the binding or has returned. If the
+// binding has no value then, start returns the error.
 func start[T any](ctx context.Context, from source, run func(context.Context, *Binding[T]) error) (*Binding[T], error) {
 	ctx, cancel := context.WithCancel(ctx)
 	b := &Binding[T]{source: from, cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
@@ -149,7 +150,7 @@ func (b *Binding[T]) setResult(value T, view *View, err error) {
 	}
 }
 
-// set stores the result of [Binding.Err], and the value unless it is nil.
+// set stores err as the result of [Binding.Err]. If value is not nil, set also makes it the current value of the binding.
 func (b *Binding[T]) set(value *T, revision kv.Revision, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -181,10 +182,9 @@ func (b *Binding[T]) Revision() kv.Revision {
 	return b.revision
 }
 
-// Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error
-// explains why it is not: the current values of the keys are invalid or gone, the value is from a cache
-// (see [CachedError]), the store is unavailable, or the binding has ended. The binding notices
-// the start and the end of an outage within about ten seconds; [Binding.Changes] yields neither.
+// Err returns nil if the value that [Binding.Get] returns is up to date. Otherwise the error explains why it is not: the current values of
+// the keys are invalid or gone, the value is from a cache (see [CachedError]), the store is unavailable, or the binding has ended. The
+// binding notices the start and the end of an outage within about ten seconds; [Binding.Changes] does not report these two events.
 func (b *Binding[T]) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

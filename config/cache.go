@@ -43,8 +43,8 @@ func (e *CachedError) Unwrap() error { return e.Err }
 // BindCached is like [Bind], but saves the keys of each valid value in a file. If the store is unavailable at the start, or
 // its values are invalid or gone, the binding uses the saved keys until the store provides valid ones.
 //
-// A file that is damaged, or is for another cluster or prefix, is not used. If the cluster of the file rejects its credential,
-// the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
+// A file that is damaged, or is for another cluster or prefix, is not used. If the cluster from which the keys were saved rejects the
+// credential that read them, the saved keys are erased. BindCached returns an error if the path contains a file that is not a cache.
 //
 // During an outage, the endpoints of a client or the cluster ID of an embedded member identify the cluster. A type that wraps
 // a client must therefore pass on the methods Endpoints, RespondingCluster and CredentialID. Unlike Bind, BindCached reads
@@ -104,7 +104,7 @@ func (f *cachedFollower[T]) bind(ctx context.Context, s kv.Store, c Cache, subje
 	})
 }
 
-// update reads the keys once. An error ends the binding.
+// update reads the keys once and updates the binding. If update returns an error, the binding ends.
 func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker, b *Binding[T]) error {
 	starting, limited := f.last == nil && f.saved.IsZero(), ctx
 	if starting {

@@ -11,8 +11,8 @@ func clone[T any](value T) T {
 	return value
 }
 
-// unshare replaces all data in v that a decoder could modify by copies. The defaults and earlier values of
-// a binding share these data.
+// unshare replaces all data in v that a decoder could modify by copies. Otherwise decoding would also change the defaults and the earlier
+// values of a binding, which share these data.
 func unshare(v reflect.Value) { copyContainers(v, map[any]reflect.Value{}) }
 
 // copyContainers replaces the maps and slices in v by copies. If the map copies is not nil, it also copies

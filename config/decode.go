@@ -105,7 +105,8 @@ func hasOwnType(data []byte) bool {
 	return false
 }
 
-// isJSONFor reports whether a value for the pointer type t is JSON, rather than the text of its target.
+// isJSONFor reports whether data must be decoded as JSON into a pointer of type t. Otherwise data is parsed as the text form of the type to
+// which t points.
 func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	target := withoutPointers(t)
 	if reflect.PointerTo(target).Implements(reflect.TypeFor[json.Unmarshaler]()) && !decodesText(target) {
@@ -117,7 +118,7 @@ func isJSONFor(t reflect.Type, data []byte, text string) bool {
 	return json.Unmarshal(data, reflect.New(t).Interface()) == nil
 }
 
-// decodeName sets the key of a map to the last part of a key's name.
+// decodeName parses name, the last part of a key in the store, and stores the result in key, which is the key of a Go map.
 func decodeName(key reflect.Value, name string) error {
 	switch {
 	case decodesText(key.Type()):

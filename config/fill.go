@@ -90,7 +90,7 @@ func fillPointer(p reflect.Value, fill func(target reflect.Value) bool) bool {
 	return found
 }
 
-// fields fills a struct. The parameter outer contains the structs in which it is embedded.
+// fields fills a struct. The parameter outer contains the structs in which this struct is embedded.
 func (f *filler) fields(v reflect.Value, path string, outer []reflect.Type) (found bool) {
 	if slices.Contains(outer, v.Type()) {
 		return false
@@ -161,8 +161,8 @@ func (f *filler) elements(v reflect.Value, path string, names []string) (found b
 	return found
 }
 
-// elementName returns the name of the map element of type t that receives the key with the given name. If t
-// has no parts, or has its own key, the slashes belong to the name of the element.
+// elementName returns the name of the map element that is filled from the store key name; t is the element type. If an element can consist
+// of several keys, as a struct can, its name ends at the first slash after path. Otherwise the slashes are part of the element's name.
 func (f *filler) elementName(t reflect.Type, path, name string) string {
 	first, _, _ := strings.Cut(name[len(path):], "/")
 	_, ownKey := f.keys[path+first]
@@ -173,7 +173,7 @@ func (f *filler) elementName(t reflect.Type, path, name string) string {
 	return name
 }
 
-// hasParts reports whether a value of type t receives the keys below its name.
+// hasParts reports whether a value of type t is filled from several keys of the form NAME/PART, as a struct or a map is.
 func hasParts(t reflect.Type) bool {
 	t = withoutPointers(t)
 	return !decodesText(t) && (t.Kind() == reflect.Struct || t.Kind() == reflect.Map)

@@ -53,7 +53,7 @@ func unmarshal(data []byte, v reflect.Value) error {
 	return checkExact(v, data)
 }
 
-// checkExact returns an error if package json has changed a part of data when it decoded v.
+// checkExact returns an error if v, which package json has decoded from data, does not represent data exactly.
 func checkExact(v reflect.Value, data []byte) error {
 	if !utf8.Valid(data) || textfile.UnpairedSurrogate(data) >= 0 {
 		return errors.New("the JSON contains a character that is incomplete or not in UTF-8")
@@ -117,8 +117,7 @@ func checkFloat(text string, bits int, inInterface bool) error {
 	return nil
 }
 
-// memberOf returns the part of a map or struct that has received the member of a JSON object, or the zero
-// Value.
+// memberOf returns the map element or struct field of v into which the JSON member with this name was decoded, or the zero Value.
 func memberOf(v reflect.Value, name string) (member reflect.Value) {
 	switch v.Kind() {
 	case reflect.Map:

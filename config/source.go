@@ -23,7 +23,7 @@ type source struct {
 	single bool
 }
 
-// settings returns a copy of a view with only the configuration keys. It omits, for example, the keys of locks and queues.
+// settings returns a copy of a [View] with only the configuration keys. It omits, for example, the keys of locks and queues.
 func (s source) settings(all *View) *View {
 	view := &View{Revision: all.Revision, Keys: maps.Clone(all.Keys)}
 	maps.DeleteFunc(view.Keys, func(_ string, k kv.KeyValue) bool { return !keyclass.IsSetting(s.prefix, &k) })
@@ -44,7 +44,7 @@ func (s source) read(ctx context.Context, snapshot *keymirror.Snapshot) (*View, 
 	return s.settings(view), err
 }
 
-// sameKeys reports whether no key was written between two views. a can be nil.
+// sameKeys reports whether the views a and b contain the same keys with the same values and modification revisions. a can be nil.
 func sameKeys(a, b *View) bool {
 	return a != nil && maps.EqualFunc(a.Keys, b.Keys, func(x, y kv.KeyValue) bool {
 		return x.ModRevision == y.ModRevision && bytes.Equal(x.Value, y.Value)
@@ -55,9 +55,9 @@ func (s source) goneError() error {
 	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
 }
 
-// guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would
-// otherwise switch a running program to its defaults. A binding of a single key has no such guard: the deletion of its key
-// selects the defaults.
+// guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would otherwise
+// switch a running program to its defaults. This check does not apply to the binding of a single key: the deletion of its key selects the
+// defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
 	if from.single {
 		return decode
@@ -94,7 +94,8 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 		if outage == nil {
 			outage = b.source.probe(limited)
 		} else if b.source.isCurrent(limited, seen) {
-			// Reads can succeed again before the watch has resumed, so the outage ends only when the keys are equal.
+			// Reads can succeed again before the watch has resumed. Therefore end the outage only when the binding has the same keys as the
+			// store.
 			outage = nil
 		}
 		cancel()
@@ -106,7 +107,7 @@ func (b *Binding[T]) watchStore(ctx context.Context) {
 	}
 }
 
-// isCurrent reports whether the store confirms a view.
+// isCurrent reads the keys from the store, and reports whether they are still the same as in v.
 func (s source) isCurrent(ctx context.Context, v *View) bool {
 	current, err := s.read(ctx, keymirror.NewSnapshot(s.store))
 	return err == nil && sameKeys(v, current)

@@ -68,7 +68,7 @@ func (p *Plan) updateRecords(ctx context.Context, written []Change, rev kv.Revis
 	return nil
 }
 
-// permittedRecords reads the records that the caller may read.
+// permittedRecords reads those records of 'concord apply' that the caller is permitted to read.
 func (p *Plan) permittedRecords(ctx context.Context, rev kv.Revision) (map[string]*kv.KeyValue, error) {
 	records, denied := map[string]*kv.KeyValue{}, map[string]bool{}
 	for _, c := range p.Changes {

@@ -37,11 +37,12 @@ type BlameResult struct {
 type LastChange struct {
 	Key      []byte
 	Revision kv.Revision
-	// Record contains time and author, but no changes. It is nil if the revision is in a gap.
+	// Record contains the time and the author of the put, but no changes. It is nil if the journal lacks the record of this revision.
 	Record *kv.HistoryRecord
 }
 
-// revisionsPerQuery keeps the URL of a query below the limits of common proxies, 8 KiB.
+// revisionsPerQuery is the maximum number of revisions in one history query. It keeps the URL of the query below 8 KiB, the limit of common
+// proxies.
 const revisionsPerQuery = 250
 
 // Blame returns the author and the time of the last change of each key.

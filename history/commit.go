@@ -15,7 +15,7 @@ import (
 
 // UndoResult describes the writes of [Plan.Commit].
 type UndoResult struct {
-	// Revisions contains the revision of each transaction. An undo of these revisions reverts the undo.
+	// Revisions contains the revision of each transaction that the undo has written. To revert the undo itself, undo these revisions.
 	Revisions []kv.Revision
 	// Keys is the number of written keys. They are the first ones of [Plan.Changes].
 	Keys int
@@ -75,7 +75,8 @@ func (p *Plan) Commit(ctx context.Context) (res UndoResult, err error) {
 			slices.SortStableFunc(rest, func(a, b Change) int { return cmp.Compare(a.growth(), b.growth()) })
 			continue
 		} else if errors.Is(err, kv.ErrSchemaViolation) && p.exempt == nil {
-			// Violations sets p.exempt. The next attempt fails if a violation remains.
+			// Call Violations only to fill p.exempt with the required keys that the undo may delete, and then retry. If a real violation
+			// remains, the retry fails.
 			_, _ = p.Violations(ctx)
 			continue
 		} else if err != nil {
@@ -113,8 +114,8 @@ func (c *Change) growth() (n int) {
 	return n
 }
 
-// mark returns a context whose author records what the undo reverts. first is the revision of the first transaction of the
-// undo, or 0 if the context is for this first transaction.
+// mark returns a context with a [kv.Author] that tells the history what the undo reverts. first is the revision of the first transaction of
+// the undo, or 0 if the context is for this first transaction.
 func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {

@@ -14,11 +14,11 @@ type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
 	author   *kv.Author
-	// prevFromMemory is true if Prev has its value, although the record omits it.
+	// prevFromMemory is true if the journal omits the previous value, but Prev contains it because it was read from the store's memory.
 	prevFromMemory bool
 }
 
-// keyUndo describes one key of an undo of revisions.
+// keyUndo contains the changes of one key that matter for an undo of selected revisions.
 type keyUndo struct {
 	// selected contains the changes to revert. others contains the changes that are not selected and that follow the oldest
 	// selected change. Both lists are sorted newest first.
@@ -44,11 +44,13 @@ func (k *keyUndo) needsRecords() (needed bool) {
 // keyState is a state of a key from a revision on.
 type keyState struct {
 	*keyEvent
-	// origin is the change that the value comes from. After an undo, it is the earlier change whose value the undo has restored.
+	// origin is the change that originally wrote this value. If an undo has restored the value, origin is not the undo but the earlier
+	// change.
 	origin *keyEvent
 }
 
-// conflict returns Changed if another change is still in effect, Unverified if a gap can hide such a change, or "".
+// conflict returns the reason why the key must not be reverted, or "". The reason is Changed if a change that is not being undone is still
+// in effect, and Unverified if a gap in the history can hide such a change.
 func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	events := append(slices.Concat(k.selected, k.others), keyEvent{KeyChange: kv.KeyChange{Prev: k.current}, revision: base + 1})
 	slices.SortStableFunc(events, func(a, b keyEvent) int { return cmp.Compare(a.revision, b.revision) })
@@ -71,13 +73,14 @@ func (k *keyUndo) conflict(gaps []kv.HistoryGap, base kv.Revision) Reason {
 	return ""
 }
 
-// hidesKeys reports whether a permanent key can have been created and deleted between two revisions without a record.
+// hidesKeys reports whether a gap of [kv.SeriesMain] overlaps the range of revisions [from, to]. A key without a lease or TTL can then have
+// been created and deleted between these revisions without a record.
 func hidesKeys(gaps []kv.HistoryGap, from, to kv.Revision) bool {
 	return slices.ContainsFunc(gaps, func(g kv.HistoryGap) bool { return g.Series == kv.SeriesMain && max(from, g.From) <= min(to, g.To) })
 }
 
-// originOf returns the change that the value of the key after e comes from. This is e itself, unless e restores or repeats an
-// earlier change. states contains the earlier states, oldest first.
+// originOf returns the change that originally wrote the value which the key has after the change e. This is e itself, unless e restores or
+// repeats an earlier change. states contains the earlier states, oldest first.
 func originOf(e *keyEvent, states []keyState) *keyEvent {
 	restores := func(s keyState) bool {
 		return (e.New == nil || e.Omitted == 0 && s.Omitted == 0) && equal(e.New, s.New)
@@ -105,7 +108,8 @@ func repeats(later, first *kv.Author) bool {
 // journal. For more keys, readOthers sends one query for their whole range.
 const indexedKeys = 16
 
-// readOthers reads the other changes of the keys, which are sorted, and returns the gaps between them.
+// readOthers reads the changes of the given keys that the undo does not select, and returns the gaps of the history in the revisions that
+// it has read. The keys must be sorted.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

@@ -30,7 +30,7 @@ type Difference struct {
 	From, To kv.Revision
 	// Changes contains the keys whose value, lease or TTL differs, in key order.
 	Changes []Change
-	// Unknown contains the keys for which one of the states is unknown.
+	// Unknown contains the keys whose old or new state cannot be determined from the journal.
 	Unknown []kv.UnknownKey
 	// Gaps contains the gaps that can affect the result: keys that were deleted in a gap can be missing.
 	Gaps []kv.HistoryGap
@@ -66,8 +66,8 @@ func Diff(ctx context.Context, s Store, r DiffRequest) (Difference, error) {
 	return d, err
 }
 
-// compareStates passes each key that differs or is unknown to visit, until visit returns false or an error. The
-// keys and values are copies, so they do not retain their page.
+// compareStates passes each key that differs or is unknown to visit, until visit returns false or an error. The keys and values are copies,
+// so that they do not keep the whole page of results in memory.
 func compareStates(
 	ctx context.Context, s Store, r DiffRequest, visit func(c Change, unknown kv.Omission) (more bool, err error),
 ) (to kv.Revision, gaps []kv.HistoryGap, err error) {
@@ -160,7 +160,8 @@ func (c *cursor) key() []byte {
 	return nil
 }
 
-// take returns the state of a key that is not after [cursor.key], and moves past it.
+// take returns the state of key, and advances the cursor past it. If the key does not exist at the cursor's revision, k is nil. key must
+// not sort after the result of [cursor.key].
 func (c *cursor) take(key []byte) (k *kv.KeyValue, unknown kv.Omission) {
 	switch {
 	case len(c.kvs) > 0 && bytes.Equal(c.kvs[0].Key, key):

@@ -18,8 +18,8 @@ type Position struct {
 	// epoch is the time, in milliseconds, at which the history started or the cluster was last recovered.
 	epoch    int64
 	revision kv.Revision
-	// For an administrative change, index is its log entry, and count is its number among the changes of this entry. Both are 0
-	// for a change of keys.
+	// For an administrative change, index is the Raft log index of the change, and count is its position among the changes of that log
+	// entry. Both are 0 for a change of keys.
 	index kv.Index
 	count int
 }
@@ -64,13 +64,14 @@ type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
 	at      Position
-	// span is the number of revisions of the next batch. The journal returns the newest record first, so a batch must fit into memory.
+	// span is the number of revisions that the next batch covers. It is limited because the journal returns the newest record first, so
+	// that the whole batch must be held in memory.
 	span kv.Revision
 	// gaps contains the gaps that the last query has returned.
 	gaps []kv.HistoryGap
 }
 
-// followItems is the number of records and changes above which a batch with several revisions is split.
+// followItems limits the size of a batch. If a batch covers several revisions and has more records and key changes than this, it is split.
 const followItems = 20_000
 
 // NewFollower returns a Follower for the records that q selects after a position. It ignores the revisions and the limit of q.
@@ -118,8 +119,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume returns an empty batch at the position p. A restore or a recovery since p can have used revisions again, so the batch
-// then has an earlier position and a gap.
+// resume returns an empty batch at the position p. If the cluster was restored or recovered since p, it may have reused revision numbers.
+// The batch then has an earlier position, and reports a gap.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -147,7 +148,7 @@ func resume(p Position, status *kv.HistoryStatus) Batch {
 	return b
 }
 
-// add appends the records that follow the position of b. They are sorted from new to old.
+// add appends to b those records that come after b.Position, and advances this position. records must be sorted newest first.
 func (b *Batch) add(records []kv.HistoryRecord) {
 	var previous Position
 	for _, r := range slices.Backward(records) {
@@ -220,13 +221,13 @@ func (f *Follower) collect(ctx context.Context, q kv.HistoryQuery) (p part, _ er
 	return p, nil
 }
 
-// journals is a client that can select the member for a query.
+// journals is implemented by a network client that can send a history query to each member in turn.
 type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill completes p with records that the queried member has deleted. For each such series, it asks the member with the most records.
-// If the client cannot reach this member, the gap remains, and names it.
+// fill adds to p the records that have expired on the queried member but still exist on another one. For each affected series, it asks the
+// member with the most records. If the client cannot reach that member, the gap remains in p, with the name of that member.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

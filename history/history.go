@@ -76,7 +76,8 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 	return k.ModRevision
 }
 
-// sameExpiry is the difference up to which two expiry times count as equal. A put cannot set an exact time.
+// sameExpiry is the difference up to which two expiry times count as equal. The tolerance is needed because a put can set only a TTL, and
+// not an exact expiry time.
 const sameExpiry = 2 * time.Second
 
 // equal reports whether two states of a key have the same value and lifetime.
@@ -108,7 +109,7 @@ func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-// mainGap returns the first gap that can contain the creation or deletion of a permanent key of a user, or nil.
+// mainGap returns the first gap that can hide the creation or deletion of an ordinary key without a lease or TTL, or nil.
 func mainGap(gaps []kv.HistoryGap) *kv.HistoryGap {
 	for i := range gaps {
 		if gaps[i].Series == 0 || gaps[i].Series == kv.SeriesMain {

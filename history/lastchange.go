@@ -30,7 +30,7 @@ func inDoubt(revisions []kv.Revision, format string, args ...any) error {
 	return &LastChangeError{revisions, kv.Errorf(kv.FailedPrecondition, format+"; nothing was written", args...)}
 }
 
-// ownChange is one command of the caller, which can have several transactions.
+// ownChange is one change that the caller has made with a single command. It can consist of several transactions.
 type ownChange struct {
 	last      *kv.HistoryRecord
 	revisions []kv.Revision
@@ -41,9 +41,9 @@ type ownChange struct {
 // directly before it cancel each other, like a pair of brackets. The result is the first change outside of all such pairs.
 type lastChange struct {
 	empty Plan
-	// open contains the undos whose targets the search has not reached yet.
+	// open contains the undos that the search has found, as long as it has not yet reached the changes that they revert.
 	open []*ownChange
-	// seen contains the first revision of each change so far.
+	// seen contains the first revision of each change that the search has examined so far.
 	seen map[kv.Revision]bool
 	// undone contains the key changes of all undos that the search has found so far, newest first.
 	undone []kv.KeyChange
@@ -155,7 +155,7 @@ func (l *lastChange) checkStillUndone(ctx context.Context) error {
 
 func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
 
-// checkReverts returns an error unless the undo c has written all keys of its target.
+// checkReverts returns an error unless the undo c has written every key that the change target has changed.
 func (c *ownChange) checkReverts(target *ownChange) error {
 	written := map[string]bool{}
 	for _, k := range c.keys {
@@ -169,8 +169,8 @@ func (c *ownChange) checkReverts(target *ownChange) error {
 	return nil
 }
 
-// checkIntended returns an error if the caller may not mean this change. Examples are a change of a lock, which a client makes
-// automatically, and a change that another anonymous client may have made.
+// checkIntended returns an error if c might not be the change that the caller wants to undo. Examples are a change of a lock, which a
+// client makes automatically, and a change that another anonymous client may have made.
 func (c *ownChange) checkIntended() error {
 	rev, plain := c.revisions[len(c.revisions)-1], false
 	for _, k := range c.keys {

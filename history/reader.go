@@ -13,9 +13,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Reader is a [kv.KV] whose reads at compacted revisions use the journal. Such a result lacks the keys whose
-// state is unknown, so call [Reader.Err] after the reads. A Reader is for one task: it caches a page of keys.
-// It is safe for concurrent use.
+// Reader is a [kv.KV] whose reads at compacted revisions use the journal. The result of such a read lacks the keys whose state the journal
+// does not know, so call [Reader.Err] after the reads. Create a new Reader for each task, because it caches a page of keys. It is safe for
+// concurrent use.
 type Reader struct {
 	store Store
 
@@ -178,7 +178,8 @@ func (r *Reader) load(ctx context.Context, read *kv.Range, start []byte) error {
 	return err
 }
 
-// noteMissing records what the cached page lacks between two keys. last can be nil.
+// noteMissing records the unknown keys of the cached page from first up to, but not including, last. It also records the gaps that can
+// affect the page. If last is nil, the range has no upper bound.
 func (r *Reader) noteMissing(first, last []byte) {
 	for _, u := range r.page.Unknown {
 		if bytes.Compare(u.Key, first) >= 0 && (last == nil || bytes.Compare(u.Key, last) < 0) {

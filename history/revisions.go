@@ -50,7 +50,8 @@ func (p Plan) forRevisions(ctx context.Context, revisions ...kv.Revision) (*Plan
 	return &p, p.skipUnchecked(ctx)
 }
 
-// partDistance is the number of revisions after a transaction in which [Plan.findOtherParts] expects the next one.
+// partDistance limits the search of [Plan.findOtherParts]: it looks for the next transaction of the same change only within this many
+// revisions.
 const partDistance = 200
 
 // findOtherParts detects whether the request selects only some of the transactions of one change, such as an import. If so, it
@@ -74,7 +75,8 @@ func (p *Plan) findOtherParts(ctx context.Context) error {
 	return err
 }
 
-// readLargeValues reads the old values that did not fit into the journal from memory, unless they are compacted.
+// readLargeValues reads old values from the store's memory if they were too large for the journal. This is not possible for compacted
+// revisions.
 func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	events, names := map[kv.Revision][]*keyEvent{}, map[kv.Revision][][]byte{}
 	for _, k := range keys {

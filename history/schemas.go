@@ -9,9 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Violations returns the changes that violate a schema. The deletion of a required key is no violation if the undo also deletes
-// all other keys of an optional map around it, or of the whole schema. Neither is it a violation if a map replaces a value, or
-// a value replaces a map.
+// Violations returns the changes that violate a schema. The undo may delete a required key if it also deletes all other keys of an optional
+// map that contains the key, or all other keys of the schema. It may also do so if a map replaces a value, or a value replaces a map.
 func (p *Plan) Violations(ctx context.Context) (all []kv.Violation, _ error) {
 	var store kv.Store = p.store
 	if j, ok := store.(joined); ok {

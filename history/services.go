@@ -69,8 +69,8 @@ func needsCheck(instance, check Change, health *Change) bool {
 		hadCheck := health != nil && servicekey.ParseHealth(valueOf(health.New)).Enabled().State != ""
 		return instance.Old == nil && hadCheck
 	}
-	// A client that writes keys directly can create an instance that has neither a lifetime nor a health check. If the instance
-	// is already like that, the undo does not need to add a check.
+	// A client that writes keys directly can create an instance that has no lease, no TTL and no health check. If the instance is already
+	// like that, the undo does not need to add a check.
 	hasNeither := instance.Old != nil && !isTemporary(instance.Old) && check.Old == nil
 	return !hasNeither
 }

@@ -34,8 +34,8 @@ type UndoRequest struct {
 	Force bool
 	// Partial permits an undo that cannot revert all keys, because of later changes or unknown values.
 	Partial bool
-	// Base is the revision whose keys the undo replaces; 0 means the latest. To commit exactly the changes that
-	// a user has seen, repeat the request with the [Plan.Request] of that plan, which contains its revision.
+	// Base is the revision that the undo treats as the current state of the keys; 0 means the latest. To commit exactly the changes that a
+	// user has seen in a plan, pass the [Plan.Request] of that plan, in which Base is set.
 	Base kv.Revision
 
 	// Limits are the limits of the store for one transaction. The default is the result of the store's method
@@ -51,23 +51,24 @@ const MaxRevisions = revisionsPerQuery
 // Reason is the reason why an undo does not revert a key.
 type Reason string
 
-// An undo skips these keys, because their old state has ended or belongs to a running client.
+// Reasons for which an undo skips a key: the lease or TTL of its old state has ended, or the key belongs to a running client.
 const (
 	LeaseEnded Reason = "lease_ended"
 	TTLEnded   Reason = "ttl_ended"
 	Temporary  Reason = "temporary"
-	// Coordination: a restored state does not include the keys of locks, queues and services.
+	// Coordination: the key belongs to a lock, a queue or a service. An undo that restores an earlier state leaves such keys unchanged.
 	Coordination Reason = "coordination"
 )
 
-// These keys prevent an undo, unless [UndoRequest.Partial] is set.
+// Reasons that prevent the whole undo, unless [UndoRequest.Partial] is set.
 const (
 	Changed  Reason = "changed"
 	Excluded Reason = "excluded"
 	Purged   Reason = "purged"
 	InGap    Reason = "gap"
 	TooLarge Reason = "too_large"
-	// Unverified: a gap can hide a later change. Like Changed, it does not occur with [UndoRequest.Force].
+	// Unverified: a gap in the history can hide a later change of the key. Like Changed, this reason does not occur with
+	// [UndoRequest.Force].
 	Unverified Reason = "unverified"
 	// Unchecked: the key belongs to a service instance that would be left without its health check.
 	Unchecked Reason = "unchecked"
@@ -85,7 +86,7 @@ var explanations = map[Reason]string{
 	Unchecked: "its service instance would have no health check",
 }
 
-// Explain returns the reason for people, as in "its lease has ended".
+// Explain returns the reason as a phrase for a message, as in "its lease has ended".
 func (r Reason) Explain() string { return explanations[r] }
 
 // Skipped is a key that an undo does not revert.
@@ -96,7 +97,8 @@ type Skipped struct {
 
 // Plan contains the writes of an undo. It is not safe for concurrent use.
 type Plan struct {
-	// Request is the request with its Base and Limits. For the caller's last change, Revisions contains this change.
+	// Request is the original request, with Base and Limits filled in. If the request selects the caller's last change, Revisions contains
+	// the revisions of that change.
 	Request UndoRequest
 	// Records contains time and author of each revision in the request, newest first.
 	Records []kv.HistoryRecord
@@ -107,7 +109,7 @@ type Plan struct {
 	// Gaps contains the gaps of the history that can hide changed keys. Such a gap prevents the undo, unless it is a gap of
 	// [kv.SeriesBusy].
 	Gaps []kv.HistoryGap
-	// Recorded is false if the history is disabled. The state to restore is then in memory.
+	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
 	Recorded bool
 	// Progress, if set, is called after each transaction with the number of keys written so far.
 	Progress func(keys int)
@@ -119,7 +121,7 @@ type Plan struct {
 	// now is the cluster time at the local time clockRead. Both are zero if no key has a TTL.
 	now       kv.Time
 	clockRead time.Time
-	// oldRecords contains the records of apply in the restored state. It is nil until they are needed.
+	// oldRecords contains the records of 'concord apply' as they were in the state that the undo restores. It is nil until they are needed.
 	oldRecords map[string]*kv.KeyValue
 	// partOf is set if the request selects only some of the transactions of one change. It is the first revision of this change.
 	partOf kv.Revision
@@ -137,7 +139,8 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	// An older member has no history. An undo to the revision To still works, with the revisions that the member has in memory.
+	// A member that runs an older version does not support the history. An undo to the revision To still works, with the revisions that the
+	// member has in memory.
 	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}
@@ -219,7 +222,7 @@ func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 
 func (p *Plan) skip(key []byte, why Reason) { p.Skipped = append(p.Skipped, Skipped{key, why}) }
 
-// add plans a write, unless the old lifetime of the key has ended.
+// add adds a write to the plan, unless the key that it would restore had a lease or TTL that has ended since.
 func (p *Plan) add(ctx context.Context, c Change) error {
 	ended, err := p.ended(ctx, c.New)
 	switch {
@@ -234,7 +237,7 @@ func (p *Plan) add(ctx context.Context, c Change) error {
 	return nil
 }
 
-// ended returns LeaseEnded, TTLEnded or "" for an old state of a key.
+// ended returns LeaseEnded or TTLEnded if the lease or the TTL of k, an old state of a key, has ended. Otherwise it returns "".
 func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	if !isTemporary(k) {
 		return "", nil
@@ -302,7 +305,7 @@ func conflictError(format string, args ...any) error {
 	return &kv.Error{Code: kv.FailedPrecondition, Message: fmt.Sprintf(format, args...), Err: ErrConflict}
 }
 
-// coordinates reports whether running programs act on the keys of a class.
+// coordinates reports whether running programs use the keys of a class to coordinate, as with locks, queues and services.
 func coordinates(class kv.KeyClass) bool { return class != "" && class != kv.ClassInternal }
 
 var cautions = map[kv.KeyClass]string{
@@ -311,7 +314,7 @@ var cautions = map[kv.KeyClass]string{
 	kv.ClassService: "the undo changes the instances of a service",
 }
 
-// Cautions describes, for people, the effects of the undo that its differences do not show.
+// Cautions returns warnings for the user about effects of the undo that are not visible in the list of changed keys.
 func (p *Plan) Cautions() []string {
 	all := map[string]bool{}
 	if p.partOf != 0 {

@@ -142,9 +142,9 @@ type AccessToken struct {
 	// request with the token, rounded down to an hour. It is zero if that member
 	// has received no such request since its start.
 	LastUsed time.Time
-	// Machine is set for the root token of a machine, and is the name of this machine. Creator is the [Caller.User] that
-	// created the token. Origin is the machine whose root token created this token, directly or through other tokens. All three
-	// are empty for a token that was created below feature level 3.
+	// Machine is the name of a machine if this token is the root token of that machine. Creator is the [Caller.User] that created the
+	// token. Origin is the machine whose root token created this token, directly or through other tokens. All three are empty for a token
+	// that was created below feature level 3.
 	Machine, Creator, Origin string
 	// Limits is set by [CallerAdmin.ChangeToken].
 	Limits TokenLimits
@@ -164,8 +164,9 @@ type NewAccessToken struct {
 	// TTL is the lifetime of the token in cluster time, at most [MaxTTL]. 0 means that
 	// the token does not expire.
 	TTL time.Duration
-	// Machine marks the root token of a machine, which must have the role root and no TTL. If such a token
-	// exists without a machine, only the machine is recorded. Below feature level 3, Machine is ignored.
+	// Machine is the name of a machine if the new token is to be the root token of that machine. Such a token must have the role root and
+	// no TTL. If the token already exists but has no machine name, the store only adds the name to it. Below feature level 3, Machine is
+	// ignored.
 	Machine string
 }
 
@@ -268,9 +269,8 @@ var (
 	ErrAuthSetUp = &Error{Code: FailedPrecondition, Message: "authentication has been set up already"}
 )
 
-// WithTokenID returns a context for calls that a login token or an access token
-// authenticates. At each call, the store checks the token and returns
-// [ErrInvalidAuthToken] if it is invalid.
+// WithTokenID returns a context whose calls are authenticated by the login token or access token with this ID. At each call, the store
+// checks the token and returns [ErrInvalidAuthToken] if it is invalid.
 //
 // WithTokenID is for programs that embed a member. A server uses
 // [LoginTokenStore.TokenCaller] and [WithCaller] instead.

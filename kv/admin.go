@@ -17,11 +17,11 @@ type ClusterAdmin interface {
 	// current state, then each change. A slow reader can miss states, but receives the
 	// latest one. The sequence ends when ctx is canceled or the member stops.
 	Follow(ctx context.Context) iter.Seq[MembershipView]
-	// Leave removes this member from the cluster and stops it. It first hands its vote to a learner, and transfers the
-	// leadership. After a temporary failure, it retries until ctx ends, or for 30 election timeouts if ctx has no deadline. It
-	// returns an error if the other members would lose their majority, see [Overview.MayRemove]. It succeeds when a majority of
-	// the remaining voters has stored the removal. After an error that matches [ErrUnavailable], the remaining voters may still
-	// need the vote of this member: keep the member open, or open it again.
+	// Leave removes this member from the cluster and stops it. It first has a learner replace this member as a voter, and transfers the
+	// leadership. After a temporary failure, it retries until ctx ends, or for 30 election timeouts if ctx has no deadline. It returns an
+	// error if the other members would lose their majority, see [Overview.MayRemove]. It succeeds when a majority of the remaining voters
+	// has stored the removal. After an error that matches [ErrUnavailable], the remaining voters may still need the vote of this member:
+	// keep the member open, or open it again.
 	Leave(ctx context.Context) error
 }
 
@@ -76,9 +76,9 @@ type AutopilotStatus struct {
 // ReadSettings is an optional interface of a [Cluster] that returns and changes the [ReadRules].
 type ReadSettings interface {
 	ReadRules(ctx context.Context) (ReadRules, error)
-	// ChangeReadRules applies the non-nil fields of c. For an invalid value, it returns an error
-	// with the code [InvalidArgument]. If the members set this retention with a startup
-	// option, an attempt to change it returns an error with the code [FailedPrecondition].
+	// ChangeReadRules applies the non-nil fields of c. For an invalid value, it returns an error with the code [InvalidArgument]. If a
+	// startup option of the members sets how long old revisions are retained, an attempt to change that retention returns an error with the
+	// code [FailedPrecondition].
 	ChangeReadRules(ctx context.Context, c ReadChange) error
 }
 
@@ -126,8 +126,8 @@ const (
 	AlarmAny AlarmType = iota
 	// AlarmNoSpace: requests that add keys or leases are rejected.
 	AlarmNoSpace
-	// AlarmCorrupt: requests that write keys or leases are rejected. Without a member, the alarm
-	// means that no majority has the same data, and reads are rejected too.
+	// AlarmCorrupt: requests that write keys or leases are rejected. If the alarm names no member, it means that no majority has the same
+	// data, and reads are rejected too.
 	AlarmCorrupt
 	// AlarmDataMismatch: the data of a member differs from the data of a majority, so
 	// the member does not serve requests. The other members continue to serve. Clients

@@ -292,10 +292,9 @@ type LoginTokenStore interface {
 	// t.Caller.AuthRevision, it returns [ErrAuthOldRevision]; authenticate the user
 	// again.
 	//
-	// Each user can have about ten thousand tokens, and all users together eight times
-	// as many. If the user has reached its limit, the token of this user that expires
-	// first is deleted. If all users together have reached theirs, a token of the user
-	// with the most tokens is deleted.
+	// Each user can have about ten thousand tokens, and all users together eight times as many. If the user has reached its limit, the
+	// token of this user that expires first is deleted. If the limit for all users is reached, a token of the user with the most tokens is
+	// deleted.
 	AddToken(ctx context.Context, t LoginToken) (Header, error)
 	// TokenCaller returns the [Caller] that a login token or access token authenticates, or
 	// [ErrInvalidAuthToken]. As a side effect, it may renew a login token.

@@ -22,13 +22,14 @@ type BackupScheduler interface {
 type BackupSchedule struct {
 	// Destination is an absolute path or s3://BUCKET/PREFIX. It is empty if there are no scheduled backups.
 	Destination string
-	// Recipients are the public keys of age for which backups are encrypted.
+	// Recipients are the public keys for which backups are encrypted, in the format of the encryption tool age.
 	Recipients []string
 	// Interval is the time between two full backups.
 	Interval time.Duration
-	// KeepAll is the time for which every moment can be restored.
+	// KeepAll is how far into the past the backups allow a restore to any point in time.
 	KeepAll time.Duration
-	// KeepDaily, KeepWeekly and KeepMonthly are the numbers of days, weeks and months whose last full backup is kept.
+	// KeepDaily, KeepWeekly and KeepMonthly limit the retention of older backups. The last full backup of each day, week and month is kept
+	// for this number of days, weeks and months.
 	KeepDaily, KeepWeekly, KeepMonthly int
 	// KeepForever is true if no backup is ever deleted.
 	KeepForever bool
@@ -39,9 +40,9 @@ const (
 	MinBackupInterval   = time.Second
 	MaxBackupInterval   = 366 * 24 * time.Hour
 	MaxBackupRecipients = 16
-	// MaxBackupText is the length in bytes of the destination and of each recipient.
+	// MaxBackupText is the maximum length in bytes of the destination of a schedule, and of each of its recipients.
 	MaxBackupText = 2048
-	// MaxBackupsKept limits each of the numbers of days, weeks and months.
+	// MaxBackupsKept is the maximum of each of the fields KeepDaily, KeepWeekly and KeepMonthly of a [BackupSchedule].
 	MaxBackupsKept = 100_000
 )
 
@@ -94,7 +95,7 @@ func exactDuration(d time.Duration) string {
 // StoredBackupSchedule is the schedule in the replicated state. It takes precedence over the settings of the members.
 type StoredBackupSchedule struct {
 	BackupSchedule
-	// Version is the number of changes and removals of the schedule.
+	// Version counts how often the schedule was changed or removed.
 	Version uint64
 	// Paused is true after a restore or a recovery, until an operator confirms the schedule. Meanwhile, members
 	// do not use any destination.
@@ -115,7 +116,7 @@ type BackupScheduleChange struct {
 	Interval, KeepAll                  *time.Duration
 	KeepDaily, KeepWeekly, KeepMonthly *int
 	KeepForever                        *bool
-	// Confirm resumes a paused schedule, and accepts a directory that was replaced or emptied.
+	// Confirm resumes a paused schedule. It also makes the members accept a destination directory that was replaced or emptied.
 	Confirm bool
 }
 
@@ -141,7 +142,8 @@ func copyIfSet[T any](to, from *T) {
 type BackupReport struct {
 	// Stored is the schedule that the member has applied.
 	Stored StoredBackupSchedule
-	// Own contains the settings of the member. It is nil if the program of the member does not report them.
+	// Own is the schedule from the member's own settings, as opposed to the stored schedule. It is nil if the program of the member does
+	// not report these settings.
 	Own *BackupSchedule
 	// Test is the last test of the destination, or nil if the member has not tested the current schedule.
 	Test *BackupTest
@@ -149,7 +151,7 @@ type BackupReport struct {
 
 // BackupTest is the result of writing, reading, listing and deleting a small object in a destination.
 type BackupTest struct {
-	// Version is that of the [StoredBackupSchedule] at the time of the test.
+	// Version is the [StoredBackupSchedule.Version] of the schedule that was tested.
 	Version uint64
 	// Failure is empty if the test has succeeded.
 	Failure string
@@ -158,7 +160,7 @@ type BackupTest struct {
 	Markers []string
 }
 
-// KeepAtLeast extends each period of the retention to that of other.
+// KeepAtLeast raises each retention setting of s to the value in other, if that value is higher.
 func (s *BackupSchedule) KeepAtLeast(other *BackupSchedule) {
 	s.KeepAll, s.KeepForever = max(s.KeepAll, other.KeepAll), s.KeepForever || other.KeepForever
 	s.KeepDaily, s.KeepWeekly = max(s.KeepDaily, other.KeepDaily), max(s.KeepWeekly, other.KeepWeekly)

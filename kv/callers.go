@@ -15,10 +15,10 @@ const (
 
 // TokenLimits contains the limits of one access token. They apply while authentication is enabled.
 type TokenLimits struct {
-	// Rate is the number of requests per second, and Watches the number of watches, that the server of each
-	// member accepts. They replace the server's limits per caller. 0 means that those limits apply.
+	// Rate and Watches limit the requests per second and the number of watches of the token. The server of each member applies them
+	// separately, instead of its own limits per caller. 0 means that the server's own limit applies.
 	Rate, Watches int64
-	// Leases is the maximum number of leases in the cluster that the token has created; 0 means no limit.
+	// Leases limits how many leases that were created with this token can exist in the cluster; 0 means no limit.
 	Leases int64
 	// Suspended makes all requests and watches fail with [ErrTokenSuspended].
 	Suspended bool
@@ -51,8 +51,8 @@ type TokenChange struct {
 type CallerUsage struct {
 	// Name is the [Caller.User]. For requests without valid credentials, it is "address:" and the IP address.
 	Name string
-	// Requests includes the messages on streams. Rejected counts the requests that have failed because of a limit or a
-	// suspension. A member resets both when it restarts, or when the caller has been inactive for an hour.
+	// Requests counts the requests of the caller, including its messages on streams. Rejected counts the requests that have failed because
+	// of a limit or a suspension. A member resets both when it restarts, or when the caller has been inactive for an hour.
 	Requests, Rejected int64
 	// RequestRate and RejectedRate are per second, measured during about two seconds.
 	RequestRate, RejectedRate float64
@@ -73,7 +73,7 @@ type CallerCost struct {
 	Addresses   []string         `json:"addresses,omitempty" doc:"Up to 4 recent addresses per member."`
 }
 
-// CallerReport contains the sums of all members that have responded.
+// CallerReport describes the load that each caller causes, summed over all members that have responded.
 type CallerReport struct {
 	// Callers starts with the busiest caller.
 	Callers []CallerUsage
@@ -85,18 +85,18 @@ type CallerReport struct {
 
 // LeaseRules contains the settings of a cluster for leases.
 type LeaseRules struct {
-	// Protect lets only the creator of a lease, or a caller with the right [ManageCluster], revoke a lease without keys.
+	// Protect restricts who may revoke a lease that has no keys: only the creator of the lease, or a caller with the right [ManageCluster].
 	Protect bool
 }
 
 // CallerAdmin reports and limits the callers of a cluster. Changes need feature level 3.
 type CallerAdmin interface {
-	// Callers needs the right [ReadTelemetry], but no quorum.
+	// Callers reports the load that each caller causes. It needs the right [ReadTelemetry], and works without a quorum.
 	Callers(ctx context.Context) (CallerReport, error)
-	// ChangeToken needs the right [ManageAuth], and the role root for a token with that role. A token cannot suspend
-	// itself. Other possible errors are [ErrTokenNotFound] and [ErrLastRoot].
+	// ChangeToken changes the limits of an access token. It needs the right [ManageAuth], and the role root for a token with that role. A
+	// token cannot suspend itself. Other possible errors are [ErrTokenNotFound] and [ErrLastRoot].
 	ChangeToken(ctx context.Context, id TokenID, c TokenChange) (AccessToken, Header, error)
-	// LeaseRules is a linearizable read. It needs the right [AnyUser].
+	// LeaseRules returns the settings for leases. The read is linearizable, and needs the right [AnyUser].
 	LeaseRules(ctx context.Context) (LeaseRules, error)
 	// SetLeaseRules needs the right [ManageCluster].
 	SetLeaseRules(ctx context.Context, r LeaseRules) error

@@ -46,10 +46,10 @@ type Capabilities struct {
 	Stats StatsReporter
 	// ServerStats receives the statistics of the server that serves this member.
 	ServerStats ServerStatsSink
-	// Observe adds an observer of the member. The member also calls the function count for each
-	// finished call of its API. Both end when the returned function is called.
+	// Observe adds an observer of the member. The member also calls the function count for each finished call of its API. Calling the
+	// returned function removes the observer and stops the calls of count.
 	Observe func(o observe.Observer, count func(observe.API)) (stop func())
-	// ReportLimit passes a limit event of the server to all observers.
+	// ReportLimit passes an event about one of the server's limits to all observers of the member.
 	ReportLimit func(observe.Limit)
 
 	// Identity returns the IDs and the term for response headers. It is faster than
@@ -59,9 +59,9 @@ type Capabilities struct {
 	PeerScheme func() string
 	// Backup writes a backup in Concord's format. If it returns an error, the backup is incomplete.
 	Backup func(ctx context.Context, w io.Writer) error
-	// RevisionAt returns the latest revision that is known to have existed at a past moment, or 0 if
-	// that revision is unknown or compacted. The argument is the current cluster time minus the time
-	// since that moment. The result can be the revision of a few seconds earlier.
+	// RevisionAt converts a past cluster time to a revision. It returns the latest revision that is known to have existed at that time, or
+	// 0 if that revision is unknown or compacted. To compute the argument for a past moment, subtract the time since that moment from the
+	// current cluster time. The result can be the revision of a few seconds earlier.
 	RevisionAt func(Time) Revision
 	// Image returns a view of the complete state of this member at one moment. The
 	// caller must close the view.
@@ -72,9 +72,10 @@ type Capabilities struct {
 
 	// Callers reports and limits the callers of the cluster.
 	Callers CallerAdmin
-	// TokenLimits returns the limits that apply to the access token with a [TokenID.Mark]. It reads only local memory.
+	// TokenLimits returns the limits of an access token. The argument mark identifies the token; see [TokenID.Mark]. The call reads only
+	// local memory.
 	TokenLimits func(mark uint64) (_ TokenLimits, exists bool)
-	// ReportCallers sets the function that returns the callers of this member's server.
+	// ReportCallers registers the function from which the member gets the load that each caller causes on the member's server.
 	ReportCallers func(source func() []CallerUsage)
 
 	// BackupScheduler reads and changes the stored backup schedule.
@@ -88,7 +89,7 @@ type Capabilities struct {
 
 	// History reads the journal and changes its settings.
 	History History
-	// MemberLevel returns the lowest [Member.Level] of all members that have started, according to the local state. Unlike
+	// MemberLevel returns the lowest feature level ([Member.Level]) of all members that have started, according to the local state. Unlike
 	// [Status.ClusterLevel], it rises as soon as the last member is upgraded, and falls when a member is downgraded.
 	MemberLevel func() uint32
 	// Level reads and raises the feature level of the cluster.
@@ -99,7 +100,7 @@ type Capabilities struct {
 	// AwaitMemberChanges waits until a majority of the voters has stored the membership changes that this member has
 	// applied. If that takes too long, it returns an error that matches [ErrUnavailable].
 	AwaitMemberChanges func(context.Context) error
-	// RotateKeys makes one step of the replacement of the keys. The caller needs the role root.
+	// RotateKeys executes the next step of the replacement of the cluster's secrets; see [KeyRotation]. The caller needs the role root.
 	RotateKeys func(context.Context, KeyRotation) (KeyRotationResult, error)
 }
 

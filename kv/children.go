@@ -57,9 +57,9 @@ const (
 // below the default limit of etcd for the operations of a transaction, which is 128.
 const readBatch = 100
 
-// Children lists one level of the keys with a prefix. It continues after the last key of each group
-// and does not read the keys of the group. The time therefore depends on the number of children and
-// not on the number of keys. All children are from the same revision.
+// Children lists the direct children of a key prefix, like a directory listing. It skips the keys inside each group (see [Child]) instead
+// of reading them. The time therefore depends on the number of children and not on the number of keys. All children are from the same
+// revision.
 func Children(ctx context.Context, s KV, r ChildrenRequest) (ChildrenResult, error) {
 	if r.Delimiter == "" {
 		r.Delimiter = "/"

@@ -16,10 +16,9 @@ type Member struct {
 	// has reported both, Version is empty and Level is 0, which has the same meaning as 1.
 	Version string
 	Level   uint32
-	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true if
-	// the member was started with the option that excludes it from voting. Demoted is true if an
-	// operator has taken its vote. The autopilot promotes no member with NeverVote or Demoted.
-	// These fields need feature level 3.
+	// Zone is the failure domain of the member, such as a data center, or empty. NeverVote is true if the member was started with the
+	// option that excludes it from voting. Demoted is true if an operator has changed the member from a voter to a learner. The autopilot
+	// never promotes a member with NeverVote or Demoted. These fields need feature level 3.
 	Zone      string `json:",omitempty"`
 	NeverVote bool   `json:",omitempty"`
 	Demoted   bool   `json:",omitempty"`
@@ -73,8 +72,7 @@ type Status struct {
 	Keys, LiveBytes, HistoryBytes, MemoryBytes int64
 	// Version is the program version of the member, x.y.z.
 	Version string
-	// ClusterLevel is the feature level that the cluster uses. Programs with a lower level cannot be members.
-	// It is 0 if unknown.
+	// ClusterLevel is the feature level that the cluster uses. Programs with a lower feature level cannot be members. It is 0 if unknown.
 	ClusterLevel uint32
 	// Blocked is true if the member receives no changes although it may know a leader, because it cannot write its log
 	// or lacks the memory. Package client does not set it.

@@ -19,8 +19,8 @@ type Finding struct {
 	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
 	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
 	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
-	// Key is the prefix of the keys that the finding concerns, or empty. A caller that may not read these keys receives the
-	// finding without its subject and details.
+	// Key is the prefix of the keys that the finding concerns, or empty. If a caller may not read these keys, the subject and the details
+	// are removed from the finding that the caller receives.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
 
@@ -40,7 +40,7 @@ var findingKinds = strings.Fields(`
 	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
 	empty_start copy versions token_expiring service_gone info`)
 
-// rankOf treats the unknown kinds of a newer member as warnings.
+// rankOf returns the position of a kind in findingKinds. An unknown kind, which a newer member can report, ranks as a warning.
 func rankOf(kind string) int {
 	if i := slices.Index(findingKinds, kind); i >= 0 {
 		return i
@@ -76,8 +76,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	// A crash, a pause or a slow link can explain why a member is absent. If the same member has such a finding of absence,
-	// rank the cause directly before it.
+	// A crash, a pause or a slow link can explain why a member is absent. If another finding reports that the same member is absent, sort
+	// the cause directly before that finding.
 	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
@@ -122,7 +122,7 @@ type ClusterEvent struct {
 	Text   string `json:"text"`
 }
 
-// SlowRequest is a request whose response was not ready within the threshold of its member.
+// SlowRequest describes a request that took longer than the member's threshold for slow requests.
 type SlowRequest struct {
 	Time    int64  `json:"time_ms" doc:"In milliseconds since 1970."`
 	Member  string `json:"member"`
@@ -133,7 +133,7 @@ type SlowRequest struct {
 	Bytes   int64  `json:"bytes" doc:"The size of the response."`
 }
 
-// KeyUse counts the sampled requests of one client for one key, or for the ranges that start at it.
+// KeyUse counts the sampled requests of one client for one key, or for the key ranges that start at this key.
 type KeyUse struct {
 	Key       string `json:"key" doc:"In quotes, with the escapes of Go; empty if the caller may not read it."`
 	Operation string `json:"operation" doc:"get, list, put or delete."`

@@ -10,7 +10,8 @@ import (
 
 const linkAdvice = "check the firewall and the MTU between the peer addresses of these members"
 
-// maxClockOffset is far above the error of NTP, and far below the tolerance of certificates.
+// maxClockOffset is the largest clock difference between members that is not reported as a problem. It is far above the error of NTP, and
+// far below the difference that certificates tolerate.
 const maxClockOffset = 5 * time.Second
 
 type findings []Finding
@@ -178,7 +179,7 @@ func (o *Overview) dataFindings() (all findings) {
 	return all
 }
 
-// clockFindings compares each clock with the median.
+// clockFindings reports the members whose clock differs too much from the median of the members' clocks.
 func (o *Overview) clockFindings() (all findings) {
 	known := slices.DeleteFunc(slices.Clone(o.Members), func(m MemberOverview) bool { return m.Clock == nil })
 	slices.SortStableFunc(known, func(a, b MemberOverview) int { return cmp.Compare(*a.Clock, *b.Clock) })

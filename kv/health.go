@@ -21,7 +21,7 @@ type Health struct {
 	// Survives is the number of voters that can still fail without an interruption of the
 	// service. It is -1 if there is no leader or no majority.
 	Survives int
-	// Unknown is true if no working leader has reported its voters. Survives is then at most 0.
+	// Unknown is true if no working leader has reported the state of the voters. Survives is then at most 0.
 	Unknown bool
 }
 
@@ -110,7 +110,8 @@ func (o *Overview) describeTolerance(h *Health, failed []*MemberOverview) {
 	}
 }
 
-// brokenLinks describes the missing links between voters, or those of the learners.
+// brokenLinks returns one text for each pair of voters that cannot reach each other. If learners is true, it instead describes the members
+// that each learner cannot reach.
 func (o *Overview) brokenLinks(learners bool) (links []string) {
 	for i := range o.Members {
 		for k := range o.Members {

@@ -11,11 +11,11 @@ import (
 //
 // Results never hide missing records: they list each [HistoryGap] in the revisions that they cover.
 type History interface {
-	// Records returns one page of the records that q selects, newest first. It returns [ErrHistoryDisabled].
+	// Records returns one page of the records that q selects, newest first. If history is disabled, it returns [ErrHistoryDisabled].
 	Records(ctx context.Context, q HistoryQuery) (HistoryPage, error)
-	// RangeAt returns one page of the keys as they were at a revision, which can be compacted. The caller needs
-	// the read permission for the range. It returns [ErrFutureRevision], and [ErrHistoryDisabled] if the
-	// revision is compacted and history is disabled.
+	// RangeAt returns one page of the keys as they were at a revision, even if that revision has been compacted. The caller needs the read
+	// permission for the range. It returns [ErrFutureRevision] if the revision does not exist yet, and [ErrHistoryDisabled] if the revision
+	// is compacted and history is disabled.
 	RangeAt(ctx context.Context, r PastRange) (PastRangeResult, error)
 	// RevisionAtTime returns the revision that was current at t: the newest one whose time is not after t. If
 	// records of [SeriesBusy] are missing, the result can be an earlier revision, which differs only by such
@@ -24,19 +24,19 @@ type History interface {
 	// another gap. The caller needs the right [AnyUser]. The read is linearizable.
 	RevisionAtTime(ctx context.Context, t time.Time) (Revision, error)
 
-	// HistoryStatus returns the settings, and the state of the journal of this member. The caller needs the right
-	// [AnyUser]. The read is linearizable. Without [ManageCluster], it omits the excluded prefixes in which the caller
-	// has no permission.
+	// HistoryStatus returns the settings, and the state of the journal of this member. The caller needs the right [AnyUser]. The read is
+	// linearizable. A caller without the right [ManageCluster] sees only those prefixes of [HistorySettings.Exclude] in which it has a
+	// permission.
 	HistoryStatus(ctx context.Context) (HistoryStatus, error)
 	// ChangeHistory applies the non-nil fields of c. The caller needs the right [ManageCluster].
 	//
-	// Enabling history raises the cluster level to 2, after which programs of level 1 cannot be members. Before
-	// that, a change that does not enable history returns [ErrHistoryDisabled]. If a member runs an older program,
-	// the error matches [ErrUnsupported] and names the member. Disabling history deletes the journals.
+	// Enabling history raises the feature level of the cluster to 2, after which programs that support only feature level 1 cannot be
+	// members. Below feature level 2, a change that does not enable history returns [ErrHistoryDisabled]. If a member runs an older
+	// program, the error matches [ErrUnsupported] and names the member. Disabling history deletes the journals.
 	ChangeHistory(ctx context.Context, c HistoryChange) error
-	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members.
-	// Keys, times and authors remain, and the current keys do not change. The caller needs the right
-	// [ManageCluster]. It returns [ErrHistoryDisabled], and [ErrKeyNotFound] if no member has a matching record.
+	// Purge removes the values of the keys in a range (see [Range]) from all existing records of all members. Keys, times and authors
+	// remain, and the current keys do not change. The caller needs the right [ManageCluster]. It returns [ErrHistoryDisabled] if history is
+	// disabled, and [ErrKeyNotFound] if no member has a matching record.
 	Purge(ctx context.Context, key, end []byte) (PurgeResult, error)
 }
 
@@ -65,8 +65,8 @@ type HistorySettings struct {
 	Enabled bool
 	// MaxAge is how long records are retained, in cluster time.
 	MaxAge time.Duration
-	// MaxBytes limits the size of the journal on each member. A member also uses at most a tenth of its file
-	// system. Each [Series] has a fixed share.
+	// MaxBytes limits the size of the journal on each member. A member also uses at most a tenth of its file system. Each [Series] has a
+	// fixed share of this size.
 	MaxBytes int64
 	// Exclude contains the prefixes of the keys whose values are never recorded, sorted. The changes of these
 	// keys are recorded without values. A new prefix does not affect existing records; see [History.Purge].
@@ -93,7 +93,7 @@ type HistoryStatus struct {
 	Started time.Time
 	// Oldest is the time of the oldest record of [SeriesMain] on this member, or zero if there is none.
 	Oldest time.Time
-	// Gaps contains all gaps of this member, newest first.
+	// Gaps contains all ranges of revisions for which the journal of this member lacks records, newest first.
 	Gaps    []HistoryGap
 	Journal JournalStats
 }
@@ -120,7 +120,7 @@ type PurgeResult struct {
 	// Compacted is the oldest revision in memory. Ordinary reads return old values from this revision on, until
 	// [KV.Compact] is called with Header.Revision.
 	Compacted Revision
-	// Pending contains the members that have not yet confirmed that they have rewritten their files. They do so
-	// as soon as they can.
+	// Pending contains the members that have not yet confirmed that they have removed the values from their journal files. These members
+	// rewrite the files as soon as they can.
 	Pending []Member
 }

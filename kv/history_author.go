@@ -8,27 +8,28 @@ import (
 
 // Author describes who made a change. All members record the same author.
 //
-// Name and Message are text of the client. They can contain control characters, so escape them for display.
+// Name and Message are free text that the client supplies. They can contain control characters, so escape them for display.
 type Author struct {
 	// User is the authenticated user or access token, see [Caller.User]. It is empty if the caller was not
 	// authenticated. The store takes it from the caller of the request: [WithAuthor] ignores it.
 	User string
-	// Interface is the way by which the request arrived, for example [InterfaceHTTP]. It is empty if unknown.
+	// Interface names the API through which the request arrived, for example [InterfaceHTTP]. It is empty if unknown.
 	Interface string
-	// Address is the IP address of the client, without a zone. It is the zero value if there is none, and in
-	// results for callers without the right [ManageAuth].
+	// Address is the IP address of the client, without an IPv6 zone. It is the zero value if there is none, and in results for callers
+	// without the right [ManageAuth].
 	Address netip.Addr
 	// Name is a name that the client states, such as "alice@laptop". It is not verified.
 	Name string
 	// Message is the reason for the change, as the client states it.
 	Message string
-	// Reverts is the revision that this change undoes, or 0. Restores is the revision to whose state this
-	// change returns a range of keys, or 0. The client states both.
+	// Reverts is the revision that this change undoes, or 0. If this change resets a range of keys to their state at an earlier revision,
+	// Restores is that revision; otherwise it is 0. The client supplies both values.
 	Reverts, Restores Revision
-	// Continues is the first revision of the undo or import to which this later transaction belongs, or 0. The client states it.
+	// Continues links the transactions of one undo or import. In each transaction after the first, it is the revision of the first
+	// transaction; otherwise it is 0. The client supplies the value.
 	Continues Revision
-	// OverrideSchema exempts the change from all schemas. This needs the right [ManageCluster]. The history records it
-	// as a separate [AdminChange], so the field is false in results.
+	// OverrideSchema exempts the change from all schemas. This needs the right [ManageCluster]. The history records the exemption as a
+	// separate [AdminChange], so the field is false in the results of history queries.
 	OverrideSchema bool
 }
 
@@ -90,9 +91,9 @@ func (c *authorContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// WithAuthor returns a context whose changes of keys, users, members and settings have the author a. It
-// replaces an earlier author. A server sets Interface and Address itself and ignores those of its clients.
-// Without an author and a [Caller], a member records the interface [InterfaceEmbedded].
+// WithAuthor returns a context that attributes changes of keys, users, members and settings to the author a. This replaces an earlier
+// author. A server sets Interface and Address itself and ignores those of its clients. Without an author and a [Caller], a member records
+// the interface [InterfaceEmbedded].
 func WithAuthor(ctx context.Context, a Author) context.Context {
 	a.User = ""
 	return &authorContext{ctx, a}

@@ -45,8 +45,7 @@ func (s Series) String() string {
 
 // Limits of a page of [History.Records] and [History.RangeAt].
 const (
-	// DefaultHistoryLimit is the limit of a request whose Limit is 0. Larger limits than MaxHistoryLimit are
-	// reduced to it.
+	// DefaultHistoryLimit applies to a request whose Limit is 0. A Limit above MaxHistoryLimit is reduced to MaxHistoryLimit.
 	DefaultHistoryLimit = 100
 	MaxHistoryLimit     = 10_000
 	// HistoryPageBytes is the size of keys, values and messages after which a page ends.
@@ -75,14 +74,14 @@ type HistoryQuery struct {
 	// Since and Until are inclusive bounds for the time; zero means no bound.
 	Since, Until time.Time
 
-	// Author selects the records whose author has this user, token name (with or without "token:"), stated name,
-	// or stated name before an "@". "cluster" and "embedded" also select these interfaces. For callers with the right
-	// [ManageAuth], it can be an IP address.
+	// Author selects records by their author. It must equal the user, the token name (with or without "token:"), the [Author.Name], or the
+	// part of that name before an "@". The values "cluster" and "embedded" also select the records with that [Author.Interface]. Callers
+	// with the right [ManageAuth] can also pass an IP address.
 	Author string
-	// Own selects the records with the same user and the same stated name as the context of the query (see
-	// [WithCaller] and [WithAuthor]). If both are empty, the address must be the same. With NoChanges, it also selects
-	// records of keys that the caller may not read, without their messages. It omits the records of an earlier user or
-	// token with the same name.
+	// Own selects the caller's own records: those with the same user and the same [Author.Name] as the context of the query (see
+	// [WithCaller] and [WithAuthor]). If the user and the name are empty, the IP address must be the same. With NoChanges, Own also selects
+	// records of keys that the caller may not read, without their messages. Own omits the records of an earlier user or token with the same
+	// name.
 	Own bool
 	// HideRoutine omits the changes that programs make to keys with a [KeyClass], and puts that only renew a TTL or lease with
 	// the same value. It retains changes with a message, and those that people make, such as deleted jobs. See [HistoryPage.Hidden].
@@ -122,7 +121,8 @@ type HistoryPage struct {
 // HistoryRecord describes one revision or one administrative change.
 type HistoryRecord struct {
 	Series Series
-	// Revision is the revision of the changes. For [SeriesAdmin], it is the revision that was current.
+	// Revision is the revision of the changes. For [SeriesAdmin], it is the revision that the store had when the administrative change was
+	// made.
 	Revision Revision
 	// Time is the wall-clock time of the leader, in milliseconds and UTC. Revisions define the order: the time
 	// decreases if the leader's clock was set back by more than a minute.
@@ -152,7 +152,7 @@ type KeyChange struct {
 	PrevSize, NewSize int
 	// Omitted is the reason why the journal does not contain the values, or 0.
 	Omitted Omission
-	// TTL is the time for which New was valid, or 0 if it has no TTL.
+	// TTL is the time to live with which New was written, or 0 if New has no TTL.
 	TTL time.Duration
 	// Expired is true if the key was deleted because its TTL or its lease had run out.
 	Expired bool
@@ -180,7 +180,7 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of the revision exceeded the share of its [Series].
+	// ValueTooLarge: the values of the revision did not fit into the part of the journal that is reserved for their [Series].
 	ValueTooLarge
 )
 
@@ -215,8 +215,8 @@ type HistoryGap struct {
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder is the name of another member that has some of the records which the query selects in this gap. HolderAddr is its
-	// client address. Both are empty if no such member has responded.
+	// Holder names another member whose journal has some of the missing records that match the query. HolderAddr is the client address of
+	// that member. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 
@@ -279,16 +279,16 @@ func (r GapReason) String() string {
 	return [...]string{"", "disabled", "expired", "missing", "lost"}[min(r, GapLost)]
 }
 
-// PastRange is a request to read keys at a revision that can be compacted.
+// PastRange is a request to read keys at a past revision, even if that revision has been compacted.
 type PastRange struct {
 	// Key and End select the keys, see [Range].
 	Key, End []byte
 	// Revision is the revision to read; 0 means the latest.
 	Revision Revision
-	// Limit is the maximum number of keys in the page, including unknown ones; see [DefaultHistoryLimit].
-	// Each page of a compacted revision reads the journal again, so large pages are faster.
+	// Limit is the maximum number of keys in the page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Each page
+	// of a compacted revision reads the journal again, so large pages are faster.
 	Limit int
-	// KeysOnly omits the values. Keys whose values are excluded or purged are then not unknown.
+	// KeysOnly omits the values. A key whose value is excluded or purged is then returned normally, and not in [PastRangeResult.Unknown].
 	KeysOnly bool
 	Level    ReadLevel
 	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.
@@ -310,7 +310,7 @@ type PastRangeResult struct {
 	Next []byte
 }
 
-// UnknownKey is a key whose value at a past revision is unknown. With [ValueInGap], it may not have existed.
+// UnknownKey is a key whose value at a past revision is unknown. If the reason is [ValueInGap], it is also unknown whether the key existed.
 type UnknownKey struct {
 	Key    []byte
 	Reason Omission

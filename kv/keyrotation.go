@@ -8,13 +8,14 @@ import (
 // KeyRotation requests the next step of the replacement of the cluster secret, the certificate authority and the
 // root tokens of the machines.
 type KeyRotation struct {
-	// Start begins a replacement, unless one is in progress.
+	// Start begins a new key rotation, unless one is already in progress.
 	Start bool
-	// Now omits the transition period. With Start, it also replaces a rotation that was begun without Now, and discards its new keys.
+	// Now skips the transition period of the key rotation. If Start is also set, and a rotation without Now is in progress, the new
+	// rotation replaces that one, and the keys that it has generated are discarded.
 	Now bool
 	// Finish ends the transition period.
 	Finish bool
-	// Skip contains the names or IDs of members that receive no keys.
+	// Skip contains the names or IDs of members to which the new secrets and certificates are not sent.
 	Skip []string
 }
 
@@ -23,7 +24,7 @@ type KeyRotationStep string
 
 // The steps of a replacement, in their order.
 const (
-	// KeysAwaited means that nothing was done, because members are absent or have not completed the last step.
+	// KeysAwaited means that nothing was done, because members are absent or have not completed the previous step of the key rotation.
 	KeysAwaited KeyRotationStep = "wait"
 	// KeysDistributed means that the members accept the new keys in addition to the old ones.
 	KeysDistributed KeyRotationStep = "distribute"
@@ -44,25 +45,25 @@ const (
 // KeyRotationResult is the result of a [KeyRotation].
 type KeyRotationResult struct {
 	Step KeyRotationStep
-	// Members contains the names of the members that the step concerns.
+	// Members contains the names of the members that this step of the key rotation concerns.
 	Members []string
-	// Reasons contains one sentence for each member that is awaited.
+	// Reasons contains one sentence for each member for which the key rotation is waiting.
 	Reasons []string
 	// Revoked contains the names of the revoked tokens.
 	Revoked []string
-	// Authorities contains the certificates that clients must trust, as PEM. Dir is the directory with the
-	// current keys. Both are those of the member that responds.
+	// Authorities contains the certificates that clients must trust, as PEM. Dir is the directory with the current cryptographic keys. Both
+	// describe the member that has answered the request.
 	Authorities, Dir string
 }
 
-// KeyReport describes the keys that a member uses. It contains only IDs, which do not reveal the keys.
+// KeyReport describes the cryptographic keys that a member uses. It contains only IDs, which do not reveal the keys.
 type KeyReport struct {
 	// Secrets and Authorities contain the IDs of the accepted cluster secrets and of the certificate
 	// authorities. The first of each is in use.
 	Secrets, Authorities []string
 	// Pending is true while a [KeyRotation] is incomplete on the member, and Transition during its transition period.
 	Pending, Transition bool
-	// Problem is the reason why the member could not start with its files.
+	// Problem explains why the member would fail to restart with its current files.
 	Problem string
 }
 
@@ -74,7 +75,7 @@ func (r *KeyReport) describe() string {
 	return text
 }
 
-// keyFindings reports members that differ in their keys or cannot restart, and an incomplete replacement.
+// keyFindings reports members whose cryptographic keys differ, members that could not restart, and an incomplete [KeyRotation].
 func (o *Overview) keyFindings() (all findings) {
 	var kinds []string
 	holders := map[string][]string{}

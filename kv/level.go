@@ -4,19 +4,19 @@ import "context"
 
 // ClusterLevel describes the feature level of a cluster: the generation of commands and file formats that it uses.
 type ClusterLevel struct {
-	// Current is the level in use. Programs with a lower level cannot be members.
+	// Current is the feature level in use. Programs that support only a lower feature level cannot be members.
 	Current uint32
-	// Supported is the highest level that the programs of all members support.
+	// Supported is the highest feature level that the programs of all members support.
 	Supported uint32
 }
 
 // LevelAdmin reads and raises the feature level of a cluster. An upgrade of the members does not raise it.
 type LevelAdmin interface {
-	// Level is a linearizable read. The caller needs the right [AnyUser].
+	// Level returns the feature level of the cluster. The read is linearizable. The caller needs the right [AnyUser].
 	Level(ctx context.Context) (ClusterLevel, error)
-	// RaiseLevel cannot be undone. The caller needs the right [ManageCluster]. If a member runs an older
-	// program, the error matches [ErrUnsupported] and names the member. If only learners that do not
-	// respond have an older program, RaiseLevel removes them. They join again when they return with a new program.
+	// RaiseLevel raises the feature level of the cluster, which cannot be undone. The caller needs the right [ManageCluster]. If a member
+	// runs an older program, the error matches [ErrUnsupported] and names the member. If only learners that do not respond have an older
+	// program, RaiseLevel removes them. They join again when they return with a new program.
 	RaiseLevel(ctx context.Context, level uint32) error
 }
 

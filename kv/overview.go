@@ -36,19 +36,19 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Unacknowledged is true unless the member works: it receives, stores and applies the log of the leader in time,
-	// and has its data directory. The cluster cannot count on such a voter, even if it sends a report.
+	// Unacknowledged is true if the member does not work properly. A working member receives, stores and applies the log of the leader in
+	// time, and has its data directory. A voter that does not work cannot be relied on for a majority, even if it sends a report.
 	Unacknowledged bool
 	// Fault is the reason for Unacknowledged, such as "has a full disk". Older leaders report none.
 	Fault string
-	// Unlinked contains the working voters with which this working member cannot exchange messages.
+	// Unlinked contains the voters with which this member cannot exchange messages, although both they and this member are working.
 	Unlinked []MemberID
-	// Failure is the error with which the member has ended, if it could tell another member.
+	// Failure is the error that stopped the member. It is known only if the member could send it to another member.
 	Failure string
 	// LostData is true if the data directory of the member is gone, or if its machine asks to join with an empty one.
 	LostData bool
-	// Silent is how long no message from this member has arrived at the members that sent a report.
-	// It is 0 if this member itself sent a report, or if the time is unknown.
+	// Silent is the time since any reporting member last received a message from this member. It is 0 if this member itself sent a report,
+	// or if the time is unknown.
 	Silent time.Duration
 	// RoundTrip is the last measured round-trip time between the leader and this
 	// member, or 0 if it is unknown. It is also 0 for the leader.
@@ -72,7 +72,7 @@ func (m *MemberOverview) votes() bool {
 	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
 }
 
-// startedEmpty reports whether a process without data has taken the place of the member.
+// startedEmpty reports whether the member was replaced by a process with an empty data directory: its data is lost, and it sent no report.
 func (m *MemberOverview) startedEmpty() bool { return m.LostData && m.Report == nil }
 
 // Label returns the name of the member, or its ID if it has no name.
@@ -104,7 +104,7 @@ type MemberReport struct {
 	// full but not blocked, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
-	// Copy is nil unless the member copies the data from the leader.
+	// Copy is the progress of the snapshot that the member is receiving from the leader, or nil if it is receiving none.
 	Copy *CopyProgress
 	// Processor is the CPU time that the process has used. A negative value means unknown.
 	Processor time.Duration
@@ -112,11 +112,12 @@ type MemberReport struct {
 	Peers []PeerReport
 	// Wrong contains the health conditions that the member does not meet.
 	Wrong []Condition
-	// Findings contains the problems that the member has found at the ports of the other members.
+	// Findings contains the problems that the member has found by testing the network ports of the other members.
 	Findings []Finding
 	// NoValidator is true if the member has no validator for schemas, so that it rejects all writes below an enforced schema.
 	NoValidator bool
-	// KeyIDs is nil if the member has no cluster secret, or if its program does not report keys.
+	// KeyIDs identifies the secrets and certificate authorities that the member uses. It is nil if the member has no cluster secret, or if
+	// its program does not report keys.
 	KeyIDs *KeyReport
 	// Figures contains the statistics of the member. Served contains the statistics of the server
 	// that handles the member's clients.

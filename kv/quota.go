@@ -4,7 +4,7 @@ import "context"
 
 // Limits of quotas and schemas.
 const (
-	// MaxQuotas and MaxSchemas limit their numbers in a cluster.
+	// MaxQuotas and MaxSchemas are the maximum numbers of quotas and of schemas in a cluster.
 	MaxQuotas  = 10_000
 	MaxSchemas = 10_000
 	// MaxRulePrefix is the maximum length of the prefix of a quota or a schema, in bytes.
@@ -46,11 +46,12 @@ type QuotaChange struct {
 
 // QuotaAdmin manages quotas. Changes need feature level 3 and the right [ManageCluster].
 type QuotaAdmin interface {
-	// Quotas returns the quotas, sorted by prefix. Without [ManageCluster], it omits the prefixes in which the caller
-	// has no permission. The read is linearizable.
+	// Quotas returns the quotas, sorted by prefix. A caller without the right [ManageCluster] sees only the quotas of prefixes in which it
+	// has a permission. The read is linearizable.
 	Quotas(ctx context.Context) ([]Quota, error)
-	// SetQuota fails if the prefix contains that of another quota, or is contained in it.
+	// SetQuota creates or changes a quota. Quotas cannot be nested: SetQuota fails if the prefix lies inside the prefix of another quota,
+	// or the reverse.
 	SetQuota(ctx context.Context, c QuotaChange) (Quota, error)
-	// RemoveQuota returns [ErrQuotaNotFound] unless exactly this prefix has a quota.
+	// RemoveQuota removes the quota of a prefix. It returns [ErrQuotaNotFound] unless exactly this prefix has a quota.
 	RemoveQuota(ctx context.Context, prefix string) error
 }

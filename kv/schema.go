@@ -5,13 +5,15 @@ import (
 	"fmt"
 )
 
-// MaxSchemaBytes limits the document of one [Schema], and MaxTotalSchemaBytes those of a cluster.
+// MaxSchemaBytes is the maximum size of the document of one [Schema]. MaxTotalSchemaBytes is the maximum total size of all schema documents
+// in a cluster.
 const (
 	MaxSchemaBytes      = 1 << 20
 	MaxTotalSchemaBytes = 16 << 20
 )
 
-// MaxStrictKeys and MaxStrictBytes limit the keys, and the size of keys and values, of a prefix with a strict [Schema].
+// MaxStrictKeys and MaxStrictBytes apply to each prefix with a strict [Schema]. They limit the number of its keys, and the total size of
+// its keys and values.
 const (
 	MaxStrictKeys  = 2000
 	MaxStrictBytes = 4 << 20
@@ -31,10 +33,10 @@ type Schema struct {
 	Prefix string
 	// Document is the schema in JSON.
 	Document string
-	// Warn accepts violations. The member counts and logs them.
+	// Warn makes the member accept writes that violate the schema. The member only counts and logs the violations.
 	Warn bool
-	// Strict accepts a write only if the whole prefix is valid or empty afterwards. The exemptions above, such as deletions of
-	// ranges, do not apply. It needs feature level 4.
+	// Strict makes the store accept a write only if, after the write, the keys of the prefix together match the schema or the prefix is
+	// empty. The exemptions that [Schema] lists, such as deletions of ranges, then do not apply. Strict needs feature level 4.
 	Strict bool
 }
 
@@ -45,8 +47,8 @@ type Violation struct {
 	Rule, Expected string
 	// Warn is true if the violation does not prevent the write.
 	Warn bool
-	// OptionalMap is set for the deletion of a required key, if the schema allows a map around it to be absent. It is the
-	// prefix of the keys of the innermost such map.
+	// OptionalMap is set if the write deletes a required key that lies inside an optional map, which the schema allows to be absent as a
+	// whole. OptionalMap is then the key prefix of the innermost such map.
 	OptionalMap string
 }
 
@@ -71,8 +73,9 @@ type SchemaAdmin interface {
 	Schemas(ctx context.Context) ([]Schema, error)
 	// Schema returns [ErrSchemaNotFound] unless exactly this prefix has a schema.
 	Schema(ctx context.Context, prefix string) (Schema, error)
-	// SetSchema creates or replaces a schema. Only a strict one checks existing keys. It fails if the prefix contains that of
-	// another schema, or is contained in it. A strict schema stays strict, unless s only warns.
+	// SetSchema creates or replaces a schema. Existing keys are checked only if the schema is strict. Schemas cannot be nested: SetSchema
+	// fails if the prefix lies inside the prefix of another schema, or the reverse. If s replaces a strict schema, the new schema is strict
+	// too, unless s.Warn is set.
 	SetSchema(ctx context.Context, s Schema) error
 	RemoveSchema(ctx context.Context, prefix string) error
 	// CheckWrites returns the violations of puts and of deletions of single keys, without executing them.

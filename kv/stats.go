@@ -43,11 +43,12 @@ type Stats struct {
 	Journal   JournalStats
 	// Quotas contains all quotas. They are equal on all members, so a [MemberReport] omits them.
 	Quotas []Quota
-	// SchemaRejections and SchemaWarnings count the transactions through this member that have violated a schema.
+	// SchemaRejections and SchemaWarnings count the transactions that this member received and that violated a schema: the rejected ones,
+	// and those that were accepted with a warning.
 	SchemaRejections, SchemaWarnings uint64
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
-	// Findings counts the current findings of this member by kind. Those of the leader include the whole cluster.
+	// Findings counts the current findings of this member by kind. On the leader, it also counts the findings about the whole cluster.
 	Findings map[string]int
 	// Alarms contains the raised alarms of all members.
 	Alarms []Alarm
@@ -152,8 +153,8 @@ type MembershipStats struct {
 	// Voters and Learners are the numbers of members with and without a vote. Reached is
 	// the number of voters to which this member is connected, including itself.
 	Voters, Learners, Reached int64
-	// Zones is the number of zones that have a member which may vote, or 0 if no member has a zone.
-	// CriticalZones is the number of zones without which the connected voters are no majority.
+	// Zones is the number of zones with at least one member that may be a voter, or 0 if no member has a zone. CriticalZones is the number
+	// of zones whose loss alone would leave the connected voters without a majority.
 	Zones, CriticalZones int64
 	// Tolerance is the number of voters that can still fail. It is -1 unless this member is a leader with a majority.
 	Tolerance int64

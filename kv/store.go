@@ -42,10 +42,9 @@ type Watcher interface {
 	// revision completely and once. It ends when ctx ends, when the loop over it
 	// ends, or after it has yielded an error.
 	//
-	// The first batch is empty. The watch yields all changes after its revision,
-	// which is the lower of w.Start-1 and the current revision. Later empty
-	// batches are progress notifications. Their revision is never higher than the
-	// current revision, even if w.Start is.
+	// The first batch is empty. The watch yields all changes after the revision of this first batch, which is the lower of w.Start-1 and
+	// the current revision. Later empty batches are progress notifications. Their revision is never higher than the current revision, even
+	// if w.Start is.
 	Watch(ctx context.Context, w WatchRequest) iter.Seq2[WatchBatch, error]
 }
 
@@ -122,8 +121,8 @@ type LeaseResult struct {
 	Left time.Duration
 	// Keys contains the keys attached to the lease, in key order, if they were requested.
 	Keys [][]byte
-	// Creator is the [Caller.User] that has granted the lease, if the cluster had feature level 3. Only
-	// TimeToLive of an embedded member sets it.
+	// Creator is the [Caller.User] that has granted the lease, if the cluster had feature level 3. It is set only in the result of
+	// [Leaser.TimeToLive] on an embedded member.
 	Creator string
 }
 

@@ -42,7 +42,7 @@ func Compile(s kv.Schema) (check func(*kv.Op) *kv.Violation, err error) {
 	}, nil
 }
 
-// checkAll returns the first violation of all settings of a prefix.
+// checkAll checks all configuration keys of a prefix together against the schema, and returns the first violation.
 func checkAll(compiled *keyschema.Schema, prefix string, puts []kv.Op) *kv.Violation {
 	d := keyschema.Document{Keys: map[string]keyschema.Key{}}
 	for i := range puts {

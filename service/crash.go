@@ -11,9 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ReportCrash lists an instance in [Service.Crashed]. It is for a supervisor whose program has ended without a request.
-// Deregister the instance first: ReportCrash does nothing while the ID is registered or disabled. An instance whose lease
-// expires needs no call.
+// ReportCrash lists an instance in [Service.Crashed]. It is for a supervisor whose program has exited without being asked to. Deregister
+// the instance first: ReportCrash does nothing while the ID is registered or disabled. An instance whose lease expires needs no call.
 //
 // reason is one line such as "exit code 3", of which 200 bytes are stored. output is what the program has printed last, of
 // which the last 1,000 bytes are stored. Every reader of the service can read both.

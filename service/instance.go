@@ -98,8 +98,8 @@ type storedInstance struct {
 	Tags    []string          `json:"tags,omitempty"`
 	Meta    map[string]string `json:"meta,omitempty"`
 	Weight  int               `json:"weight,omitempty"`
-	// AllTags replaces Tags if a tag contains a space or a comma. Clients of the first release ignore an instance with
-	// such a tag in Tags.
+	// AllTags replaces Tags if a tag contains a space or a comma. This is necessary because clients of Concord's first release ignore an
+	// instance with such a tag in Tags.
 	AllTags []string `json:"all_tags,omitempty"`
 }
 

@@ -42,7 +42,8 @@ func List(ctx context.Context, s kv.KV, level ...kv.ReadLevel) ([]Service, error
 	return all, nil
 }
 
-// firstPage is the number of keys of the first read. Instances are small, so most lookups need one request.
+// firstPage is the maximum number of keys that the first request of a read returns. Instances are small, so this limit can be high enough
+// that most lookups need only one request.
 const firstPage = 5000
 
 // levelOf returns the optional read level of a call.

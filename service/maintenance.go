@@ -58,8 +58,8 @@ func Enable(ctx context.Context, s kv.KV, name, id string) error {
 	})
 }
 
-// changeMaintenance executes the operations that plan derives from the keys of an instance. It starts again if a key has
-// changed in the meantime. If the instance is not registered, plan receives nil and the zero value.
+// changeMaintenance reads the keys of an instance, passes them to the function plan, and executes the operations that plan returns. It
+// starts again if a key has changed in the meantime. If the instance is not registered, plan receives nil and the zero value.
 func changeMaintenance(ctx context.Context, s kv.KV, ref servicekey.Ref, plan func(*kv.KeyValue, servicekey.HealthValue) []kv.Op) error {
 	keys := [][]byte{ref.InstanceKey(), ref.HealthKey(), ref.RetainedKey(), ref.MaintenanceKey()}
 	for {

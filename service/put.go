@@ -224,8 +224,9 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck deletes the stored instance if it has another address or port than in, and a health check that the caller may
-// not delete. That check would test the old address. The next write creates a newer key, so the leader deletes the check.
+// detachCheck deletes the stored instance with the ID of in, if two conditions hold: its address or port differs from in, and the caller
+// may not delete its health check. Otherwise that check would keep testing the old address. The next write creates an instance key that is
+// newer than the check, which makes the leader delete the check.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())
@@ -248,8 +249,9 @@ func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	return explainPermission(in, err)
 }
 
-// sameCheck returns the conditions under which the stored health state also applies to in: the stored instance has the same
-// address, port and check. It returns nil if there is no such state, or if the caller may not read it.
+// sameCheck tests whether the stored health state also applies to in, which requires that the stored instance has the same address, port
+// and check. If so, it returns the comparisons with which a transaction verifies that this is still true. It returns nil otherwise, and
+// also if the caller may not read the keys.
 func sameCheck(ctx context.Context, s kv.KV, in Instance) ([]kv.Compare, error) {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.CheckKey(), r.HealthKey())
@@ -296,8 +298,8 @@ func DeregisterWithLease(ctx context.Context, s kv.KV, name, id string, lease kv
 	return deleteOwn(ctx, s, ref, lease)
 }
 
-// deleteOwn removes an instance that has the given lease. It reads the current revision first, because the same lease can register
-// the instance again before a late copy of a transaction arrives.
+// deleteOwn removes an instance that has the given lease. It reads the current revision first, because a delayed duplicate of the
+// transaction could otherwise delete a later registration with the same lease.
 func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseID) (removed bool, err error) {
 	key := ref.InstanceKey()
 	found, err := s.Range(ctx, kv.Range{Key: key, KeysOnly: true})

@@ -13,15 +13,15 @@ import (
 // registered is an instance of a [Registration].
 type registered struct {
 	Instance
-	// present is the last revision at which the key of the instance is known to have had the lease of the registration.
+	// present is the last revision at which the key of the instance is known to have existed with the lease of this [Registration].
 	present kv.Revision
 	// deregistered is true after another client has deregistered the instance.
 	deregistered bool
 }
 
-// repair registers the instances again whose keys have disappeared although the lease exists. This happens if the leader
-// removes an instance after [Check.RemoveAfter], or if another process uses the same ID and then ends. An instance that a
-// client has deregistered stays away. The caller holds r.mu.
+// repair registers the instances again whose keys have disappeared although the lease exists. This happens if the leader removes an
+// instance after [Check.RemoveAfter], or if another process uses the same ID and then ends. An instance that a client has deregistered is
+// not registered again. The caller holds r.mu.
 func (r *Registration) repair(ctx context.Context) error {
 	all := slices.DeleteFunc(slices.Collect(maps.Values(r.instances)), func(in *registered) bool { return in.deregistered })
 	for batch := range slices.Chunk(all, repairBatch) {
@@ -51,7 +51,7 @@ func (r *Registration) repair(ctx context.Context) error {
 // repairBatch is the number of keys per read. Every server accepts a transaction of this size.
 const repairBatch = 100
 
-// restore writes an instance whose key does not exist, unless a client has deregistered it.
+// restore registers an instance again after its key has disappeared, unless a client has deregistered the instance.
 func (r *Registration) restore(ctx context.Context, in *registered) (err error) {
 	if in.deregistered, err = r.wasDeregistered(ctx, in); err != nil {
 		return err

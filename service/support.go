@@ -8,10 +8,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// extendedLevel is the feature level of the programs that support disabled instances and the features of [Instance.extension].
+// extendedLevel is the feature level that a member needs to support disabled instances, and the features that [Instance.extension] names.
 const extendedLevel = 2
 
-// extension names a feature of a valid instance that the first release does not support. It returns "" if there is none.
+// extension returns the name of a feature that this valid instance uses and that Concord's first release does not support. It returns "" if
+// there is none.
 func (in Instance) extension() string {
 	switch c := in.Check; {
 	case strings.Contains(in.ID, "/"):
@@ -26,7 +27,7 @@ func (in Instance) extension() string {
 
 func isExtendedTag(tag string) bool { return strings.ContainsAny(tag, " ,") }
 
-// requireSupport returns an error if a member runs a program below extendedLevel.
+// requireSupport returns an error if the program of any member has a feature level below extendedLevel.
 func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	supported, err := isSupported(ctx, s)
 	if supported || err != nil {
@@ -36,8 +37,8 @@ func requireSupport(ctx context.Context, s kv.KV, feature string) error {
 	return kv.WithNextStep(err, "upgrade all members")
 }
 
-// isSupported reports whether all members run a program with at least extendedLevel. It also returns true if s provides no
-// information about members.
+// isSupported reports whether all members run a program whose feature level is at least extendedLevel. It also returns true if s provides
+// no information about members.
 func isSupported(ctx context.Context, s kv.KV) (bool, error) {
 	switch cluster := s.(type) {
 	case interface {

@@ -30,7 +30,8 @@ const (
 	startPeriod, startInterval = time.Minute, time.Second
 )
 
-// A member runs one health check at once for each descriptorsPerProbe file descriptors that it may open.
+// These constants determine how many health checks a member runs concurrently: one for every descriptorsPerProbe file descriptors that it
+// may open; see maxProbes.
 const (
 	descriptorsPerProbe = 64
 	fewestProbes        = 64
@@ -66,7 +67,7 @@ func newChecker(m Member, mirror *mirror, excluded []string, noChecks bool) *che
 	}
 }
 
-// The names of the tasks in the findings of the doctor.
+// The names under which the registry's background tasks appear in the findings of 'concord doctor'.
 const (
 	startTask = "the start of health checks"
 	voteTask  = "the storage of the results of health checks"
@@ -204,7 +205,7 @@ func (c *checker) update(running map[servicekey.Ref]runningCheck) (start map[ser
 	return start, m.checkCount, listed
 }
 
-// runCheck repeats one health check until ctx ends, and stores each changed result as a vote.
+// runCheck repeats one health check until ctx ends, and stores each changed result in this member's [servicekey.Vote] key.
 func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValue, lease kv.LeaseID) {
 	check, invalid := service.ParseCheck(k.Value)
 	if invalid != nil {
@@ -236,7 +237,7 @@ func (c *checker) runCheck(ctx context.Context, ref servicekey.Ref, k kv.KeyValu
 	}
 }
 
-// isNew reports whether the members have not decided on the state of an instance.
+// isNew reports whether the health checks of the members have not yet determined if an instance is up or down.
 func (c *checker) isNew(ref servicekey.Ref) bool {
 	c.mirror.mu.RLock()
 	defer c.mirror.mu.RUnlock()
@@ -334,8 +335,8 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled is called after each test. The time until the removal starts again with the first test after a maintenance,
-// during which an instance is expected to be down.
+// setDisabled records whether the instance is disabled, and is called after each run of the health check. The time RemoveAfter starts again
+// with the first run after the instance is enabled, because a disabled instance is expected to be down.
 func (t *thresholds) setDisabled(disabled bool) {
 	if disabled || t.disabled {
 		t.downSince = time.Now()
@@ -360,8 +361,8 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new instance is down after its first failure instead of after DownAfter failures. Start RemoveAfter later by the
-		// time of the skipped tests, so that the program does not have less time to start.
+		// A new instance is down after its first failure instead of after DownAfter failures. Delay the start of RemoveAfter by the time
+		// that the remaining failed checks would have taken. Otherwise the program would have less time to start.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}
@@ -371,7 +372,8 @@ func (t *thresholds) record(err error) {
 	t.lastReason = reason
 }
 
-// localAddress matches the local end of a connection in an error of package net. Its port differs in each test.
+// localAddress matches the local end of a connection in an error of package net. The port of this address differs in each run of a health
+// check.
 var localAddress = regexp.MustCompile(`\S+:\d+->`)
 
 // vote returns this member's health check result. Its State is empty if there is no result yet.

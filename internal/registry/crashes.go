@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// expiryWindow is how long each member remembers an expiry without a crash key, so that the next leader can write the key.
+// expiryWindow is how long each member remembers that the lease of an instance has expired, while no [servicekey.Crash] key records this
+// yet. If the leader changes in this time, the new leader can still write the key.
 const expiryWindow = time.Minute
 
 // crashes contains what the leader needs to write and delete the keys of the kind [servicekey.Crash].
@@ -17,7 +18,7 @@ type crashes struct {
 	stored     map[servicekey.Ref]crashKey
 }
 
-// expiry is the end of the lease or the TTL of an instance.
+// expiry records that the lease or the TTL of a service instance has expired.
 type expiry struct {
 	instance service.Instance
 	at       time.Time
@@ -60,7 +61,8 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 	mark(m.forSupervisor, ref)
 }
 
-// planCrash returns the operation that writes or deletes the crash key of an instance, if one is needed. The caller holds m.mu.
+// planCrash returns the operation that writes or deletes the [servicekey.Crash] key of an instance, if one is needed. The caller holds
+// m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
 	// Change the crash key only if it is unchanged. The supervisor of the program may have reported a crash reason in the
@@ -89,7 +91,8 @@ func (m *mirror) isRecent(e expiry) bool {
 	return time.Since(e.at) <= expiryWindow && e.revision > oldest
 }
 
-// markAllCrashes makes the supervisor examine all crashes. The caller holds m.mu.
+// markAllCrashes queues every crashed instance for the supervisor, which then writes or deletes its crash key if needed. The caller holds
+// m.mu.
 func (m *mirror) markAllCrashes() {
 	for ref := range m.crashes.unrecorded { // the order has no effect
 		mark(m.forSupervisor, ref)

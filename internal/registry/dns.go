@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// dnsSource provides the content of a mirror to the DNS server.
+// dnsSource gives the DNS server access to the mirror, the in-memory copy of the service registry.
 type dnsSource struct{ *mirror }
 
 // dnsAnswer contains the endpoints of a service for DNS responses. It is immutable.
@@ -44,8 +44,8 @@ const (
 // mirror has read this state.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// Log entry 1 does not count, because an initial member creates it without contact to the cluster. The exception is a
-	// restored cluster, in which this entry contains keys.
+	// Having applied only log entry 1 does not prove that the member has joined, because an initial member creates it without contact to
+	// the cluster. The exception is a restored cluster, in which this entry contains keys.
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}

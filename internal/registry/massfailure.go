@@ -124,7 +124,8 @@ type retention struct {
 	failed, total int  // the numbers of instances when the mass failure starts
 }
 
-// planRetention returns the puts or deletes of a service's retained instances. m.mu must be held.
+// planRetention returns the operations that store or delete the copies of a service's instances that clients receive during a mass failure.
+// m.mu must be held.
 func (m *mirror) planRetention(name string) (r retention) {
 	s := m.services[name]
 	if s == nil {

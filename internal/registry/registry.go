@@ -1,5 +1,5 @@
-// Package registry implements service discovery on a member. All state of the registry is in
-// keys, see package layout. The registry of each member has three parts:
+// Package registry implements service discovery on a member. All state of the registry is in keys, see package servicekey. The registry of
+// each member has three parts:
 //   - The mirror is a copy of these keys in memory. The DNS server reads the mirror.
 //   - The checker runs health checks, and writes a key (a vote) when the result of a check changes.
 //   - The supervisor acts only on the leader. It counts the votes. If most instances of a service fail at
@@ -33,9 +33,10 @@ type Member interface {
 	Follow(ctx context.Context) iter.Seq[kv.MembershipView]
 	// Done returns a channel that is closed when the member has ended.
 	Done() <-chan struct{}
-	// Serves is false while the member is quarantined, and after its end.
+	// Serves reports whether the member serves requests. It is false after the member has stopped, and while it is quarantined because its
+	// data differs from that of a majority.
 	Serves() bool
-	// HasLeader reports whether the member knows a leader, and can store its entries.
+	// HasLeader reports whether the member knows a leader, and can store the log entries that the leader sends.
 	HasLeader() bool
 	Name() string
 	Logger() *slog.Logger

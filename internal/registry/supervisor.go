@@ -38,7 +38,7 @@ func (s *supervisor) followLeadership(ctx context.Context) {
 	}
 }
 
-// markAll makes the supervisor examine all keys. The caller holds m.mu.
+// markAll queues all keys of the registry for the supervisor to examine. The caller holds m.mu.
 func (m *mirror) markAll() {
 	m.markAllChecks()
 	m.markAllCrashes()

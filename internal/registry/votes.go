@@ -59,7 +59,7 @@ func decide(current servicekey.HealthValue, votes []vote, checkers int) (next se
 	for _, v := range votes {
 		counts[v.State]++
 		removals += count(v.Remove)
-		// Prefer the current reason, so that watches receive no event while a member still reports it.
+		// If a member still reports the failure reason that is already stored, keep this reason, so that watches receive no needless event.
 		if v.State == service.Down && (reason == "" || v.Reason == current.Reason) {
 			reason = v.Reason
 		}
@@ -111,7 +111,8 @@ func (m *mirror) planCheck(ref servicekey.Ref) (ops []kv.Op) {
 
 const noCheckers = "no member runs health checks; start a member without --no-health-checks"
 
-// planHealth returns the operations that apply the votes for an instance with a valid check. m.mu must be held.
+// planHealth returns the operations that update an instance according to the members' health check results. The instance must have a valid
+// check. m.mu must be held.
 func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vote, checkers int) []kv.Op {
 	c := m.checks[ref]
 	current := servicekey.ParseHealth(c.health.Value).Enabled()
@@ -131,7 +132,8 @@ func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vot
 		kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)})}
 }
 
-// failingSince returns the start of a failure, which lasts until the instance is up again.
+// failingSince returns the time at which the instance went down, in Unix milliseconds, or 0. This time is kept until the instance is up
+// again.
 func failingSince(current, next servicekey.HealthValue) int64 {
 	goesDown := next.State == string(service.Down) && current.State != string(service.Down)
 	switch {
@@ -143,8 +145,8 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the result of a health check. It returns nothing if the health key already has
-// this value and was written at or after the revision since. The zero result means a disabled instance without a check.
+// putHealth returns the operation that stores the result of a health check. It returns nothing if the health key already has this value and
+// was written at or after the revision since. For a disabled instance without a health check, pass the zero value as the result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {

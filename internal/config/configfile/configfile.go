@@ -24,7 +24,7 @@ type Entry struct {
 	Null bool
 	// List is true if the file contains a list. Value is then JSON.
 	List bool
-	// Text is true if a format with types contains a string.
+	// Text is true if the value is a string in a format that distinguishes strings from numbers and booleans, such as JSON.
 	Text bool
 	// Path is nil unless the format has nested maps.
 	Path *Path
@@ -54,10 +54,10 @@ var Formats = []Format{YAML, JSON, TOML, Env, Properties}
 // File is the content of a configuration file.
 type File struct {
 	Entries []Entry
-	// EmptyMaps contains the maps without names, which have no entry.
+	// EmptyMaps contains the paths of the empty maps in the file. An empty map produces no entry.
 	EmptyMaps []*Path
-	// Warnings describes the parts of the file that are in no entry, although the author probably expects
-	// them there. Each warning starts with its line number.
+	// Warnings describes the parts of the file that are not stored in any key, although the author probably expects them to be. Each
+	// warning starts with its line number.
 	Warnings []string
 }
 
@@ -134,14 +134,14 @@ func ParseDocuments(format Format, data []byte) (documents []Document, _ error) 
 	return documents, nil
 }
 
-// tree contains the values of a document, which starts in line.
+// tree contains the values of one document. The field line is the number of the document's first line.
 type tree struct {
 	root *node
 	line int
 }
 
-// parseTrees returns the documents that have content. Together they are within the limits, also if their shared
-// nodes are expanded.
+// parseTrees returns the documents that are not empty. It fails if they together exceed the size limits, counting each YAML alias as a copy
+// of its value.
 func parseTrees(format Format, text string) (trees []tree, err error) {
 	switch parse := map[Format]func(string) (*node, error){JSON: parseJSON, TOML: parseTOML}[format]; {
 	case format == YAML:

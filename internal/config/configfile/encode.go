@@ -71,8 +71,8 @@ func encode(format Format, entries []Entry) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// maxLevels is the maximum depth of the maps in a written file, whose indentation grows with the depth.
-// The names in the last level contain the remaining slashes.
+// maxLevels is the maximum nesting depth of the maps in a written file. The limit exists because the indentation grows with the depth. A
+// deeper key is not split further: the name in the innermost map contains its remaining slashes.
 const maxLevels = 100
 
 // nested converts the entries to nested maps. If possible, key "a/b" becomes {"a": {"b": value}}.
@@ -104,8 +104,8 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 // yamlText is a name or value in a written YAML file.
 type yamlText string
 
-// MarshalYAML selects double quotes for the texts that [Parse] would reject or change in the style that
-// the library selects.
+// MarshalYAML forces double quotes if the YAML library would otherwise write the text in a style that [Parse] rejects, or reads as a
+// different text.
 func (t yamlText) MarshalYAML() (any, error) {
 	text := string(t)
 	special := func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsGraphic(r) }

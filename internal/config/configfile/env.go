@@ -45,8 +45,8 @@ func parseEnv(text string) (File, error) {
 	return p.out.File, nil
 }
 
-// checkOneLine returns an error if text follows a carriage return. Editors display it as a new line, which must not become
-// a part of a value or comment.
+// checkOneLine returns an error if text follows a carriage return. Editors display such text on a new line, so it must not become a part of
+// the preceding value or comment.
 func (p *envParser) checkOneLine(text string) error {
 	if strings.Contains(strings.TrimRight(text, " \t\r"), "\r") {
 		return fmt.Errorf("line %d: the line contains a carriage return; save the file with one kind of line ends", p.line)

@@ -10,17 +10,18 @@ import (
 
 func dotted(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
-// Selector selects documents of a file: a number from 1, [Base], or NAME=VALUE for those that contain this value, alone or in
-// a list. The levels of NAME are separated by dots or slashes.
+// Selector selects documents of a file. It has one of three forms: the number of a document, counted from 1; [Base]; or NAME=VALUE, which
+// selects the documents in which NAME has this value, alone or in a list. The parts of a nested NAME are separated by dots or slashes.
 type Selector string
 
 // Base selects the documents without [Document.Conditions].
 const Base Selector = "base"
 
-// springConditions have the names by which Spring Boot restricts a document.
+// springConditions contains the property names with which Spring Boot restricts a document to an environment.
 var springConditions = []Selector{"spring.config.activate.on-profile=", "spring.config.activate.on-cloud-platform=", "spring.profiles="}
 
-// Conditions returns the entries that restrict d to an environment: those of Spring Boot, and those that a selector names.
+// Conditions returns the entries that restrict the document d to an environment. These are the entries whose name is in springConditions,
+// or is the NAME of one of the selectors.
 func (d Document) Conditions(selectors []Selector) (conditions []Entry) {
 	for _, s := range slices.Concat(selectors, springConditions) {
 		conditions = append(conditions, s.Named(d)...)
@@ -28,7 +29,7 @@ func (d Document) Conditions(selectors []Selector) (conditions []Entry) {
 	return slices.DeleteFunc(conditions, func(e Entry) bool { return e.Null })
 }
 
-// Check returns an error if the selector has none of its forms.
+// Check returns an error unless s has one of the forms that [Selector] describes.
 func (s Selector) Check() error {
 	if n, err := strconv.Atoi(string(s)); err == nil && n > 0 || s == Base || strings.Index(string(s), "=") > 0 {
 		return nil

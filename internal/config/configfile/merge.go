@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Layer is a directory or a document. Name is for messages.
+// Layer is one input of [Merge]: a directory, or a document of a file. Name identifies it in messages.
 type Layer struct {
 	Name    string
 	Entries []Entry
@@ -17,15 +17,17 @@ type Layer struct {
 // level is a node in the tree of the names of all layers. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest is indexed by role, such as value or map. It contains the first entry of the last layer that uses this name in the role.
+	// latest is indexed by [role], such as value or map. For each role, it contains the first entry of the last layer that uses this name
+	// in that role.
 	latest [roles]*layerEntry
-	// replaceable is indexed by role. If a later layer uses this name in a role, it replaces the entries that are listed for the role.
+	// replaceable is indexed by [role]. If a later layer uses this name in some role, that layer replaces the entries that are listed here
+	// for that role.
 	replaceable [roles][]*layerEntry
 	// keys contains the entries of the result that have this name.
 	keys []*layerEntry
 }
 
-// layerOf returns the number of the last layer that uses the name in a role, or 0.
+// layerOf returns the number of the last layer that uses this name in the role r, such as value or map, or 0 if there is none.
 func (l *level) layerOf(r role) int {
 	if l.latest[r] == nil {
 		return 0
@@ -179,7 +181,8 @@ func (m *merger) note(later *layerEntry, effect string, earlier *layerEntry) {
 	}
 }
 
-// path returns the levels of a key, and creates those that are new. The name of a file is never an element of a list.
+// path returns one step for each name in the key of e, and adds missing nodes to the tree of names. The name of a file is never treated as
+// an element of a list.
 func (m *merger) path(e *layerEntry, isFile bool) (path []step) {
 	l := &m.root
 	for name, r := range splitName(cmp.Or(e.outline, e.Key), m.separators) {

@@ -21,7 +21,7 @@ func (p *Path) Names() (names []string) {
 	return names
 }
 
-// A role is the way in which a key uses a name. In a/b=1, a is a map and a/b is a value.
+// A role is how a key uses one of its names, for example as a map, a value or a list. In a/b=1, a is a map and a/b is a value.
 type role uint8
 
 const (
@@ -80,7 +80,7 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 	}
 }
 
-// roleBefore returns the role of a name, given the rest of its key.
+// roleBefore returns how a key uses a name, such as a map or a value. rest is the part of the key that follows the name.
 func roleBefore(rest string) role {
 	switch {
 	case rest == "":

@@ -115,7 +115,7 @@ func (n *node) flatten(at *Path, path, outline []byte, out *collector) error {
 	return out.add(e.withOutline(string(outline)))
 }
 
-// warnOfChanges adds the warnings for a leaf, and for the values in it.
+// warnOfChanges adds a warning for each part of the leaf n, including nested values, that is not stored as the author probably intended.
 func (n *node) warnOfChanges(key string, out *collector) {
 	if n.swallowed == ':' {
 		out.warn(n.line, "a name with a colon has no value in %q; if the value follows the colon, write a space before it", key)
@@ -134,7 +134,7 @@ func (n *node) warnOfChanges(key string, out *collector) {
 	}
 }
 
-// writeJSON writes n in one line, with colon after each name.
+// writeJSON writes n as JSON in one line. The argument colon is the separator between each name and its value.
 func (n *node) writeJSON(b *strings.Builder, colon string) error {
 	switch {
 	case n.null:

@@ -17,8 +17,9 @@ func LooksTyped(value []byte) bool {
 	return len(value) > 0 && strings.IndexByte("[tf-0123456789", value[0]) >= 0 && json.Valid(value)
 }
 
-// WithTypes returns entries whose booleans, numbers and lists [Encode] writes with their types. A value remains text if its type
-// would change it, as for 1.10, or for [1, 2], which [Parse] reads without the space. untyped contains the keys of those values.
+// WithTypes returns entries whose booleans, numbers and lists [Encode] writes with their types. A value remains text if its type would
+// change it, as for 1.10, or for [1, 2], which [Parse] reads without the space. untyped contains the keys of the values that remain text
+// for this reason.
 func WithTypes(format Format, entries []Entry) (typed []Entry, untyped []string) {
 	typed = slices.Clone(entries)
 	for i, e := range entries {
@@ -49,7 +50,7 @@ func typeOf(format Format, value []byte) *typedValue {
 	return v
 }
 
-// isExact reports whether a program that reads text as a boolean or as a number of 64 bits loses none of its characters.
+// isExact reports whether a program can parse text as a boolean or a 64-bit number without losing any of its digits or its notation.
 func isExact(text string) bool {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10) == text
@@ -59,12 +60,14 @@ func isExact(text string) bool {
 		err == nil && strings.Contains(text, ".") && strconv.FormatFloat(f, 'f', -1, 64) == strings.TrimSuffix(text, ".0")
 }
 
-// typedValue keeps the digits of numbers and the order of names in all formats.
+// typedValue is a boolean, number or list that [Encode] writes with its type. It keeps the digits of numbers and the order of names in all
+// formats.
 type typedValue struct{ root *node }
 
 func (v *typedValue) MarshalJSON() ([]byte, error) { return v.inline(":") }
 
-// MarshalTOML returns JSON with equals signs, which is an inline value of TOML unless it contains null.
+// MarshalTOML writes the value like JSON, but with equals signs instead of colons. The result is a valid inline value of TOML, unless it
+// contains null.
 func (v *typedValue) MarshalTOML() ([]byte, error) { return v.inline("=") }
 
 func (v *typedValue) MarshalYAML() (any, error) { return v.root.toYAML(), nil }

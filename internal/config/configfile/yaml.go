@@ -18,8 +18,8 @@ func parseYAML(text string) ([]tree, error) {
 	return yamlTrees(text, documents)
 }
 
-// ReadYAML returns the documents of a text for a caller that decodes the types itself. The warnings describe valid
-// syntax that [Parse] rejects or warns of, because a part of it would be lost.
+// ReadYAML returns the documents of a text for a caller that decodes the types itself. The warnings describe valid syntax that [Parse]
+// rejects or warns of, because a part of the text would be lost.
 func ReadYAML(text string) (documents []*yaml.Node, warnings []string, err error) {
 	if documents, err = yamlDocuments(text); err != nil {
 		return nil, nil, err
@@ -68,7 +68,8 @@ type yamlTree struct {
 	anchors map[*yaml.Node]*node
 }
 
-// swallowedSyntax matches a text that would be a list item or a map if a normal space followed.
+// swallowedSyntax matches "-" or "name:" followed by a non-ASCII character. With a normal space in place of that character, the text would
+// be a list item or a map.
 var swallowedSyntax = regexp.MustCompile(`^(?:-|[\w./-]+:)([^\x00-\x7f])`)
 
 // block converts a value in a position where a map or list can start.
@@ -184,8 +185,8 @@ type mergedMap struct {
 	key *yaml.Node
 }
 
-// addMerged adds the names that out lacks. In the list of one merge key, earlier maps have priority
-// (yaml.org/type/merge.html). Programs disagree about the priority of several merge keys.
+// addMerged adds to out the entries of the merged maps whose names out does not have yet. If one merge key (<<) lists several maps, earlier
+// maps have priority (yaml.org/type/merge.html). Programs disagree about the priority among several merge keys.
 func addMerged(out *node, merged []mergedMap) error {
 	origins := map[string]*yaml.Node{}
 	for _, m := range merged {

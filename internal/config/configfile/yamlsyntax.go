@@ -17,7 +17,7 @@ import (
 
 // yamlDocuments returns the documents that are not empty. It does not expand aliases.
 func yamlDocuments(text string) ([]*yaml.Node, error) {
-	// The mask starts with Q, because \Q is not a YAML escape sequence.
+	// The mask is a random word that replaces problematic text; see yamlMask. It starts with Q, because \Q is not a YAML escape sequence.
 	mask := yamlMask("Q" + rand.Text()[:12])
 	masked := mask.hide(text)
 	documents, err := decodeYAML(masked)
@@ -143,7 +143,7 @@ func (m yamlMask) hide(text string) string {
 	return strings.NewReplacer("\u0085", string(m)+"N", "\uFEFF", string(m)+"B").Replace(m.hideQuestionMarks(text))
 }
 
-// hideQuestionMarks hides each ? that cannot start an explicit name, as in "? name".
+// hideQuestionMarks replaces each ? by a placeholder, except where it can be YAML's indicator of an explicit key, as in "? name".
 func (m yamlMask) hideQuestionMarks(text string) string {
 	const space = " \t\r\n"
 	var b strings.Builder

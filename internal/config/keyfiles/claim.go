@@ -14,11 +14,11 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ErrInUse means that another command would delete or replace a file.
+// ErrInUse means that a path cannot be used, because another command manages it and would delete or replace the file.
 var ErrInUse = errors.New("in use")
 
-// CheckOutside returns [ErrInUse] if path is, or is in, a directory of [Files], whose next write would delete it. Each command
-// that writes to a path of the user calls it. The path does not have to exist.
+// CheckOutside returns [ErrInUse] if path is a directory that [Files] manages, or lies inside one, because the next write of Files would
+// delete the file. Each command that writes to a user-supplied path calls CheckOutside. The path does not have to exist.
 func CheckOutside(path string) error { return checkParents(path, resolve(path)) }
 
 func checkParents(path, dir string) error {
@@ -52,7 +52,8 @@ func resolve(path string) string {
 	return path
 }
 
-// Marker returns the path of a hidden file next to the file at path, for state of the given kind.
+// Marker returns the path of a hidden file that stores state about the file at path, in the same directory. kind distinguishes several such
+// files.
 func Marker(path, kind string) string {
 	name := sha256.Sum256([]byte(filepath.Base(path)))
 	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".concord-%x.%s", name[:8], kind))
@@ -61,8 +62,8 @@ func Marker(path, kind string) string {
 // FileClaim is like [Files.Claim] for a single file. The zero value reserves no file.
 type FileClaim struct{ marker *os.File }
 
-// Hold reserves the file at path, which must contain no symbolic links. Call it before each write, because the
-// directory can have been deleted, or a link can have a new target.
+// Hold reserves the file at path, which must contain no symbolic links. Call it before each write, because the directory may have been
+// deleted since the last call, or a link may have a new target.
 func (c *FileClaim) Hold(path, source string) error {
 	path = Marker(path, "lock")
 	if holds(c.marker, path) {
@@ -74,7 +75,7 @@ func (c *FileClaim) Hold(path, source string) error {
 	return err
 }
 
-// turnSuffix follows the name of the marker in the name of the file that [FileClaim.AwaitTurn] locks.
+// turnSuffix is appended to the name of the marker file to form the name of the file that [FileClaim.AwaitTurn] locks.
 const turnSuffix = "-turn"
 
 // AwaitTurn waits for an exclusive lock among the processes that write this file, or until ctx ends. The caller holds the lock
@@ -107,13 +108,13 @@ func (c *FileClaim) Release() {
 	c.marker = nil
 }
 
-// holds reports whether marker, a result of [claim] or nil, is still the file at path.
+// holds reports whether the open file marker is still the file at path. marker is a result of [claim], or nil.
 func holds(marker *os.File, path string) bool {
 	return marker != nil && marker.Name() == path && atomicfile.HasName(marker)
 }
 
-// claim returns the file at path with a shared lock. The first process writes text to it. While it is locked, a process with
-// another text receives [ErrInUse].
+// claim opens the file at path and takes a shared lock on it. The first process that claims the file writes text to it. While the file is
+// locked, a process that passes a different text receives [ErrInUse].
 func claim(path, text string) (*os.File, error) {
 	for range 10 { // retry, because another process can delete the file when it releases its claim
 		if err := touch(path); err != nil {

@@ -32,8 +32,8 @@ func ReadDirectory(dir string) (Directory, error) {
 	return Directory{Entries: r.entries, Ignored: r.ignored, Empty: r.empty}, nil
 }
 
-// maxRepeated is the maximum number of names that [ReadDirectory] reads again, because several symbolic
-// links lead to their directory. Nested links can repeat a directory billions of times.
+// maxRepeated limits how many directory entries [ReadDirectory] reads more than once, which happens if several symbolic links lead to the
+// same directory. Without the limit, nested links could repeat a directory billions of times.
 const maxRepeated = 100_000
 
 type directoryReader struct {

@@ -32,7 +32,7 @@ func fileNames(keys []string) ([]string, error) {
 	return escapedNames(keys, func(name string, _, foldedTwice bool) string { return fileName(name, foldedTwice) })
 }
 
-// localNames is like fileNames, but escapes only the names that a program on the system goos cannot receive unchanged.
+// localNames is like fileNames, but escapes a name only if the operating system goos cannot use it unchanged as a file name.
 func localNames(keys []string, goos string) ([]string, error) {
 	names, err := escapedNames(keys, localName(goos, false))
 	if err != nil { // an escaped name may equal another key

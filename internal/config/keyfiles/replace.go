@@ -23,13 +23,14 @@ import (
 // ownerFile marks a directory whose content [Files.Replace] may delete.
 const ownerFile, ownerText = ".concord-run", "'concord run --files' replaces all files in this directory.\n"
 
-// revisionFile contains the revision of the files and a hash of their entries. A process locks it while it writes them.
+// revisionFile contains the store revision from which the files were written, and a hash of their keys and values. A process locks
+// revisionFile while it writes the files.
 const revisionFile = ".concord-revision"
 
 // stagingDir contains the changed files until all of them are written.
 const stagingDir = ".concord-staged"
 
-// ownName reports whether [Files] uses a name in its directory for itself.
+// ownName reports whether name is reserved for the internal files that [Files] keeps in its directory.
 func ownName(name string) bool {
 	name = strings.ToLower(name)
 	return name == CurrentLink || name == newLink || strings.HasPrefix(name, ".concord-") || strings.HasPrefix(name, filesPrefix)
@@ -40,7 +41,7 @@ func ownName(name string) bool {
 type Files struct {
 	// Dir must be new, empty, or written by Files; otherwise the error is [ErrNotEmpty].
 	Dir string
-	// Access defaults to files that only the current user can read.
+	// Access sets the mode and the owner of the files. By default, only the current user can read them.
 	Access atomicfile.Access
 
 	seen   string   // the content of revisionFile before the last read
@@ -71,7 +72,7 @@ func (f *Files) Claim(source string) (release func() error, err error) {
 	}, nil
 }
 
-// hold locks the marker of dir, and releases the previous marker.
+// hold locks the marker file of dir, and releases the marker file that f held before.
 func (f *Files) hold(dir string) error {
 	marker, err := claim(filepath.Join(dir, ownerFile), ownerText+f.source+"\n")
 	if errors.Is(err, ErrInUse) {
@@ -113,7 +114,8 @@ func hashOf(entries []configfile.Entry) string {
 	return fmt.Sprintf("%x\n", h.Sum(nil))
 }
 
-// publish calls write while no other process writes the directory. If write is nil, the directory must have the entries already.
+// publish locks the directory against other processes, and calls write. If write is nil, publish only checks that the directory already
+// contains the entries.
 func (f *Files) publish(entries []configfile.Entry, revision kv.Revision, write func(string, []string, []configfile.Entry) error) error {
 	names, err := f.Names(entries)
 	if err != nil {
@@ -189,7 +191,8 @@ func (f *Files) stage(dir string, names []string, entries []configfile.Entry) (s
 	return staged, f.write(dir, staged, changed)
 }
 
-// canKeep reports whether the file need not be rewritten: it contains value, and has no owner left from an earlier run.
+// canKeep reports whether the file at path does not need to be rewritten: it contains value, and an earlier run has not left it with a
+// different owner.
 func (f *Files) canKeep(path string, value []byte) bool {
 	old, err := os.ReadFile(path)
 	return err == nil && bytes.Equal(old, value) && f.Access.HasDefaultOwner(path)
@@ -328,8 +331,8 @@ func deleteOthers(dir string, names []string) error {
 	})
 }
 
-// directoryAccess returns the access with which the readers of the files can list their directory. Only the current user
-// can write there: another user could otherwise redirect the next write with a symbolic link.
+// directoryAccess returns the mode and the owner with which the readers of the files can list their directory. Only the current user can
+// write there: another user could otherwise redirect the next write with a symbolic link.
 func directoryAccess(a atomicfile.Access) atomicfile.Access {
 	if a == (atomicfile.Access{}) {
 		return a

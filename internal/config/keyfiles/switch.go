@@ -16,7 +16,8 @@ import (
 // CurrentLink is the name of the symbolic link to the files of the current configuration, see [Files.Switch].
 const CurrentLink = ".current"
 
-// The name of a link before it is renamed, and the start of the name of each subdirectory with files.
+// newLink is the temporary name of a new symbolic link, before it is renamed. filesPrefix starts the name of each subdirectory that
+// contains the files of one configuration.
 const newLink, filesPrefix = ".new-link", ".files-"
 
 // Switch is like [Files.Replace], but replaces all files in one atomic step: after a program has
@@ -32,7 +33,7 @@ func (f *Files) Switch(entries []configfile.Entry, revision kv.Revision) error {
 func (f *Files) switchLinks(dir string, names []string, entries []configfile.Entry) error {
 	previous, _ := os.Readlink(filepath.Join(dir, CurrentLink)) // empty before the first configuration
 
-	// A switch that has failed can leave links without a target.
+	// Remove the symbolic links without a target that a failed call of Switch can have left.
 	deleteWhere(dir, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return errors.Is(err, fs.ErrNotExist)

@@ -36,7 +36,8 @@ func (t *visit) checkValue() {
 	}
 	for _, a := range t.n.assertions {
 		v := t.v
-		// If the schema names no type, check a text that contains a number as this number. Otherwise it would pass every numeric rule.
+		// If the schema names no type, and the text of the key is a number, check it as a number. Otherwise the text would pass every
+		// numeric rule.
 		if a.onlyFor == "number" && t.n.types == nil && v.asNumber != nil {
 			v = v.asNumber
 		}
@@ -144,7 +145,8 @@ func currentKeyword(v *value) string {
 	return v.name
 }
 
-// library returns the library's check for a schema with one keyword. It drops the errors, because they contain the value.
+// library returns a function that validates a value against a single keyword with the JSON Schema library. The function drops the library's
+// error messages, because they contain the value.
 func (c *compiler) library(keyword *value, schema *jsonschema.Schema) func(*budget, *value) bool {
 	c.spend(30)
 	resolved, err := schema.Resolve(nil)
@@ -175,7 +177,8 @@ func (c *compiler) enum(keyword *value, members []*value) func(*budget, *value) 
 	}
 }
 
-// multipleOf divides decimal numbers. The library divides binary numbers, for which 0.3 is no multiple of 0.1.
+// multipleOf returns the check for the keyword "multipleOf". It uses decimal arithmetic, because in the library's binary floating point,
+// 0.3 is not a multiple of 0.1.
 func multipleOf(keyword *value) func(*budget, *value) bool {
 	divisor := fmt.Sprint(keyword.data)
 	return func(b *budget, v *value) bool {
@@ -224,7 +227,8 @@ func (c *compiler) pattern(at *value, source string) pattern {
 	return p
 }
 
-// translatePattern replaces JavaScript's \uXXXX, and estimates the steps to parse the result.
+// translatePattern converts JavaScript's \uXXXX escapes in a regular expression to Go's syntax, and estimates the cost of parsing the
+// result.
 func translatePattern(source string) (_ string, steps int) {
 	var out strings.Builder
 	ignoresCase := false

@@ -10,7 +10,7 @@ import (
 type failure struct {
 	at             *value
 	rule, expected string
-	// otherType is true if the rule accepts no value of this type.
+	// otherType is true if the failed rule rejects the type of the value, so that no value of this type could pass.
 	otherType bool
 }
 
@@ -43,12 +43,13 @@ type result struct {
 
 func (r *result) failed() bool { return len(r.failures) > 0 }
 
-// checker is the state of one check. After its budget is exhausted, all results are open.
+// checker is the state of one check. After the check has used up its budget of steps, all results are undecided; see [result].
 type checker struct {
 	budget
 	schema               *Schema
 	nesting, emptyLevels int
-	// If assumeEmptyMaps is true, a missing name counts as present if the schema allows an empty map there. An empty map has no keys.
+	// If assumeEmptyMaps is true, a missing name counts as present if the schema allows an empty map there. The reason is that an empty map
+	// produces no keys in the store.
 	assumeEmptyMaps bool
 	selectors       map[string]*value // see selectorsOf
 }
@@ -101,7 +102,7 @@ func (t *visit) test(n *node) result {
 	return t.check(n, t.v, true)
 }
 
-// done reports whether further rules are irrelevant. Only CheckAll needs more than one failure.
+// done reports whether the check can skip the remaining rules. Only CheckAll continues after the first failure.
 func (t *visit) done() bool { return t.exhausted() || t.failed() && t.v.kind != allKeys }
 
 func (t *visit) fail(rule, expected string) { t.failAt(t.v, rule, expected) }

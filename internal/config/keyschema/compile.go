@@ -27,7 +27,8 @@ type compiler struct {
 // Compile compiles a JSON Schema of draft 4 to 2020-12. It reads no file and opens no connection.
 func Compile(document []byte) (*Schema, error) { return CompileMode(document, false) }
 
-// CompileMode is like [Compile]. A strict schema gives each text one type, accepts only the numbers of JSON, and checks formats.
+// CompileMode is like [Compile]. If strict is true, the schema interprets the text of each key as exactly one type, accepts only numbers in
+// JSON syntax, and enforces the keyword "format".
 func CompileMode(document []byte, strict bool) (*Schema, error) {
 	if len(document) > MaxSize {
 		return nil, errors.New("the schema is larger than 1 MiB")

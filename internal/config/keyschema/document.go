@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// RuleName is the rule of a violation if members would split a key into a different path than the key has in its file.
+// RuleName is a value of [Violation.Rule]. It means that the members would split the key into a different path of names than the key has in
+// its file.
 const RuleName = "name"
 
 // Type is the type of a value in its file.
@@ -23,7 +24,7 @@ const (
 	Literal // a number or a boolean
 )
 
-// Key is a key, with the details that only its file has.
+// Key is a key to check, together with the details that are known only from its configuration file, such as its path and type.
 type Key struct {
 	Name  string
 	Value []byte
@@ -50,7 +51,8 @@ func (s *Schema) CheckKey(k Key) *Violation {
 	return violation
 }
 
-// CheckAll gives each key one path and one type, and checks the resulting document. The result is sorted.
+// CheckAll checks all keys together. It assigns one path and one type to each key, and checks the resulting document. The violations are
+// sorted.
 func (s *Schema) CheckAll(d Document) []Violation {
 	all := s.newChecker(maxAllSteps + stepsPerKey*(len(d.Keys)+len(d.EmptyMaps)))
 	root, out := all.assemble(d)
@@ -101,7 +103,8 @@ func (c *checker) assemble(d Document) (root *value, out []Violation) {
 	return root, out
 }
 
-// resolve returns the path of a key, which is nil if the schema allows none, and either its value or a violation.
+// resolve returns the path of a key in the document, or nil if the schema allows no path for it. It also returns either the value of the
+// key or a violation.
 func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	member := c.schema.newChecker(maxSteps)
 	member.selectors = c.selectors
@@ -215,7 +218,7 @@ func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	return nil, best
 }
 
-// child returns the value of a name, and adds a map if there is none.
+// child returns the value with this name in the map v. If there is no such value, it adds an empty map with this name.
 func (v *value) child(name string) *value {
 	if v.byName[name] == nil {
 		v.add(name, &value{kind: allKeys})
@@ -250,14 +253,14 @@ func (v *value) insert(path []string, leaf *value) {
 	}
 }
 
-// insertEmptyMap replaces no key, because apply writes nothing for an empty map.
+// insertEmptyMap adds an empty map at path. It never replaces a key, because 'concord apply' writes nothing for an empty map.
 func (v *value) insertEmptyMap(path []string) {
 	for i := 0; i < len(path) && v.kind == allKeys; i++ {
 		v = v.child(path[i])
 	}
 }
 
-// collectData sets the data of the maps without unknown values, for "enum" and "const".
+// collectData sets the field data of each map whose values are all known. The keywords "enum" and "const" need this field.
 func (v *value) collectData() {
 	if v.kind != allKeys {
 		return

@@ -35,7 +35,8 @@ var formats = map[string]func(string) bool{
 	},
 }
 
-// format returns the check of a keyword, or nil unless it is a format that the schema enforces.
+// format returns the function that checks the keyword "format". It returns nil for other keywords, and for formats that the schema does not
+// enforce.
 func (c *compiler) format(keyword *value) func(string) bool {
 	if name, _ := keyword.data.(string); c.schema.strict && keyword.name == "format" {
 		return formats[name]

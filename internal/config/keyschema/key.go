@@ -20,7 +20,7 @@ func (c *checker) probe(path []string, v *value) *failure {
 	return nil
 }
 
-// put checks one key. The path is nil if the key is no part of the document.
+// put checks the put of one key, and returns the path of the key in the document. The path is nil if the key is not part of the document.
 func (c *checker) put(name, text string) ([]string, *Violation) {
 	if name == "" && text == "" { // an empty key at the prefix itself is a folder of Consul
 		return nil, nil
@@ -104,7 +104,7 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	return nil, first, declared
 }
 
-// nameChoice is a path to the next level, with the remaining parts of the key.
+// nameChoice is one candidate for splitting a key: the path up to the next name, and the parts of the key that remain after it.
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
@@ -139,7 +139,8 @@ func (c *checker) nextNames(parent, parts []string) (_ []nameChoice, areDeclared
 	return others, false
 }
 
-// maxEmptyLevels ends the search for required names in nested empty maps, which is endless in a recursive schema.
+// maxEmptyLevels limits the depth of the search for required names in nested empty maps. Without it, the search would never end in a
+// recursive schema.
 const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }

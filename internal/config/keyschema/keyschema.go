@@ -25,7 +25,7 @@ const (
 	maxText      = 200  // bytes in each part of a message
 )
 
-// RuleLimit is the rule of a violation if the check would be too expensive.
+// RuleLimit is a value of [Violation.Rule]. It means that the check would be too expensive.
 const RuleLimit = "limit"
 
 // Schema is a compiled schema. It is safe for concurrent use. Names are relative to the prefix, such as "db/port".
@@ -43,7 +43,8 @@ type Schema struct {
 
 // Violation describes why the schema rejects a key.
 type Violation struct {
-	// Name is the key. For a rule that relates several keys, it is their map, and "" for the top level.
+	// Name is the key that violates the rule. If the rule relates several keys, Name is the map that contains them, or "" for the top
+	// level.
 	Name string
 	// Rule is a keyword such as "maximum", [RuleLimit] or [RuleName].
 	Rule string
@@ -62,10 +63,11 @@ func (s *Schema) CheckPut(name string, value []byte) *Violation {
 	return violation
 }
 
-// Ignored returns the sorted keywords that check nothing and are no mere annotations, such as mistyped ones.
+// Ignored returns the keywords of the schema that have no effect, such as mistyped ones, sorted. It omits annotations such as
+// "description".
 func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices.Values(s.ignored))) }
 
-// CheckDelete returns a violation if the map that contains the key requires it regardless of the other keys, otherwise nil.
+// CheckDelete returns a violation if the schema requires the key no matter which other keys exist. Otherwise it returns nil.
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
@@ -76,7 +78,8 @@ func (s *Schema) CheckDelete(name string) *Violation {
 	return &Violation{name, "required", expectedRequired}
 }
 
-// OptionalMap returns the innermost map around a key that may be absent, as in "db/tls", or "" if there is none.
+// OptionalMap returns the innermost map that contains the key and that the schema allows to be absent, such as "db/tls". It returns "" if
+// there is none.
 func (s *Schema) OptionalMap(name string) string {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)

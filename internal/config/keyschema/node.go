@@ -9,7 +9,8 @@ const unlimited = math.MaxInt32
 
 // node is a compiled subschema. Most fields have the name of their keyword.
 type node struct {
-	// forbiddenBy is the keyword that contains this subschema, if the subschema is false.
+	// forbiddenBy is set if this subschema is the literal false, which rejects all values. It names the keyword that contains the
+	// subschema.
 	forbiddenBy  string
 	types        []string
 	expectedType string
@@ -18,7 +19,7 @@ type node struct {
 	allOf, anyOf, oneOf             []*node // allOf includes the targets of references
 	not, condition, then, otherwise *node
 
-	// describesMap is true if this node or one of inPlace has a keyword for maps.
+	// describesMap is true if this node, or one of the subschemas that the method inPlace returns, has a keyword that applies to maps.
 	describesMap                                               bool
 	properties                                                 map[string]*node
 	names, required                                            []string // names contains the keys of the map properties, in a fixed order

@@ -25,7 +25,7 @@ func (c *compiler) referenceKeyword(n *node, v *value, base *url.URL) {
 	case "$anchor":
 		c.register(base, c.text(v), v.parent)
 	case "$dynamicAnchor", "$recursiveAnchor":
-		// With only one anchor of a name, a dynamic reference is an ordinary reference.
+		// Allow only one dynamic anchor per name, because a dynamic reference can then be resolved like an ordinary reference.
 		name := fmt.Sprint(v.data)
 		if c.dynamicAnchors[name] && v.data != false {
 			c.fail(v, "several dynamic anchors with the same name are not supported")
@@ -59,7 +59,7 @@ func (c *compiler) parseURL(v *value, base *url.URL) (resource *url.URL, fragmen
 	return resource, fragment
 }
 
-// identify registers the subschema with this ID, and returns the base of its references.
+// identify registers a subschema under its ID, and returns the base URL for the references inside this subschema.
 func (c *compiler) identify(id *value, base *url.URL) *url.URL {
 	resource, anchor := c.parseURL(id, base)
 	c.register(resource, "", id.parent)
@@ -67,7 +67,8 @@ func (c *compiler) identify(id *value, base *url.URL) *url.URL {
 	return resource
 }
 
-// link resolves the references, and rejects cycles that do not descend into the value.
+// link resolves all references. It rejects a cycle of references that applies to the same value, without descending into a property or an
+// item.
 func (c *compiler) link() {
 	for i := 0; i < len(c.references) && !c.stopped(); i++ { // a target can add references
 		c.resolve(c.references[i])

@@ -40,7 +40,8 @@ func (t *visit) selector() *value {
 	return t.selectors[strings.Join(append(t.v.path(), ""), "/")]
 }
 
-// selected returns the alternatives that the selectors allow, or all if they allow none.
+// selected returns the alternatives of the schema that fit the selector keys of the visited map, such as "kind". If none fits, it returns
+// all alternatives.
 func (t *visit) selected(all []*node) []*node {
 	known := t.selector()
 	if known == nil {

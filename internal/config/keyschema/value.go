@@ -25,14 +25,14 @@ const (
 
 // value is a part of a document.
 type value struct {
-	// asNumber is the number in the text of a key, or nil.
+	// asNumber is the text of the key parsed as a number, or nil if the text is not a number.
 	asNumber *value
 	kind     kind
 	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
 	notInteger bool
 	// selects is true for a map that selectorsOf has created. Such a map contains only the keys that can select an alternative.
 	selects bool
-	// declared is set by a check that finds the name in "properties" or "required".
+	// declared is set when a check finds the name of this value in the keyword "properties" or "required".
 	declared bool
 	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.
 	// hasMapRules is set only by such a keyword.
@@ -41,7 +41,8 @@ type value struct {
 	parent                      *value
 	children                    []*value
 	byName                      map[string]*value
-	// data is a known value as the library expects it, and cost is the number of steps to read it.
+	// data is the value in the form that the JSON Schema library expects, if the value is known. cost is the number of steps that reading
+	// it charges to the budget of the check.
 	data any
 	cost int
 }
@@ -103,7 +104,8 @@ func (v *value) jsonType() string {
 	return "object"
 }
 
-// readings yields the values that a file can contain if its key has this text.
+// readings yields each value that the text of a key can stand for in the original file. For example, the text 1 can be a string or a
+// number.
 func (b *budget) readings(text string) iter.Seq[*value] {
 	return func(yield func(*value) bool) {
 		plain := scalar(text)
@@ -153,7 +155,8 @@ func literals(text string) (out []any) {
 	return slices.Compact(out)
 }
 
-// decimal returns an int64 or the nearest finite float64, so the exponent does not affect the cost.
+// decimal parses a decimal number. It returns an int64 or the nearest finite float64, so that a large exponent cannot make later checks
+// expensive.
 func decimal(text string) (any, bool) {
 	if strings.Trim(text, "+-.0123456789eE") != "" {
 		return nil, false

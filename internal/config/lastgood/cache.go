@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// DefaultWait is how long a start waits for the cluster if the user has set no limit. It is longer than an election.
+// DefaultWait is how long a starting program waits for the cluster if the user has set no limit. It is longer than a leader election takes.
 const DefaultWait = 5 * time.Second
 
 // savePause is the time until a failed save is repeated.
@@ -36,13 +36,14 @@ type Options struct {
 	Subject string
 	// Cluster is the ID of the store's cluster if it is known without a request. Otherwise, the endpoints identify the cluster.
 	Cluster kv.ClusterID
-	// Wait is the time limit of [Cache.Limit]; 0 means that the requests of the store have their own limit.
+	// Wait is the timeout that [Cache.Limit] sets for the first read of the cluster. 0 sets no timeout, for a store whose requests have
+	// their own.
 	Wait time.Duration
 	// Report receives messages for the operator, but not the same message twice in a row.
 	Report func(message string)
 }
 
-// Cache is one file. Its methods are safe for concurrent use. A nil Cache saves nothing and has no values.
+// Cache stores the last accepted keys in one file. Its methods are safe for concurrent use. A nil Cache saves nothing and has no values.
 type Cache struct {
 	options Options
 	store   kv.KV
@@ -58,7 +59,8 @@ type Cache struct {
 	closed    bool
 }
 
-// Open returns an error if the path cannot be a cache, for example because it is another file. It writes nothing.
+// Open returns the cache for the file that o names, without writing anything. It returns an error if the path cannot be used, for example
+// because a file that is not a cache exists there.
 func Open(s kv.KV, o Options) (*Cache, error) {
 	if _, _, err := locate(o.Path); err != nil {
 		return nil, fmt.Errorf("use %s as the cache: %w", o.Path, err)
@@ -77,8 +79,8 @@ func (c *Cache) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// Save stores keys from the cluster that the program has accepted. It reports a failure, and repeats the write in the
-// background until the next Save or [Cache.Close]. It keeps later values that another process has saved.
+// Save stores keys from the cluster that the program has accepted. It reports a failure, and repeats the write in the background until the
+// next Save or [Cache.Close]. It does not overwrite newer values that another process has saved.
 func (c *Cache) Save(s *keymirror.Snapshot) {
 	if c == nil {
 		return
@@ -120,7 +122,7 @@ func (c *content) follows(other *content) bool {
 	return c.Revision > other.Revision && c.Time.After(other.Time)
 }
 
-// writeUnsaved schedules another attempt if it fails. The caller holds mu.
+// writeUnsaved writes the keys that are not saved yet to the file. If this fails, it schedules another attempt. The caller holds mu.
 func (c *Cache) writeUnsaved() error {
 	next := c.unsaved
 	if err := writeFile(c.options.Path, next); err != nil {
@@ -201,8 +203,8 @@ func (c *Cache) Fallback(ctx context.Context, cause error, use func(*keymirror.S
 	return nil
 }
 
-// load returns the content of the cache file if the program may use it. If the cluster is available, load repeats the saved
-// reads to check that they are still permitted. The failed start may not have reached all of these reads.
+// load returns the content of the cache file if the program may use it. If the cluster is available, load repeats the saved reads to check
+// that they are still permitted. This is necessary because the program may have failed before it made all of these reads itself.
 func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	available := !retry.Temporary(cause)
 	c.mu.Lock()
@@ -248,7 +250,7 @@ func (c *Cache) endpoints() []string {
 	return nil
 }
 
-// report formats the path, followed by args. The caller holds mu.
+// report sends a message to the operator. The arguments for format are the path of the cache file, followed by args. The caller holds mu.
 func (c *Cache) report(format string, args ...any) {
 	if message := fmt.Sprintf(format, append([]any{c.options.Path}, args...)...); message != c.reported {
 		c.reported = message

@@ -30,7 +30,7 @@ func isDenial(err error) bool {
 	return denied && !errors.As(err, new(unsavedDenial))
 }
 
-// permitsSaved reports whether the cluster of the saved keys still permits reading all of them.
+// permitsSaved reports whether the cluster from which the keys were saved still permits the program to read all of them.
 func (c *Cache) permitsSaved() bool {
 	saved, err := readFile(c.options.Path)
 	if err != nil {
@@ -53,9 +53,9 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review must be called with the result of each read and watch; s can be nil. It erases the cache if the cluster of the saved
-// keys has rejected the credential that read them. If a different cluster denies access or has none of the keys, Review keeps
-// the cache and returns an error with the code [kv.Unavailable].
+// Review must be called with the result of each read and watch; s can be nil. It erases the cache if the cluster from which the keys were
+// saved has rejected the credential that read them. If a different cluster denies access or has none of the keys, Review keeps the cache
+// and returns an error with the code [kv.Unavailable].
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -132,7 +132,8 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether one of the reads in empty, which found no keys, did find keys when the cache was saved.
+// lacksSaved reports whether keys have disappeared since the cache was saved. empty contains reads that now find no keys; the result is
+// true if one of them has keys in saved.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

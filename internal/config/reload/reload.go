@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Result is the result of one attempt to deliver the current keys.
+// Result is the result of one attempt to pass the current keys to the program or to write them to the file.
 type Result struct {
 	// Keys is nil if they could not be read.
 	Keys *keymirror.Snapshot
@@ -36,16 +36,18 @@ type Result struct {
 type Loop struct {
 	Changed <-chan struct{}
 	Update  func(context.Context) Result
-	// Print receives a problem once, until another one occurs or it is solved.
+	// Print reports a problem. It does not receive the same problem again until a different one has occurred or the problem was solved.
 	Print func(problem string)
-	// An attempt waits until there was no change for Quiet, but at most for MaxQuiet, and then for a random time up to Spread.
+	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
+	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
 	// Settle is how long the program must run with new values before Ready is called. If Ready succeeds, the values count as
 	// good, and Good is called with them. Good receives nil if no new values were waiting for this confirmation.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
-	// OneAtATime delays changes while values settle, so that the previous values are always good ones.
+	// OneAtATime holds back further changes until the time Settle has passed for the current values. The values before a change are then
+	// always known to be good.
 	OneAtATime bool
 	Reporter   *report.Reporter
 
@@ -61,7 +63,8 @@ type Loop struct {
 	cluster                         kv.ClusterID // of these revisions
 }
 
-// Run makes attempts until one needs a restart, or ctx ends. It returns the error of Ready. A further call continues.
+// Run passes changed keys to the program until a change requires a restart of the program, or ctx ends. If [Loop.Ready] fails, Run returns
+// its error. Calling Run again continues the loop.
 func (l *Loop) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		attempt := at(l.attemptAt)
@@ -108,7 +111,7 @@ func (l *Loop) schedule(after time.Duration) {
 	l.attemptAt = time.Now().Add(after + rand.N(l.Spread+1))
 }
 
-// CheckReady declares the values as good, unless Ready fails.
+// CheckReady calls [Loop.Ready], if it is set. Unless Ready fails, the program's current values then count as good.
 func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	if l.Ready != nil {
 		err = l.Ready(ctx)
@@ -121,7 +124,8 @@ func (l *Loop) CheckReady(ctx context.Context) (err error) {
 	return err
 }
 
-// Record processes the result of an attempt. The caller makes the first attempt itself.
+// Record processes the result of an attempt to deliver the keys. The caller makes the first attempt itself, and passes its result to
+// Record.
 func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
@@ -213,13 +217,14 @@ func spansOf(reads []keymirror.Read) (prefixes, keys []string) {
 	return slices.Compact(slices.Sorted(slices.Values(prefixes))), slices.Compact(slices.Sorted(slices.Values(keys)))
 }
 
-// AlsoReads adds the keys in s to the keys that the report lists for the program, until the program accepts the next change.
+// AlsoReads adds the keys in s to the list of keys that the program is reported to read. They stay in the list until the program accepts
+// the next change.
 func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.accepted = append(l.accepted, s.Record().Reads...)
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })
 }
 
-// Started begins the time in which the values of the program settle.
+// Started starts the time [Loop.Settle], for which the program must run before its values count as good.
 func (l *Loop) Started() { l.settledAt = time.Now().Add(l.Settle) }
 
 // Settling reports whether the values of the program are not yet known to be good.
@@ -236,7 +241,7 @@ func (l *Loop) Prove() {
 	l.unproven, l.settledAt = nil, time.Time{}
 }
 
-// Reject declares the values that were settling as bad. reason must not contain them.
+// Reject marks the program's new values as bad, while they are not yet known to be good. reason must not contain the values.
 func (l *Loop) Reject(reason string) {
 	if l.unproven != nil {
 		l.Reporter.Update(func(state *kv.ConfigReader) { state.Rejected, state.Reason = int64(l.revision), reason })

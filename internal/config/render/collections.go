@@ -63,8 +63,8 @@ func countItems(decide func(found, all int) bool) func(items, list any) (bool, e
 	}
 }
 
-// mergeMaps returns a function that adds the names of other to base. It changes base: templates for consul-template
-// collect several maps in a loop, and ignore the result.
+// mergeMaps returns a function that adds the names of other to base. The function modifies base in place, because templates written for
+// consul-template merge several maps in a loop and ignore the result.
 func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, error) {
 	return func(base, other map[string]any) (map[string]any, error) {
 		if base == nil {
@@ -106,7 +106,8 @@ func merge(base, other reflect.Value, override bool, depth int) error {
 	return nil
 }
 
-// scratch contains the variables of one execution. The methods that change it return an empty text for the output.
+// scratch contains the variables of one execution of a template. The methods that set a variable return "", so that calling them prints
+// nothing.
 type scratch map[string]any
 
 // Key reports whether a variable exists.

@@ -50,7 +50,8 @@ func fromBase64(enc *base64.Encoding) func(string) (string, error) {
 
 func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
 
-// parser returns a function that ignores white space, such as the line end of a file. An empty text is the zero value.
+// parser wraps parse in a function that first trims white space, such as the line end of a file. For an empty text, that function returns
+// the zero value.
 func parser[T any](parse func(string) (T, error)) func(string) (T, error) {
 	return func(text string) (zero T, _ error) {
 		text = strings.TrimSpace(text)
@@ -126,7 +127,7 @@ func (e *execution) jsonValue(r *strictjson.Reader) (any, error) {
 	}
 }
 
-// jsonNumber returns a decimal, unless the number would lose digits.
+// jsonNumber converts a JSON number to the type decimal. If that would lose digits, it returns an integer or a longNumber instead.
 func jsonNumber(text string) any {
 	const precision = 256
 	f, err := strconv.ParseFloat(text, 64)
@@ -164,7 +165,7 @@ var (
 	longInteger = regexp.MustCompile(`^[-+]?[0-9]{19,}$`)
 )
 
-// useYAML11 changes the types of the values in n. Dates, and integers with more than 64 bits, remain text.
+// useYAML11 gives the values in n the types that they have in YAML 1.1. Dates, and integers with more than 64 bits, remain text.
 func useYAML11(n *yaml.Node) {
 	for i, child := range n.Content {
 		if n.Kind != yaml.MappingNode || i%2 == 1 {
@@ -214,8 +215,9 @@ func (t quotedText) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(t)}, nil
 }
 
-// quoteTexts returns a copy of value with [quotedText] for each text that would not survive the style of the encoder's
-// choice: several lines that start with white space, << and =, and characters that only YAML 1.1 treats as line ends.
+// quoteTexts returns a copy of value in which some texts have the type [quotedText], because the YAML encoder would otherwise write them in
+// a style that changes them. These are texts with several lines that start with white space, the texts << and =, and texts with characters
+// that only YAML 1.1 treats as line ends.
 func quoteTexts(value any) any {
 	if p, ok := value.(*pair); ok && p != nil {
 		return struct {
@@ -259,7 +261,7 @@ const maxDepth = 10_000
 
 var errDeep = errors.New("the value contains itself, or has more than 10,000 levels")
 
-// checkEncodable returns an error if an encoder would never end, or would change a text or a number.
+// checkEncodable returns an error if encoding v would never finish, or would change a text or a number in v.
 func checkEncodable(v reflect.Value, depth int, format configfile.Format) (err error) {
 	if depth > maxDepth {
 		return errDeep

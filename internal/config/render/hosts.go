@@ -41,8 +41,8 @@ func (c *hostCache) begin(afterFailure bool) {
 	c.used = map[string]host{}
 }
 
-// NextLookup returns the time until the oldest address of the last execution expires. It is at least
-// a second, so that names which expire in quick succession share one execution.
+// NextLookup returns the time until the oldest resolved address that the template last used expires. The result is at least a second, so
+// that one execution of the template resolves all names that expire in quick succession.
 func (t *Template) NextLookup() time.Duration {
 	next := DNSInterval
 	for _, h := range t.hosts.used {
@@ -51,8 +51,8 @@ func (t *Template) NextLookup() time.Duration {
 	return max(next, time.Second)
 }
 
-// lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails, a name
-// keeps its last addresses, and does not delay the changes of other instances.
+// lookupIP returns the sorted IP addresses of a host; an unknown name has none. While DNS fails, lookupIP returns the last known addresses
+// of the name, so that the failure does not delay other changes of the output.
 func (e *execution) lookupIP(name string) []string {
 	if _, err := netip.ParseAddr(name); err == nil {
 		return []string{name}

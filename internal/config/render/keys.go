@@ -13,7 +13,7 @@ import (
 
 // pair is a key in the result of ls and tree.
 type pair struct {
-	// Path is the complete key, and Key the part after the argument.
+	// Path is the complete key. Key is the rest of the key after the prefix that the template function has received.
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex uint64
 	consulPair               `yaml:",inline"`
@@ -55,7 +55,7 @@ func (e *execution) readPath(path string, read func(context.Context, string) ([]
 	return keys, path, err
 }
 
-// readDirectory is like readPath for a prefix. The root contains the keys with and without a slash at the start.
+// readDirectory is like readPath, but reads a prefix. The directory "/" selects all keys, whether or not they start with a slash.
 func (e *execution) readDirectory(dir string) ([]kv.KeyValue, string, error) {
 	if dir != "/" {
 		return e.readPath(dir, e.snapshot.Prefix)
@@ -91,7 +91,7 @@ func (e *execution) keyExists(path string) (bool, error) {
 	return exists, err
 }
 
-// keyOrDefault also returns fallback for an empty value.
+// keyOrDefault returns the value of a key, or fallback if the key is missing or its value is empty.
 func (e *execution) keyOrDefault(path, fallback string) (string, error) {
 	value, _, err := e.value(path)
 	if value == "" {
@@ -135,7 +135,7 @@ func (e *execution) list(selects func(name string) bool, required bool) func(str
 	}
 }
 
-// byKey groups keys by their first level, and omits keys that have only one.
+// byKey groups keys by the part before their first slash. It omits keys without a slash.
 func byKey(pairs []*pair) map[string]map[string]*pair {
 	groups := map[string]map[string]*pair{}
 	for _, p := range pairs {

@@ -10,10 +10,11 @@ import (
 	"github.com/concord-kv/concord/internal/keys/keymirror"
 )
 
-// constant matches a string in the canonical text of an action.
+// constant matches a string literal in a template action, in the form in which the template parser prints the action.
 var constant = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|` + "`[^`]*`")
 
-// maxNamed keeps the report of a template below its size limit.
+// maxNamed limits how many string constants [Template.ReadNamed] reads, so that the report of the keys that a template uses stays below its
+// size limit.
 const maxNamed = 100
 
 // ReadNamed reads each string constant of the template from s, both as a key and as a prefix. After a failed Render, this finds

@@ -78,7 +78,7 @@ func Parse(name string, data []byte, d Delimiters) (*Template, error) {
 	}, nil
 }
 
-// Render returns the output for the keys of s. The function timestamp advances only if the rest of the output has
+// Render returns the output for the keys of s. The result of the template function timestamp changes only if the rest of the output has
 // changed, so that the time alone causes no reload.
 func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, error) {
 	if t.now.IsZero() {
@@ -155,7 +155,7 @@ func (e *execution) run() ([]byte, error) {
 	return out.data, nil
 }
 
-// executionError has the message of package template without its first word.
+// executionError is an error of package template whose message omits the leading word "template".
 type executionError struct{ error }
 
 func (e executionError) Error() string { return strings.TrimPrefix(e.error.Error(), "template: ") }
@@ -192,7 +192,7 @@ func (e *execution) timestamp(layout ...string) (string, error) {
 	}
 }
 
-// output ends an execution that writes too much, or whose context has ended.
+// output collects the output of a template. It stops the execution with an error if the output is too large or the context has ended.
 type output struct {
 	ctx  context.Context
 	data []byte

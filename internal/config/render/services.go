@@ -29,7 +29,7 @@ type instance struct {
 	consulInstance `yaml:",inline"`
 }
 
-// consulInstance is like [consulPair] for an instance.
+// consulInstance contains the fields of a consul-template service instance that have no equivalent in Concord; see [consulPair].
 type consulInstance struct {
 	NodeTaggedAddresses, NodeMeta, ServiceTaggedAddresses map[string]string
 	Checks                                                []struct{}
@@ -147,7 +147,7 @@ func (e *execution) service(arguments ...string) ([]*instance, error) {
 	return selected, nil
 }
 
-// statusOf returns passing for exactly the instances that DNS returns.
+// statusOf returns the Consul health status of an instance. The status is "passing" for exactly the instances that DNS responses contain.
 func statusOf(in *service.Instance, healthy bool) string {
 	switch {
 	case healthy:
@@ -158,7 +158,7 @@ func statusOf(in *service.Instance, healthy bool) string {
 	return critical
 }
 
-// nodeNames maps the ID of each instance to a different name. An ID that is a valid name keeps it.
+// nodeNames maps the ID of each instance to a unique node name. If the ID is already a valid name, it is used unchanged.
 func nodeNames(instances []service.Instance) map[string]string {
 	names, taken, suffix := map[string]string{}, map[string]bool{}, map[string]int{}
 	for i := range instances {
@@ -247,7 +247,8 @@ func byPort(instances []*instance) map[int][]any {
 	return groups
 }
 
-// byMeta groups instances by the metadata with the given names. NAME|int is a number, which gets five digits.
+// byMeta groups instances by the metadata with the given names. A name of the form NAME|int selects a numeric value, which is padded to
+// five digits.
 func byMeta(names string, instances []*instance) (map[string][]*instance, error) {
 	groups := map[string][]*instance{}
 	for _, in := range instances {

@@ -65,7 +65,7 @@ func envOrDefault(name, fallback string) string {
 	return fallback
 }
 
-// split ignores white space around the text, but not around its parts.
+// split splits text at each separator. It trims white space around the whole text, but not around the parts.
 func split(separator, text string) []string {
 	text = strings.TrimSpace(text)
 	if text == "" {

@@ -48,8 +48,8 @@ func (s *Set) Compile(expression string) (*Filter, error) {
 	return f, nil
 }
 
-// share returns the filter for an expression with its cache of results enabled, or nil if no such filter
-// is in use. The caller holds s.mu.
+// share looks up the filter for an expression, enables its cache of results, and returns it. It returns nil if no such filter is in use.
+// The caller holds s.mu.
 func (s *Set) share(expression string) *Filter {
 	f := s.filters[expression].Value()
 	if f != nil && f.results.Load() == nil {

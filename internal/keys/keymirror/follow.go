@@ -15,18 +15,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Source is the part of [kv.Store] that a follower reads.
+// Source is the part of [kv.Store] that [Run] needs to list and watch keys.
 type Source interface {
 	pager.Reader
 	kv.Watcher
 }
 
-// Copy is what the caller knows about the keys. It does not have to store their values.
+// Copy is the caller's local copy of the keys, which [Run] keeps up to date. It does not have to store their values.
 type Copy interface {
 	// Keys yields the keys of the copy, in any order.
 	Keys() iter.Seq[string]
-	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Equal
-	// revisions are no proof of that: another cluster uses the same revisions for other values.
+	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Comparing revisions is not
+	// enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
 	// Apply changes the copy. A listing arrives as batches in which More is set. Their events are the differences between the
 	// copy and the store, and have the field Match set. A listing that fails is followed by a new one. If Apply returns an
@@ -36,18 +36,18 @@ type Copy interface {
 	Listed(rev kv.Revision) error
 }
 
-// ErrStop is the error with which a [Copy] ends its follower without a failure.
+// ErrStop is the error that a method of a [Copy] returns to make [Run] return nil.
 var ErrStop = errors.New("the caller has stopped following the keys")
 
 // Request selects the keys to follow.
 type Request struct {
-	// Watch is the request for each watch. The follower sets its Start, and needs both puts and deletes.
+	// Watch is the request for each watch. [Run] sets its field Start. The request must select both puts and deletes.
 	Watch kv.WatchRequest
 	// Level is the read level of listings.
 	Level kv.ReadLevel
-	// FailFast makes a temporary error end the follower until the first listing is complete.
+	// FailFast makes [Run] return a temporary error instead of retrying, as long as it has not yet listed all keys once.
 	FailFast bool
-	// Retrying receives each temporary error after which the follower continues. It can be nil.
+	// Retrying receives each temporary error after which [Run] retries. It can be nil.
 	Retrying func(error)
 }
 
@@ -97,10 +97,11 @@ func (f *follower) step(ctx context.Context, list bool) error {
 	return f.watch(ctx)
 }
 
-// errLagging is the error of a listing that is older than the copy.
+// errLagging means that a member has listed the keys at an older revision than the local copy has.
 var errLagging = &kv.Error{Code: kv.Unavailable, Message: "the member that has responded lags behind the cluster"}
 
-// deletesPerBatch limits the size of the batches for the keys that a listing does not contain.
+// deletesPerBatch is the maximum number of delete events per batch. Such events remove the keys from the copy that a new listing no longer
+// contains.
 const deletesPerBatch = 1000
 
 // list reads the keys at one revision, and applies the differences to the copy.
@@ -159,7 +160,7 @@ func (f *follower) checkListing(ctx context.Context, rev kv.Revision) error {
 	return nil
 }
 
-// difference returns the effect of a listed key on the copy, or 0 if it has none.
+// difference compares a key from a listing with the local copy, and returns how the key changes the copy, or 0 if it does not.
 func (f *follower) difference(k *kv.KeyValue) kv.Match {
 	switch exists, same := f.copy.Compare(k); {
 	case same:

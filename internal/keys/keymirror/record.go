@@ -38,7 +38,8 @@ func (s *Snapshot) Record() Record {
 	return r
 }
 
-// Replay returns a snapshot with the recorded results. A read of other keys fails, because they may have existed.
+// Replay returns a snapshot that answers reads from the recorded results. A read of keys that were not recorded fails, because it is
+// unknown whether they existed.
 func (r *Record) Replay() *Snapshot {
 	s := NewSnapshot(pager.ReaderFunc(func(_ context.Context, keys kv.Range) (kv.RangeResult, error) {
 		return kv.RangeResult{}, fmt.Errorf("%q was not saved", keys.Key)

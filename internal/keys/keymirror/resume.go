@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// checkHistory returns [ErrReplaced] unless the cluster had the keys of the copy at the revision of the copy. A restored
-// cluster can have the ID of the old one and higher revisions, so only the keys show the difference.
+// checkHistory reads the cluster's keys at the revision of the local copy, and returns [ErrReplaced] if they differ from the copy. A
+// restored cluster can have the ID of the old one and higher revisions, so only the keys show the difference.
 func (f *follower) checkHistory(ctx context.Context) error {
 	unseen := 0
 	for range f.copy.Keys() {

@@ -49,7 +49,8 @@ const (
 	MaxSpans = 1000
 	// failurePause is the time between two attempts after an error that an operator must correct, such as a missing permission.
 	failurePause = time.Second
-	// firstPage is the number of keys of the first read of a prefix, so that most prefixes need one request.
+	// firstPage is the maximum number of keys that the first request for a prefix returns. It is high, so that most prefixes need only one
+	// request.
 	firstPage = 5000
 )
 
@@ -72,8 +73,8 @@ func (t *Tracker) SetChanged() {
 	}
 }
 
-// Read calls read with the latest revision, and then follows the keys that read has requested, also if it has
-// returned an error.
+// Read calls the function read with a snapshot of the latest revision. It then watches the keys that this function has requested, even if
+// the function has returned an error.
 func (t *Tracker) Read(ctx context.Context, read func(*Snapshot) error) error {
 	select {
 	case <-t.changed:
@@ -137,7 +138,7 @@ func (t *Tracker) Close() {
 	t.running.Wait()
 }
 
-// notifier is a [Copy] without keys. It is called after each change.
+// notifier is a function that implements [Copy] without storing any keys. It is called after each change.
 type notifier func()
 
 func (notifier) Keys() iter.Seq[string]                   { return func(func(string) bool) {} }
@@ -167,8 +168,8 @@ func (n notifier) Listed(kv.Revision) error {
 	return nil
 }
 
-// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results.
-// It omits locks and queues, so that no cache contains jobs, and a cluster with only a lock counts as empty.
+// Snapshot reads keys on demand, all at the revision of its first read. Callers must not modify the results. A Snapshot omits the keys of
+// locks and queues. Otherwise configuration caches would contain jobs, and a cluster that contains only a lock would not count as empty.
 type Snapshot struct {
 	source   pager.Reader
 	origin   pager.Origin
@@ -187,16 +188,16 @@ func NewSnapshot(s pager.Reader) *Snapshot {
 	return &Snapshot{source: s, started: time.Now(), spans: map[span][]kv.KeyValue{}, denied: map[span]error{}}
 }
 
-// ClusterID returns the cluster of the keys. It is 0 before the first read, and for an embedded member.
+// ClusterID returns the ID of the cluster from which the keys were read. It is 0 before the first read, and for an embedded member.
 func (s *Snapshot) ClusterID() kv.ClusterID { return s.cluster }
 
 // Revision returns the revision of the keys, or 0 before the first read.
 func (s *Snapshot) Revision() kv.Revision { return s.revision }
 
-// Failed reports whether a read has returned another error than a denial.
+// Failed reports whether a read has failed for a reason other than a missing permission.
 func (s *Snapshot) Failed() bool { return s.failed }
 
-// FirstKey returns the start of the first successful read: a key that the caller is permitted to read.
+// FirstKey returns the key or prefix of the first successful read. The caller is therefore known to have the permission to read this key.
 func (s *Snapshot) FirstKey() []byte { return s.first }
 
 // Key returns a key, or no keys if it does not exist.

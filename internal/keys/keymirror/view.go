@@ -42,7 +42,7 @@ func Views(ctx context.Context, s Source, prefix string, r Request) iter.Seq2[*V
 	}
 }
 
-// viewCopy is a [Copy] with values. It shows a listing only when it is complete.
+// viewCopy is a [Copy] with values. While the keys are being listed, it yields no [View] until the listing is complete.
 type viewCopy struct {
 	prefix string
 	yield  func(*View, error) bool

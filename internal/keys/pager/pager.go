@@ -13,14 +13,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// MaxBytes is the limit of a page, unless it has only one key. A member enforces the limit before it copies a page.
-// Over the network, the limit is an estimate from the size of the previous page.
+// MaxBytes is the maximum size of a page, unless the page has only one key. A member enforces the limit before it copies a page. Over the
+// network, the limit is an estimate from the size of the previous page.
 const MaxBytes = 1 << 20
 
 const (
 	firstKeys = 100
 	maxKeys   = 10_000
-	// factor limits how fast the number of keys per page grows, and is how fast it shrinks after a page was too large.
+	// factor controls the number of keys per page. From one page to the next, this number is multiplied by at most factor. After a page was
+	// too large, it is divided by factor.
 	factor = 8
 	// keyOverhead is the approximate memory of a [kv.KeyValue] without its key and value.
 	keyOverhead = 100

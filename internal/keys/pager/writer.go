@@ -11,8 +11,8 @@ import (
 // [kv.Author.Continues]. It is safe for concurrent use.
 type Writer struct {
 	store kv.KV
-	// first contains one value: the revision of the first write, or 0 before this write. Until then, a running transaction
-	// holds the value, so that the other transactions wait.
+	// first is a channel with one element: the revision of the first write, or 0 before that write. While the element is 0, a transaction
+	// takes it out of the channel for as long as it runs, so that the other transactions wait.
 	first chan kv.Revision
 }
 

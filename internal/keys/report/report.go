@@ -14,11 +14,12 @@ import (
 
 const (
 	renewal = 5 * time.Second
-	// closeLimit is how long the last request can delay the end of the program.
+	// closeLimit is the timeout of the last request, which [Reporter.Close] sends. It limits how long the exit of the program is delayed.
 	closeLimit = time.Second
 )
 
-// Reporter sends one report in the background. Its methods are safe for concurrent use. A nil Reporter does nothing.
+// Reporter keeps the cluster's report about one program up to date, in the background. Its methods are safe for concurrent use. A nil
+// Reporter does nothing.
 type Reporter struct {
 	registry kv.ReaderRegistry
 	changed  chan struct{}
@@ -29,7 +30,7 @@ type Reporter struct {
 	state kv.ConfigReader
 }
 
-// Start returns nil if name is empty. warn receives the first of each series of failures.
+// Start starts a Reporter, or returns nil if name is empty. If several consecutive requests fail, warn is called only for the first one.
 func Start(ctx context.Context, registry kv.ReaderRegistry, name string, warn func(error)) *Reporter {
 	if name == "" {
 		return nil

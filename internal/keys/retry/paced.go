@@ -11,7 +11,7 @@ import (
 
 type pacedKey struct{}
 
-// pacing records the rejections of the calls with one context.
+// pacing records when a rate limit last rejected a call that used a context from [Paced].
 type pacing struct {
 	report func(error)
 	turn   chan struct{} // contains a value during the call whose turn it is
@@ -23,11 +23,11 @@ type rejection struct {
 	at  time.Time
 }
 
-// recent is longer than the pause between two attempts.
+// recent is how long a rejection by a rate limit counts for [Throttled]. It is longer than the pause between two attempts of a call.
 const recent = 5 * time.Second
 
-// Paced makes the client repeat a call that a rate limit rejects, until its timeout. Use it for steps that need several
-// calls: if the whole step were repeated, its first call would use up the rate each time.
+// Paced returns a context that makes the client retry a call that a rate limit rejects, until the call times out. Use it for a task that
+// needs several calls. If the whole task were retried instead, its first call would use up the allowed rate each time.
 func Paced(ctx context.Context) context.Context {
 	if ctx.Value(pacedKey{}) != nil {
 		return ctx
@@ -35,7 +35,7 @@ func Paced(ctx context.Context) context.Context {
 	return PacedWithReport(ctx, func(error) {})
 }
 
-// PacedWithReport is like [Paced], and reports each rejection that follows a minute without one.
+// PacedWithReport is like [Paced], but also calls report for a rejection if there was no other rejection in the preceding minute.
 func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 	return context.WithValue(ctx, pacedKey{}, &pacing{report: report, turn: make(chan struct{}, 1)})
 }
@@ -43,8 +43,9 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn returns the result of call. If ctx is from [Paced] and a rate limit rejects a call, the calls with this context
-// run one at a time for a while, so that they do not displace each other. Only such a call receives a paced context.
+// InTurn returns the result of call. If ctx is from [Paced] and a rate limit has recently rejected a call, the calls with this context run
+// one at a time, so that they do not compete for the allowed rate. Only the calls that run one at a time receive a context on which Paced
+// has an effect.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {
@@ -70,7 +71,8 @@ func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (
 	return call(ctx)
 }
 
-// WaitsForRate reports whether a call is repeated after err because of [Paced], and records this for [Throttled].
+// WaitsForRate reports whether a call that failed with err is to be retried, because err comes from a rate limit and ctx from [Paced]. It
+// records such a rejection for [Throttled].
 func WaitsForRate(ctx context.Context, err error) bool {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil || !errors.Is(err, kv.ErrRateLimited) {
@@ -82,8 +84,8 @@ func WaitsForRate(ctx context.Context, err error) bool {
 	return true
 }
 
-// Throttled returns the error of a call with ctx that has recently waited for the rate limit. An expired time limit then
-// proves nothing about the keys.
+// Throttled returns the error with which a rate limit has recently rejected a call with ctx, or nil. After such a rejection, a timeout may
+// be due to the rate limit, and says nothing about the keys.
 func Throttled(ctx context.Context) error {
 	if p, _ := ctx.Value(pacedKey{}).(*pacing); p != nil {
 		if r := p.last.Load(); r != nil && time.Since(r.at) < recent {

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// passingLimits are the limits that end without an operator, when other requests finish or time passes.
+// passingLimits contains the errors of limits that clear by themselves, when other requests finish or time passes.
 var passingLimits = []error{
 	kv.ErrOverloaded, kv.ErrRateLimited, kv.ErrTooManyLogins, kv.ErrTooManyClients, kv.ErrTooManyUploads,
 	kv.ErrTooManyStreams, kv.ErrTooManyWatches, // a member also counts those of a broken connection, until it notices the failure
@@ -33,8 +33,8 @@ func Temporary(err error) bool {
 	case kv.Unavailable:
 		return true
 	case kv.ResourceExhausted:
-		// A full store and a result that is too large stay so. A retry would hide the error from the
-		// only person who can correct it.
+		// Other limit errors, such as a full store or a result that is too large, do not go away by themselves. A retry would hide them
+		// from the only person who can correct them.
 		return slices.ContainsFunc(passingLimits, func(limit error) bool { return errors.Is(err, limit) })
 	case kv.Canceled:
 		// A member that shuts down cancels its requests, and another member can serve them. A
@@ -44,8 +44,8 @@ func Temporary(err error) bool {
 	return false
 }
 
-// TemporaryOrFull is like [Temporary], but includes a full store and the lease limit of a token. It is for loops that
-// report each error: they can wait until an operator or a compaction has freed space.
+// TemporaryOrFull is like [Temporary], but also returns true if the store is full or a token has reached its limit of leases. It is for
+// loops that report each error: they can wait until an operator or a compaction has freed space.
 func TemporaryOrFull(err error) bool {
 	return Temporary(err) || errors.Is(err, kv.ErrNoSpace) || errors.Is(err, kv.ErrTooManyLeases)
 }
@@ -64,7 +64,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 
 // Backoff is a pause that doubles after each failure. The zero value is ready for use.
 type Backoff struct {
-	// First is the limit of the first pause; 0 means 50ms.
+	// First is the maximum length of the first pause; 0 means 50ms.
 	First time.Duration
 	// Max is the limit of all pauses; 0 means 2s.
 	Max time.Duration

@@ -13,13 +13,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Exempt contains the required keys that may be deleted.
+// Exempt is a set of keys that a schema requires, but that the writer may delete nevertheless.
 type Exempt map[string]bool
 
-// State reports whether the planned state has a key in the range from key to end, without end.
+// State reports whether any key k with key <= k < end exists after the planned writes.
 type State func(key, end []byte) (bool, error)
 
-// Check returns the violations of writes, except for the deletions that it adds to e.
+// Check returns the schema violations of writes. If the planned state does not need a required key, its deletion is not returned as a
+// violation; Check adds the key to e instead.
 func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned State) ([]kv.Violation, error) {
 	schemas := schemasOf(s)
 	if schemas == nil {
@@ -42,7 +43,7 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// Without an optional map, the key may still be deleted if all keys of the schema are deleted.
+				// If the key is not inside an optional map, it may still be deleted together with all other keys of the schema.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {

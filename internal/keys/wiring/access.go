@@ -10,7 +10,7 @@ import (
 // Access contains the functions for credentials and secret keys that package kv lacks. They check the rights of the caller.
 type Access interface {
 	Trust
-	// Offboard ends the credentials that [Offboarding.Who] has or has created, and returns one step per credential.
+	// Offboard revokes the credentials that [Offboarding.Who] has or has created. For each credential, the result says what happens to it.
 	Offboard(context.Context, Offboarding) ([]OffboardingStep, error)
 	// ExpiredTokens returns the access tokens that have expired in the last week.
 	ExpiredTokens(ctx context.Context) ([]ExpiredToken, error)
@@ -25,8 +25,8 @@ type Access interface {
 // Offboarding selects the credentials that Who has or has created.
 type Offboarding struct {
 	Who string
-	// Keep lists credentials that remain valid. If KeepBefore is not zero, credentials that have not changed since this time
-	// also remain valid. So do all credentials that were created with one of these.
+	// Keep lists credentials that remain valid. If KeepBefore is not zero, credentials that have not changed since this time also remain
+	// valid. A credential also remains valid if it was created with a credential that remains valid.
 	Keep       []string
 	KeepBefore time.Time
 	DryRun     bool

@@ -13,18 +13,20 @@ import (
 type Doctor interface {
 	// Diagnose needs the right [kv.ReadTelemetry].
 	Diagnose(context.Context, kv.DiagnosisRequest) (kv.Diagnosis, error)
-	// Attach registers the examinations that only the server of the member can perform.
+	// Attach registers the diagnostic checks that only the server of the member can perform.
 	Attach(Examinations)
-	// SlowAfter is the duration of a slow request, or 0. RecordSlow does not block.
+	// SlowAfter returns the duration above which a request counts as slow, or 0. RecordSlow records such a request, and does not block.
 	SlowAfter() time.Duration
 	RecordSlow(kv.SlowRequest)
-	// InvalidToken counts a request with a token that is not valid. It returns nil unless the token has expired.
+	// InvalidToken counts a request with a token that is not valid. It returns a description of the token if the token has expired, and
+	// otherwise nil.
 	InvalidToken(token string, from netip.Addr) *ExpiredToken
 }
 
-// Examinations are the functions of a server for a [Doctor].
+// Examinations contains the diagnostic checks that a server provides to a [Doctor].
 type Examinations struct {
-	// Own runs on each member. Cluster and Data run only on the leader. Data can be slow, and no metric counts its reads.
+	// Own is the check that runs on each member. The checks Cluster and Data run only on the leader. Data can be slow, and its reads are
+	// not counted in any metric.
 	Own     func(member string) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)

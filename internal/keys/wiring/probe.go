@@ -19,10 +19,12 @@ type Probe struct {
 
 type probeKey struct{}
 
-// probeTimeout limits the read of a changed key while the cluster has no leader.
+// probeTimeout limits how long a [Probe] waits. If a wrapper changes the key of the probe, the member executes a real read, which would
+// block while the cluster has no leader.
 const probeTimeout = time.Second
 
-// sendProbe returns the member behind store or nil, and whether a key and its value pass through store unchanged.
+// sendProbe sends a [Probe] through store. It returns the member that store wraps, or nil. It also reports whether store passes keys and
+// values on unchanged.
 func sendProbe(store kv.Store) (_ *Member, unchanged bool) {
 	p := &Probe{key: "concord-probe-" + rand.Text()}
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), probeKey{}, p), probeTimeout)

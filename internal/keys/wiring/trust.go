@@ -22,7 +22,7 @@ type Trust interface {
 	// ExplainRules answers an access query for a caller that matches the given rules, which are identified by [trust.Rule.Serial].
 	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
 
-	// SetIssuer calls discover only if the caller may change issuers.
+	// SetIssuer stores the issuer that the function discover returns. It calls discover only if the caller may change issuers.
 	SetIssuer(_ context.Context, discover func() (trust.Issuer, error)) error
 	// SetKeys replaces the signing keys of an issuer. It fails if [trust.Issuer.Version] differs from the stored version.
 	SetKeys(context.Context, trust.Issuer) error
@@ -33,6 +33,6 @@ type Trust interface {
 	AddLogin(context.Context, trust.Login) (kv.Header, error)
 	// Logins returns the current logins. If who is not empty, it selects them by their ID, or as in [trust.Selects].
 	Logins(_ context.Context, who string) ([]trust.CurrentLogin, error)
-	// EndLogin ends the login with a [kv.TokenID.Mark]. A caller needs no right to end its own login.
+	// EndLogin ends the login whose token is identified by mark; see [kv.TokenID.Mark]. A caller needs no right to end its own login.
 	EndLogin(_ context.Context, mark uint64) (trust.CurrentLogin, error)
 }

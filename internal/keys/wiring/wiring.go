@@ -23,12 +23,12 @@ import (
 // Member contains the functions of a member.
 type Member struct {
 	kv.Capabilities
-	// Access and Doctor are nil for a store that is no member.
+	// Access and Doctor are nil for a store that is not a cluster member.
 	Access Access
 	Doctor Doctor
-	// Readers is nil for a store that is no member, or that changes keys.
+	// Readers is nil if the store is not a cluster member, or is a wrapper that changes keys.
 	Readers kv.ReaderRegistry
-	// Hidden names the fields of Capabilities that are nil only because of a wrapper.
+	// Hidden names the fields of Capabilities that the member supports, but that are nil because the store is a wrapper around the member.
 	Hidden []string
 }
 
@@ -38,7 +38,7 @@ type Source interface {
 	Wiring() Member
 }
 
-// Handle lets a public type offer its member to [Find] without an exported method. The type embeds the Handle.
+// Handle gives [Find] access to the member inside a public type, without an exported method on that type. The type embeds the Handle.
 type Handle struct {
 	owner  kv.Store
 	source Source
@@ -49,7 +49,8 @@ func NewHandle(owner kv.Store, source Source) Handle { return Handle{owner: owne
 
 func (h Handle) wiringHandle() Handle { return h }
 
-// offeredBy returns the member that store offers directly, or nil.
+// offeredBy returns the member to which the [Handle] in store refers. It returns nil if store has no Handle, or only inherits one from a
+// store that it wraps.
 func offeredBy(store kv.Store) *Member {
 	holder, ok := store.(interface{ wiringHandle() Handle })
 	if !ok {
@@ -62,7 +63,7 @@ func offeredBy(store kv.Store) *Member {
 	return new(h.source.Wiring())
 }
 
-// memberBehind returns the member behind store or nil, and whether keys and values pass through store unchanged.
+// memberBehind returns the member that store is or wraps, or nil. It also reports whether store passes keys and values on unchanged.
 func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	if store == nil {
 		return nil, false
@@ -73,8 +74,8 @@ func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	return sendProbe(store)
 }
 
-// Find returns the functions that are correct for the clients of store. It reads one key through store, unless store
-// offers its member directly.
+// Find returns those functions of the member behind store that work correctly for the clients of store; a wrapper can make some of them
+// unusable. Unless store provides its member directly, Find reads one key through store; see [Probe].
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	declared := kv.CapabilitiesOf(store, cluster)
 	all, unchanged := memberBehind(store)

@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Prefix is the start of the keys of the records. The name of the configuration follows.
+// Prefix starts the key of each apply record. The rest of the key is the name of the configuration.
 const Prefix = kv.ReservedPrefix + "apply/"
 
 // Scopes returns the prefixes in which to look for the apply record of key, the widest first. The narrower prefixes are needed
@@ -31,7 +31,7 @@ type Version struct {
 	Changed kv.Revision `json:"changed,omitempty"`
 }
 
-// VersionOf returns the version of k, which is nil for a key that does not exist.
+// VersionOf returns the version of k. The argument k is nil for a key that does not exist.
 func VersionOf(k *kv.KeyValue) Version {
 	if k == nil {
 		return Version{}
@@ -43,7 +43,7 @@ func VersionOf(k *kv.KeyValue) Version {
 type Entry struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
 	Version
-	// PrefixBytes is the length of the request's prefix at the start of the key. It is optional.
+	// PrefixBytes says how many bytes at the start of the key are the prefix under which the configuration was applied. It is optional.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
 	// Released is true if the configuration has dropped the key while another configuration contained it. The entry then
 	// only shows that no other client has changed the key, so that the other configuration can prune it.
@@ -55,7 +55,7 @@ type record struct {
 	Keys []Entry `json:"keys"`
 }
 
-// Decode returns the entries of a stored record, in which no revision is 0.
+// Decode returns the entries of a stored record. It replaces each revision 0 by the revision at which the record was written.
 func Decode(k *kv.KeyValue) ([]Entry, error) {
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {

@@ -36,7 +36,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	return ""
 }
 
-// OfChange returns the class of a key with two states, of which one can be nil. If one state is a key of a user, it returns "".
+// OfChange returns the class of a key, given its states before and after a change; one of them can be nil. It returns "" if the key is an
+// ordinary user key in either state.
 func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	if before != nil && Of(before) == "" {
 		return ""
@@ -44,7 +45,7 @@ func OfChange(before, after *kv.KeyValue) kv.KeyClass {
 	return Of(cmp.Or(after, before))
 }
 
-// inQueue recognizes the layout of package queuekey.
+// inQueue reports whether a key belongs to a work queue, as package queuekey defines its keys.
 func inQueue(key string, k *kv.KeyValue) bool {
 	dir, name := path.Split(key)
 	in := func(folder string) bool { return strings.HasSuffix(dir, folder) }

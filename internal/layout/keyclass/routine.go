@@ -20,9 +20,9 @@ const (
 	Always
 	// IfSameValue: the change is routine if the value stays the same, as when a program registers its instance again.
 	IfSameValue
-	// IfAfterClaim and IfBeforeClaim: the change of a job is routine if its transaction changes the job after, or before, the
-	// claim key (see [ClaimOf]). Workers use these orders to claim and to end a job. The deletion of a whole prefix runs in key
-	// order, so it deletes the claims before the jobs.
+	// IfAfterClaim and IfBeforeClaim: the change of a job is routine if the same transaction also changes the job's claim key (see
+	// [ClaimOf]), and changes the job after or before that key, respectively. Workers write in these orders when they claim a job and when
+	// they end it. The deletion of a whole prefix runs in key order, so it deletes the claims before the jobs.
 	IfAfterClaim
 	IfBeforeClaim
 )
@@ -78,8 +78,9 @@ func ClaimOf(job []byte) string {
 	return strings.TrimSuffix(dir, "jobs/") + "claims/" + entry
 }
 
-// Intervention returns a context whose changes are not routine traffic: if ctx has no message, it adds this one. Commands
-// such as 'lock break' need it, because their writes look like those of the client that holds the lock.
+// Intervention returns a context whose changes the history does not hide as routine traffic. For this, it adds message to the author of
+// ctx, unless the author already has a message. Commands such as 'lock break' need this, because their writes look like those of the client
+// that holds the lock.
 func Intervention(ctx context.Context, message string) context.Context {
 	var author kv.Author
 	if known := kv.AuthorOf(ctx); known != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LastRun follows the name of a lock in the key in which 'concord lock --once-per' stores its last run.
+// LastRun is appended to the name of a lock to form the key in which 'concord lock --once-per' records its last run.
 const LastRun = ".once-per"
 
 // Name returns NAME if key has the form NAME/LEASE, where LEASE is the ID of the key's own lease. Because of this rule, a key of

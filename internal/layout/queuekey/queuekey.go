@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The parts of the keys after the name of the queue.
+// The parts of a queue's keys that directly follow the name of the queue.
 const (
 	Jobs    = "/jobs/"
 	Claims  = "/claims/"  // a worker claims a job with the leased key NAME/claims/ENTRY
@@ -37,7 +37,7 @@ func NewEntry(at time.Time, id string, deliveries int64) string {
 	return fmt.Sprintf("%016x-%s-%d", uint64(at.UnixNano()), escapeID.Replace(id), deliveries)
 }
 
-// ParseEntry is the inverse of NewEntry. Another program can have created an entry of any form.
+// ParseEntry is the inverse of NewEntry. The entry can have any form, because another program may have written the key.
 func ParseEntry(entry string) (id string, deliveries int64) {
 	parts := strings.Split(entry, "-")
 	if len(parts) != 3 {

@@ -9,7 +9,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ErrReused is the error of a request whose ID has the result of other operations.
+// ErrReused means that the ID of a request was already used for a request with different operations.
 var ErrReused = &kv.Error{Code: kv.InvalidArgument, Message: "a different request has used this request ID; nothing was done"}
 
 const mark = 0x7ffe << 48

@@ -1,7 +1,7 @@
-// Package schemakey defines the keys through which schemas change from feature level 4. A transaction can then change a schema
-// together with its values, and the history can revert both.
+// Package schemakey defines the keys that store the schemas from feature level 4 on. A transaction can then change a schema together with
+// its values, and the history can revert both.
 //
-// A put or a deletion of the single key changes the schema. The deletion of a range removes only the key.
+// A put or a single-key deletion of such a key changes the schema. A range deletion removes the key, but leaves the schema in effect.
 package schemakey
 
 import (
@@ -56,8 +56,9 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits applies the rules that every strict schema has to the keys of its prefix. Locks and jobs count towards the
-// size, because the state machine visits all keys of the prefix for each write.
+// CheckLimits checks the keys of a prefix against the limits of all strict schemas: the number and the total size of the keys are limited,
+// and a setting must not have a lease or TTL. Locks and jobs count towards the size, because the state machine visits all keys of the
+// prefix for each write.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

@@ -6,23 +6,25 @@ import (
 	"strings"
 )
 
-// MaxRules limits the prefixes and the patterns of a cluster. MaxBytes limits the length of each.
+// MaxRules limits the number of prefixes and patterns that mark keys as secret in a cluster. MaxBytes limits the length of each prefix or
+// pattern.
 const (
 	MaxRules = 64
 	MaxBytes = 256
 )
 
-// Rules selects keys, without regard to letter case.
+// Rules selects the keys whose values are secret. The comparison ignores letter case.
 type Rules struct {
 	Prefixes []string
-	// Patterns match a whole key, or its rest after any slash. * stands for any text.
+	// Patterns match a whole key, or the part of a key that follows any of its slashes. * stands for any text.
 	Patterns []string
 }
 
 // Lists returns the prefixes and the patterns.
 func (r *Rules) Lists() [2]*[]string { return [...]*[]string{&r.Prefixes, &r.Patterns} }
 
-// Expression returns a regular expression for Go and JavaScript, which needs the flags i and s. It is empty without rules.
+// Expression returns a regular expression that matches the secret keys, or "" if there are no rules. It is valid in Go and JavaScript, and
+// must be compiled with the flags i and s.
 func (r *Rules) Expression() string {
 	var parts []string
 	for _, prefix := range r.Prefixes {
@@ -38,7 +40,7 @@ func (r *Rules) Expression() string {
 	return strings.Join(parts, "|")
 }
 
-// Matcher returns the function for a [Rules.Expression].
+// Matcher returns a function that reports whether a key is secret. expression is a result of [Rules.Expression].
 func Matcher(expression string) (isSecret func(key []byte) bool, err error) {
 	re, err := regexp.Compile("(?is)" + expression)
 	return func(key []byte) bool { return expression != "" && re.Match(key) }, err

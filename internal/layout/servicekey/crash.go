@@ -19,7 +19,7 @@ const maxCrashReason, maxCrashOutput = 200, 1000
 
 // CrashValue is stored as JSON in a [Crash] key.
 type CrashValue struct {
-	// Instance is the last value of the key of the instance.
+	// Instance is the value that the instance's key had before the crash.
 	Instance json.RawMessage `json:"instance"`
 	// Since is the start of the failure, in Unix milliseconds.
 	Since  int64  `json:"since"`

@@ -19,7 +19,8 @@ type HealthValue struct {
 	Since int64 `json:"since,omitempty"`
 
 	Disabled bool `json:"disabled,omitempty"`
-	// CheckState is empty if the disabled instance has no health check.
+	// CheckState is the state that the health check reports while the instance is disabled. It is empty if the instance has no health
+	// check.
 	CheckState  string `json:"check_state,omitempty"`
 	CheckReason string `json:"check_reason,omitempty"`
 }
@@ -38,7 +39,8 @@ func (h HealthValue) Value() []byte {
 	return value
 }
 
-// Enabled returns the result of the health check, or the zero value for an instance without a check.
+// Enabled returns the health value that the instance has when it is not disabled: the result of its health check, or the zero value if it
+// has no check.
 func (h HealthValue) Enabled() HealthValue {
 	if h.Disabled {
 		return HealthValue{State: h.CheckState, Reason: h.CheckReason, Since: h.Since}
@@ -94,8 +96,8 @@ func registeredBy(op *kv.Op) (_ Ref, ok bool) {
 	return ref, kind == Instance
 }
 
-// KeepDisabled returns operations that have the effect of ops, and also write the health key of each disabled instance that
-// ops registers. The given operations keep their positions. get returns the current value of a key.
+// KeepDisabled extends ops so that a disabled instance stays disabled when ops registers it: the result also writes the health key of each
+// such instance. The given operations keep their positions. get returns the current value of a key.
 func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool)) []kv.Op {
 	out := slices.Clone(ops)
 	for i := range ops {
@@ -121,7 +123,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective is the size of the largest value of a protective put: an instance of 8 KiB with the texts of its crash.
+// maxProtective is the largest value size of a put that [ProtectivePuts] counts. It is enough for an instance of 8 KiB together with the
+// reason and the output of its crash.
 const maxProtective = 16 << 10
 
 // ProtectivePuts returns the number of puts in t if all of them only record the state of instances, and otherwise 0. A full

@@ -36,8 +36,8 @@ const (
 const (
 	healthSuffix   = "/health"
 	retainedSuffix = "/retained"
-	// These suffixes end with healthSuffix for clients of the first release. Such a client reads the key as the health state of
-	// an instance that does not exist, and therefore ignores it.
+	// These suffixes end with healthSuffix for compatibility with clients of Concord's first release. Such a client reads the key as the
+	// health state of an instance that does not exist, and therefore ignores it.
 	maintenanceSuffix = "/maintenance" + healthSuffix
 	crashSuffix       = "/crash" + healthSuffix
 	// escapedSlash replaces a slash of an ID in a key. Valid IDs contain no percent sign.
@@ -73,8 +73,8 @@ func (r Ref) CrashKey() []byte { return append(r.InstanceKey(), crashSuffix...) 
 // CheckKey returns the key of the health check of the instance.
 func (r Ref) CheckKey() []byte { return []byte(Checks + r.escaped()) }
 
-// VoteKey returns the key of the vote of a member. If member is empty, VoteKey returns the prefix of
-// all votes for the instance.
+// VoteKey returns the key in which a member stores its health check result (its vote) for the instance. If member is empty, VoteKey returns
+// the prefix of all votes for the instance.
 func (r Ref) VoteKey(member string) []byte { return []byte(Votes + r.escaped() + "/" + member) }
 
 // Parse returns the kind of a key, and the instance to which the key belongs. Parse does not validate
@@ -114,7 +114,7 @@ func parseRef(text string) Ref {
 	return unescape(name, id)
 }
 
-// unescape converts an ID in a key. A slash that is not escaped becomes "%2f", which makes the ID invalid. Otherwise two
+// unescape decodes the escaped instance ID from a key. A slash that is not escaped becomes "%2f", which makes the ID invalid. Otherwise two
 // keys would belong to the same instance.
 func unescape(name, id string) Ref {
 	return Ref{name, strings.ReplaceAll(strings.ReplaceAll(id, "/", "%2f"), escapedSlash, "/")}

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// NamePrefix starts the [kv.Caller.User] of an external login, and TokenPrefix starts its token.
+// NamePrefix starts the [kv.Caller.User] of a caller that has logged in through an external identity provider. TokenPrefix starts the token
+// of such a login.
 const NamePrefix, TokenPrefix = "oidc:", "concord_oidc_"
 
 // Name returns the name of a caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". The email address and the instance, which
@@ -27,7 +28,7 @@ func Name(issuer, subject, email, kind, instance string) string {
 	return name
 }
 
-// escape keeps a claim from imitating the other parts of a name.
+// escape escapes the text of a JWT claim, so that the claim cannot be mistaken for another part of a caller's name; see [Name].
 func escape(text string) string {
 	var out strings.Builder
 	for _, r := range text {
@@ -40,7 +41,8 @@ func escape(text string) string {
 	return out.String()
 }
 
-// Account returns the name of any caller without its instance. The pods of one service account share leases and limits.
+// Account returns the name of a caller without the instance part, such as the pod; see [Name]. All pods of one service account therefore
+// share leases and limits.
 func Account(name string) string {
 	if strings.HasPrefix(name, NamePrefix) {
 		name, _, _ = strings.Cut(name, " (")
@@ -48,7 +50,8 @@ func Account(name string) string {
 	return name
 }
 
-// Identity returns "oidc:ISSUER:SUBJECT" for an external name, and otherwise "". Unlike the email address, it never changes.
+// Identity returns "oidc:ISSUER:SUBJECT" for the name of an externally authenticated caller, and otherwise "". Unlike the email address,
+// this identity never changes.
 func Identity(name string) (identity string) {
 	if strings.HasPrefix(name, NamePrefix) {
 		identity, _, _ = strings.Cut(name, " ")
@@ -56,7 +59,8 @@ func Identity(name string) (identity string) {
 	return identity
 }
 
-// Selects reports whether text is exactly an external name, its account, its identity or its email address.
+// Selects reports whether text identifies the externally authenticated caller with the given name. text must equal the whole name, its
+// [Account], its [Identity] or its email address.
 func Selects(text, name string) bool {
 	identity, email, _ := strings.Cut(Account(name), " ")
 	return Identity(name) != "" &&
@@ -95,8 +99,8 @@ func LoginID(token string) (id kv.TokenID, ok bool) {
 	return sha256.Sum256([]byte(token)), strings.HasPrefix(token, TokenPrefix)
 }
 
-// IsSecret reports whether text has the form of an access token, of the token of an external login, or of a JWT.
-// No message may repeat it.
+// IsSecret reports whether text has the form of an access token, of the token of an external login, or of a JWT. Such a text must not
+// appear in any message.
 func IsSecret(text string) bool {
 	return strings.HasPrefix(text, kv.TokenPrefix) || strings.HasPrefix(text, TokenPrefix) || IsJWT(text)
 }

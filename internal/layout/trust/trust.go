@@ -24,7 +24,8 @@ const (
 	maxText, maxCABytes, maxRuleEntries = 512, 32 << 10, 16
 )
 
-// DefaultTTL returns the lifetime of a login if its rule states none. A person cannot renew a login, so it lasts a working day.
+// DefaultTTL returns the lifetime of a login if its rule sets no lifetime. A login from a browser lasts a working day, because a person
+// cannot renew it.
 func DefaultTTL(browser bool) time.Duration {
 	if browser {
 		return 8 * time.Hour
@@ -47,7 +48,7 @@ type IssuerSettings struct {
 type Issuer struct {
 	Name string
 	IssuerSettings
-	// AuthURL and TokenURL are the endpoints for a browser.
+	// AuthURL and TokenURL are the issuer's authorization and token endpoints, which a login from a browser uses.
 	AuthURL, TokenURL string
 	// Keys is a JSON Web Key Set.
 	Keys string
@@ -55,7 +56,7 @@ type Issuer struct {
 	Version uint64
 }
 
-// SameAs reports whether two issuers differ at most in their keys.
+// SameAs reports whether two issuers are equal, apart from their signing keys.
 func (i Issuer) SameAs(other Issuer) bool {
 	i.Keys, i.Version = other.Keys, other.Version
 	return i == other

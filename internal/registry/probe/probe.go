@@ -31,8 +31,8 @@ var ErrLocal = errors.New("this machine has no free file descriptor")
 // maxReason limits the bytes of a health check error, which can contain text from the instance.
 const maxReason = 200
 
-// currentTime matches the current time in the error for an expired certificate. A member stores a new failure reason
-// only after two consecutive tests have returned the same error text, so the time must be removed from the text.
+// currentTime matches the current time in the error for an expired certificate. A member stores a new failure reason only after two
+// consecutive runs of a health check have returned the same error text, so the time must be removed from the text.
 var currentTime = regexp.MustCompile(`current time \S+ is`)
 
 // Run executes the health check c once; c must be valid. It returns nil if the target is healthy.
@@ -221,7 +221,7 @@ func testHTTP(ctx context.Context, client *http.Client, c service.Check, u *url.
 	return fmt.Errorf("HTTP status %d: %s", response.StatusCode, text)
 }
 
-// maxBody is the number of bytes of a response that must arrive within the timeout.
+// maxBody is how many bytes of a response body a health check reads at most. They must arrive within the timeout of the check.
 const maxBody = 4 << 10
 
 func mayContainSecret(r *http.Request) bool {

@@ -16,8 +16,8 @@ type Recorder struct {
 	level   kv.ReadLevel
 }
 
-// Recorder returns a recorder for a client. The recorder reads at the given level,
-// which must be linearizable. h must come from [NewHistory].
+// Recorder returns a recorder for a client. The recorder reads at the given read level, which must be linearizable. h must come from
+// [NewHistory].
 func (h *History) Recorder(s kv.KV, client int, level kv.ReadLevel) *Recorder {
 	return &Recorder{store: s, history: h, client: client, level: level}
 }

@@ -41,7 +41,7 @@ type servers struct {
 	tls       *tls.Config
 	conns     []*clientv3.Client
 	login     login
-	// own and ownClients are set by the first measurement with Concord's Go client.
+	// own and ownClients are the data and the clients for measurements with Concord's own Go client. The first such measurement sets them.
 	own        *bench.Data
 	ownClients []*client.Client
 	// The function telemetry stops the collection of the members' traces and metrics. It is nil if
@@ -155,7 +155,7 @@ func (s *settings) startTwin(ctx context.Context, of *servers, more string) (*se
 func (c *servers) launch(i int) (err error) {
 	cmd := exec.Command(c.program, c.args[i]...)
 	cmd.Stderr = os.Stderr
-	// Members of version 0.1.0 reject the variables for the profiles of clients.
+	// Members of version 0.1.0 reject the environment variables that select a client profile, so remove these variables.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CONCORD_PROFILE") })
 	c.processes[i], err = cluster.Start(cmd, "")
 	return err

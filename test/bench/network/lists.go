@@ -15,7 +15,7 @@ var listRows = []string{
 	"lists per second", "one writer beside these lists: median in ms", "one writer beside these lists: 99th percentile in ms",
 }
 
-// measureLists appends listRows to lines. Each round has new members.
+// measureLists runs the benchmarks in listRows, and appends their table rows to lines. Each round starts new members.
 func (s *settings) measureLists(ctx context.Context, lines []string) ([]string, error) {
 	s.members = 1
 	values := make([][2][]float64, len(listRows))

@@ -50,8 +50,8 @@ var rows = []row{
 	{name: "events: 1,000 watches of one key, 100 puts at once", members: 3, op: "fanout", value: 256, more: true, noMinimal: true},
 }
 
-// minimal is the store name of the server in the directory minimal/server. This server shows the
-// best result that a store can reach in a benchmark.
+// minimal is the store name of the server in the directory minimal/server. This server does only the unavoidable work, so it shows the best
+// result that any store can reach in a benchmark.
 const minimal = "minimal"
 
 // stores returns the names of the stores that are measured for the row.

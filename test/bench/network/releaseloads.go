@@ -35,7 +35,7 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 		if err != nil {
 			return r, err
 		}
-		// The exit code is 0 after failed calls. For watches, the last summary describes the events.
+		// Parse the output, because the tool exits with 0 even if calls have failed. For watches, its last summary describes the events.
 		parts := strings.Split(string(out), "Requests/sec:")
 		if _, err := fmt.Sscan(parts[len(parts)-1], &r.rate); err != nil || strings.Contains(string(out), "Error distribution") {
 			return r, fmt.Errorf("benchmark %s has failed: %s", args, out)
@@ -45,7 +45,7 @@ func (s *settings) etcdTool(operations float64, args string) measureRound {
 	}
 }
 
-// benchCommand runs 'concord bench' with the program of the members, so that each version uses its own Go client.
+// benchCommand runs 'concord bench' with the same binary as the members, so that each version uses its own Go client.
 func (s *settings) benchCommand(op string) measureRound {
 	return func(ctx context.Context, c *servers) (result, error) {
 		args := fmt.Sprintf("bench %s --clients 1000 --keys 1000 --connections %d --duration %v -o json", op, len(c.endpoints), s.duration)

@@ -145,7 +145,7 @@ func repeat(ctx context.Context, clients *sync.WaitGroup, perSecond int, f func(
 	return &count
 }
 
-// waitCaughtUp waits until the last member has applied what the first had committed a moment earlier.
+// waitCaughtUp waits until the restarted follower, members[2], has applied the log up to a recent commit index of the first member.
 func waitCaughtUp(ctx context.Context, members []*cluster.Member, timeout time.Duration) error {
 	c, err := client.New(client.Config{Endpoints: []string{members[0].ClientAddr, members[2].ClientAddr}})
 	if err != nil {

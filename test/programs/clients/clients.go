@@ -73,7 +73,7 @@ func (s *scenario) startClients(ctx context.Context) error {
 	return nil
 }
 
-// process is a client, whose children are in its process group.
+// process is a running client program. Its child processes are in its process group.
 type process struct {
 	*cluster.Process
 	killGroup func()
@@ -158,7 +158,8 @@ func (s *scenario) finish(ctx context.Context) error {
 	return err
 }
 
-// checkFence checks that the tokens of the fenced writes have increased. An equal token is a write that has run twice.
+// checkFence checks that the fencing token has increased with each write under the lock. If two tokens are equal, a write was executed
+// twice.
 func (s *scenario) checkFence(ctx context.Context) error {
 	end, err := kv.Put(ctx, s.store, fencedKey, "end")
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 
 type event struct{ client, kind, value string }
 
-// events contains the lines of all clients, in the order in which they were written.
+// events contains the output lines of all clients, in the order in which they were written.
 type events []event
 
 func parseEvents(text string) (all events) {

@@ -22,7 +22,7 @@ const (
 	insideMark  = "CLIENTS_IN_NAMESPACE"
 )
 
-// addresses contains three generations of client addresses.
+// addresses contains three sets of client addresses, each with one address per member. The members move from one set to the next.
 var addresses = strings.Fields("127.0.0.8 127.0.0.9 127.0.0.10 127.0.0.16 127.0.0.17 127.0.0.18 127.0.0.32 127.0.0.33 127.0.0.34")
 
 func withPort(hosts ...string) (all []string) {
@@ -92,7 +92,8 @@ func (s *scenario) drop(ctx context.Context, ip string) error {
 	return errors.Join(command("nft", rules), s.waitProgress(ctx), command("nft", "delete table ip f"))
 }
 
-// move restarts all members at once, so that no client can learn the new addresses from a member.
+// move restarts all members with new client addresses. It restarts them at the same time, so that no client can learn the new addresses
+// from a member.
 func (s *scenario) move(ctx context.Context, ips []string) (err error) {
 	for _, m := range s.members {
 		m.Kill()

@@ -40,7 +40,8 @@ func (s *scenario) stop() {
 	}
 }
 
-// startMembers uses no TLS between the members, because the proxy reads the sender of each connection.
+// startMembers starts the cluster. The members use no TLS among themselves, because the proxy between them must read which member has
+// opened each connection.
 func (s *scenario) startMembers(ctx context.Context) (err error) {
 	hosts := []string{"localhost"}
 	if s.failover {

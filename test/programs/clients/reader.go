@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/config"
 )
 
-// runReader is the Go program of sdk/python/tests/rollout.py.
+// runReader is the Go client that the test sdk/python/tests/rollout.py runs.
 func runReader(ctx context.Context, name string) error {
 	cfg, err := client.LoadProfile("")
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 
 const token = "7d1c0a52-0000-4000-8000-000000000001"
 
-// agentConfig is for an agent that denies requests without the token, and contacts no other host.
+// agentConfig configures a Consul agent that denies requests without the test's token, and contacts no other host.
 const agentConfig = `{"disable_update_check": true, "log_level": "warn", "primary_datacenter": "dc1",
 	"ports": {"http": %s, "server": %s, "serf_lan": %s, "serf_wan": -1, "dns": -1, "grpc": -1},
 	"acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": "` + token + `", "agent": "` + token + `"}}}`

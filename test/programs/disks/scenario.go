@@ -177,8 +177,8 @@ func (t *test) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkHistory checks that the member records changes again, and that each revision is recorded or in a gap.
-// It compacts first, because the journal leaves space for the next snapshot, which contains the old values.
+// checkHistory checks that the member records changes again, and that each revision is recorded or in a gap. It compacts first, because the
+// journal leaves disk space free for the next snapshot, and without a compaction that snapshot would contain the old values.
 func (t *test) checkHistory(ctx context.Context) error {
 	if err := t.compact(ctx); err != nil {
 		return err

@@ -22,7 +22,7 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
-// One of interruptEvery calls gets a context that ends within maxInterruptDelay.
+// On average, one in interruptEvery calls gets a context that ends early, within maxInterruptDelay.
 const (
 	interruptEvery    = 20
 	maxInterruptDelay = 2 * time.Millisecond

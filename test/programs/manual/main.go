@@ -74,7 +74,8 @@ func runPage(path string) error {
 	return errors.Join(append(failures, r.awaitServers())...)
 }
 
-// replaces reports whether the actual output replaces the shown one.
+// replaces reports whether the program is to overwrite the output that the page shows with the actual output. It does so only with the flag
+// -update, and never if the page omits lines with "...".
 func replaces(shown []string) bool { return *update && !slices.Contains(shown, omission) }
 
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }
@@ -161,7 +162,7 @@ func (r *reader) runToEnd(s step, shown []string) (got []string, err error) {
 }
 
 func (r *reader) runOnce(t *terminal, s step) ([]string, error) {
-	// A reader pastes the join token or login code that an earlier command has printed.
+	// Like a reader of the manual, replace the placeholder by the join token or login code that an earlier command has printed.
 	command := strings.ReplaceAll(s.command, "join TOKEN", "join "+r.secrets["sk_concord_join_"])
 	if command == "concord login" {
 		command += " <<<" + r.secrets["sk_concord_login_"]

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// omission is a line of a page that stands for any number of lines.
+// omission is a line in the example output of a manual page that stands for any number of lines.
 const omission = "..."
 
 var (
@@ -16,7 +16,8 @@ var (
 	lineEnd = regexp.MustCompile(`\r+\n`)
 	// controls matches colours, and text that a terminal overwrites.
 	controls = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r`)
-	// ids matches IDs, keys and fingerprints. They are replaced first, because their start can look like a number.
+	// ids matches IDs, keys and fingerprints. They are replaced before the other varying parts of the output, because their start can look
+	// like a number.
 	ids = regexp.MustCompile(`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`)
 	// varying matches the other parts of an output that differ between two runs.
 	varying = regexp.MustCompile(strings.Join([]string{
@@ -29,7 +30,7 @@ var (
 	}, "|"))
 )
 
-// displayed returns the lines that a page shows for the output of a terminal.
+// displayed converts the raw output of a terminal to the lines that a manual page would show.
 func displayed(output, home string) []string {
 	output = controls.ReplaceAllString(lineEnd.ReplaceAllString(output, "\n"), "")
 	output = secret.ReplaceAllString(strings.ReplaceAll(output, home, "~"), "$1…")

@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// step is a command of a page. Without a command, it is further output of the last command that keeps running.
+// step is one command of a manual page, with its output. A step without a command contains further output of the last command that is still
+// running.
 type step struct {
 	line    int    // of the command, counted from 1
 	machine string // "" for the machine of the reader
@@ -25,7 +26,7 @@ var (
 	prompt    = regexp.MustCompile(`^(n\d)?\$ (.*)`)
 	directive = regexp.MustCompile(`^<!-- (test|wait): (?:(n\d)\$ )?(.*) -->$`)
 	exitCode  = regexp.MustCompile(`# exit code (\d+)$`)
-	// query matches commands that change nothing, and whose result can follow a change with a delay.
+	// query matches read-only commands whose output may show a preceding change only after a delay. The test repeats such commands.
 	query  = regexp.MustCompile(`^(sudo )?(dig |cat [^>]*$|curl .*readyz|concord (cluster (status|members)|(service|lock|backup) ls))`)
 	server = regexp.MustCompile(`concord (serve|dev)\b[^&]*$`)
 )
@@ -62,7 +63,8 @@ func parse(lines []string) (steps []step, err error) {
 	return steps, nil
 }
 
-// parseBlock returns the steps in lines[i:]. In a block without output, commands have no prompt.
+// parseBlock returns the commands in lines[i:], each with its output. If withOutput is false, the block contains only commands, which need
+// no prompt.
 func parseBlock(lines []string, i int, withOutput bool) (steps []step) {
 	for i < len(lines) {
 		s := step{line: i + 1, compare: withOutput}

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is a shell whose output is a pseudo-terminal, because many commands print less to a pipe.
-// It ends with the PID namespace of the page.
+// terminal is a shell whose output is a pseudo-terminal, because many commands print less to a pipe. The shell is killed when the PID
+// namespace in which the manual page is tested ends.
 type terminal struct {
 	shell *exec.Cmd
 	input io.Writer
@@ -26,7 +26,7 @@ type terminal struct {
 	output []byte
 }
 
-// endMark follows the output of a command, and contains its exit code.
+// endMark matches the marker that the shell prints after the output of each command. The marker contains the exit code.
 var endMark = regexp.MustCompile("\x01(\\d+)\x01")
 
 func openTerminal(machine string) (*terminal, error) {
@@ -85,7 +85,7 @@ func (t *terminal) start(command string) error {
 	return err
 }
 
-// running is the exit code of a command that has not ended.
+// running is the placeholder for the exit code of a command that has not ended yet.
 const running = -1
 
 func (t *terminal) result() (output string, code int) {
@@ -99,7 +99,8 @@ func (t *terminal) result() (output string, code int) {
 	return string(t.output[:m[0]]), code
 }
 
-// await returns the result when the command has ended, enough returns true, or the time limit has passed.
+// await returns the result of the current command when the command has ended, the function enough accepts its output, or the time limit has
+// passed.
 func (t *terminal) await(enough func(output string) bool) (output string, code int) {
 	eventually(func() bool {
 		output, code = t.result()

@@ -166,7 +166,7 @@ func (r *run) fill() {
 	}
 }
 
-// list reads with six clients. The member may refuse a result above 64 MiB.
+// list reads the keys with six concurrent clients. The member may refuse a result above 64 MiB.
 func (r *run) list() {
 	for _, mib := range []int{64, 90, 180, 1024} {
 		count, errs := int64(mib<<20/(len(r.value)+140)), make([]error, 6)

@@ -24,7 +24,7 @@ const (
 	benchInstances = 3 // per service
 	benchRounds    = 3
 	benchSeconds   = "2" // per round, server and record type
-	// targetRatio is how many times as many queries per second Concord must answer as CoreDNS.
+	// targetRatio is the required ratio of Concord's DNS queries per second to those of CoreDNS.
 	targetRatio = 3
 	etcdAddr    = "127.0.0.1:12379"
 )

@@ -115,7 +115,8 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 	return nil
 }
 
-// holdForwarded waits until all resolvers and HAProxy find only one instance, and then requires this result in each round.
+// holdForwarded waits until all resolvers and HAProxy find only one instance, and then queries them repeatedly and requires this result
+// each time.
 func holdForwarded(ctx context.Context, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {

@@ -41,7 +41,8 @@ func (t *test) startPrometheus() error {
 	return err
 }
 
-// findWithPrometheus returns the running targets of Prometheus, if its last scrape of each target agrees with the state in Concord.
+// findWithPrometheus returns the targets that Prometheus reports as up. For each target, the result of the last scrape must agree with the
+// state of the instance in Concord.
 func findWithPrometheus(ctx context.Context) (string, error) {
 	body, err := get(ctx, "http://127.0.0.1:9090/api/v1/targets")
 	if err != nil {

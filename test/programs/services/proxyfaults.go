@@ -23,7 +23,7 @@ const (
 	haproxyHold = 30 * time.Second
 )
 
-// proxyFaults tests the statements of deploy/nginx and deploy/haproxy about weights and failures.
+// proxyFaults tests what the examples in deploy/nginx and deploy/haproxy claim about weights and failures.
 func (t *test) proxyFaults(ctx context.Context) error {
 	var in [3]*instance
 	for i := range in {
@@ -103,7 +103,7 @@ func checkShare(ctx context.Context, url, addr string, share float64) error {
 	return nil
 }
 
-// failNginxCheck calls register while another file of nginx is invalid, and then removes this file.
+// failNginxCheck makes the configuration check of nginx fail by adding an invalid file. It then calls register, and removes the file.
 func (t *test) failNginxCheck(ctx context.Context, addr string, register func() error) error {
 	const invalid = "/etc/nginx/conf.d/invalid.conf"
 	if err := errors.Join(os.WriteFile(invalid, []byte("invalid;"), 0o644), register()); err != nil {

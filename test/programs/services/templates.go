@@ -63,7 +63,7 @@ func (t *test) templates(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The requests in the background make the order of the instances unpredictable, so a step reads many responses.
+	// The background requests make it unpredictable which instance answers next, so each check reads many responses.
 	reach := func(want ...*instance) error {
 		return awaitProxies(ctx, patience, func(url string) error { return checkProxyWith(ctx, url, addrsOf(want), 40) })
 	}
@@ -117,8 +117,8 @@ func changeDuringReload(ctx context.Context) error {
 	return nil
 }
 
-// startRequests sends up to 200 requests per second to each URL. Each has its own connection, so that the client
-// repeats none. The function stop returns the errors.
+// startRequests sends up to 200 requests per second to each URL. Each request has its own connection, so that the HTTP client never retries
+// a request. The function stop returns the errors.
 func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}

@@ -14,7 +14,8 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// diskBytes leaves room for the renamed data directories of a member that joins again and again.
+// diskBytes is the size of a member's disk. It is large enough for the old, renamed data directories that accumulate when a member rejoins
+// many times.
 const diskBytes = 1 << 30
 
 func freeze(_ *testCluster, m *member) error {
@@ -22,7 +23,7 @@ func freeze(_ *testCluster, m *member) error {
 	return fsfreeze("--freeze", m)
 }
 
-// slowDown lets the disk work for a moment every two election timeouts.
+// slowDown simulates a slow disk: the disk of m is blocked, except for a short moment every two election timeouts.
 func slowDown(_ *testCluster, m *member) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -51,7 +52,7 @@ func fsfreeze(flag string, m *member) error {
 	return err
 }
 
-// fill takes all free space, and then uses up the space that the log has allocated in advance.
+// fill takes all free space on the disk of m, and then uses up the space that the Raft log has allocated in advance.
 func fill(c *testCluster, m *member) error {
 	f, err := os.Create(filepath.Join(m.disk.Dir, "filler"))
 	if err != nil {

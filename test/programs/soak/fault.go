@@ -108,7 +108,7 @@ func cutBetween(c *testCluster, members []*member) error {
 
 func heal(c *testCluster, _ []*member) error { return c.network.drop() }
 
-// each returns an action that applies the steps to each member.
+// each returns an action that calls the given functions for each affected member.
 func each(steps ...func(*testCluster, *member) error) action {
 	return func(c *testCluster, members []*member) error {
 		for _, m := range members {
@@ -162,8 +162,9 @@ type fault struct {
 	failed   []string  // member IDs that cannot acknowledge the log during the fault
 }
 
-// newFault selects the victims in a cluster that has the planned shape. Two of three faults of one member hit a voter.
-// The same seed selects the same zones and roles; the cluster decides which member of a zone has the vote.
+// newFault selects the members that a fault affects. The cluster must be healthy, with one voter per zone. Two out of three faults that
+// affect a single member hit a voter. The same seed selects the same zones and roles; the cluster decides which member of a zone is the
+// voter.
 func (c *testCluster) newFault(k kind, shape *client.ClusterStatus, rng *rand.Rand) *fault {
 	f := &fault{kind: k}
 	if k.length == untilEither {

@@ -46,7 +46,7 @@ func (c *testCluster) checkWrites(ctx context.Context) error {
 	return c.checkProcesses()
 }
 
-// checkProgress writes a value that needs several packets through each of the members.
+// checkProgress writes a value through each of the members. The value is large enough to need several network packets.
 func (c *testCluster) checkProgress(ctx context.Context, members []*member) error {
 	return cluster.Retry(ctx, progressLimit, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, electionTimeout)

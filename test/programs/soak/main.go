@@ -43,7 +43,8 @@ const (
 	removeAfter = 16 * time.Second
 	// timeout limits each wait for the cluster, such as a recovery.
 	timeout = 90 * time.Second
-	// standardFaults must take at most standardTime. Longer runs get proportionally more time.
+	// standardFaults is the number of faults that a run must complete within standardTime. A run with more faults gets proportionally more
+	// time.
 	standardFaults = 30
 	standardTime   = 20 * time.Minute
 )

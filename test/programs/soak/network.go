@@ -14,8 +14,8 @@ import (
 // siteDelay is the time that a packet needs to or from the distant site.
 const siteDelay = 40 * time.Millisecond
 
-// network connects the main site at the bridge br0 with the last host at br1. The bridges are in the
-// namespace of this program. Faults drop only forwarded packets, so the program still reaches all members.
+// network connects the main site, at the bridge br0, with the distant site, which is the last host, at the bridge br1. The bridges are in
+// the namespace of this program. Faults drop only forwarded packets, so the program still reaches all members.
 type network struct {
 	*cluster.Network
 	link  *delayedLink
@@ -46,7 +46,8 @@ func (n *network) close() error {
 	return errors.Join(n.link.close(), n.Close())
 }
 
-// drop replaces the filter of the bridges. They drop multicast, and the packets that match one of the nft expressions.
+// drop replaces the packet filter of the bridges. The new filter drops multicast packets, and the packets that match one of the nft
+// expressions.
 func (n *network) drop(matches ...string) error {
 	commands := []string{"flush chain bridge soak faults"}
 	for _, match := range append(matches, "ip daddr 224.0.0.0/4", "ip6 daddr ff00::/8") {
@@ -73,7 +74,7 @@ func ports(members []*member) string {
 	return "{ " + strings.Join(names, ", ") + " }"
 }
 
-// cut separates the members from all others. They still reach each other.
+// cut separates the given members from all other members. The given members can still reach each other.
 func (n *network) cut(members []*member) error {
 	return n.drop(fmt.Sprintf("iifname %s oifname != %[1]s", ports(members)), fmt.Sprintf("iifname != %s oifname %[1]s", ports(members)))
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// awaitShape waits until each member reports the planned shape and accepts a write, and the autopilot plans no
-// change. It returns the status of one member, and the last difference that it has found.
+// awaitShape waits until each member reports the expected voters and learners (see voterZones) and accepts a write, and the autopilot plans
+// no change. It returns the status of one member, and the last deviation from the expected membership that it has seen.
 func (c *testCluster) awaitShape(ctx context.Context) (status client.ClusterStatus, last string, err error) {
 	err = c.await(ctx, func(ctx context.Context) (err error) {
 		if status, err = c.checkMembers(ctx); err != nil {
@@ -64,7 +64,7 @@ func isLongPause(judgement string) bool {
 	return pause > timeout/2 || onlyVoterKnows
 }
 
-// checkShape returns the first difference between a status and the planned shape.
+// checkShape returns the first difference between a cluster status and the expected voters and learners; see voterZones.
 func (c *testCluster) checkShape(s *client.ClusterStatus, anyLeader bool) error {
 	var names, votes []string
 	for _, m := range s.Members {

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/client"
 )
 
-// role is the true state of one entry of the member list.
+// role is the actual state of one member in the member list, as the test knows it from the injected faults.
 type role struct {
 	name, zone    string
 	voter, failed bool
@@ -61,7 +61,8 @@ func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error)
 	return members, nil
 }
 
-// trueState combines the failed members with a linearizable read of the member list, through a member that works.
+// trueState returns the actual state of each member. It combines the test's list of failed members with the member list, which it reads
+// linearizably through a working member.
 func (c *testCluster) trueState(ctx context.Context, f *fault) (members []role, err error) {
 	source := c.members[slices.IndexFunc(c.members, func(m *member) bool { return !slices.Contains(f.victims, m) })]
 	err = c.await(ctx, func(ctx context.Context) error {
@@ -92,8 +93,8 @@ func checkClaim(s *client.ClusterStatus, members []role) error {
 	return nil
 }
 
-// tolerance returns how many more voters can fail after the loss of a zone, or of none if lost is empty. It is
-// negative without a majority.
+// tolerance returns how many more voters can fail after the zone with the name lost has failed. If lost is empty, no zone fails. The result
+// is negative if no majority remains.
 func tolerance(members []role, lost string) int {
 	voters, up := 0, 0
 	for _, m := range members {

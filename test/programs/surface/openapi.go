@@ -102,8 +102,8 @@ func (a *api) addContent(place string, body object) {
 	}
 }
 
-// addSchema adds the types of a value and of its fields. parents contains the references that lead
-// to the value, so that a recursive schema ends.
+// addSchema adds the types of a value and of its fields. parents contains the references that lead to the value, to prevent endless
+// recursion in a recursive schema.
 func (a *api) addSchema(place string, v any, parents []string) {
 	schema, _ := v.(object)
 	if schema == nil {

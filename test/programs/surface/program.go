@@ -60,8 +60,8 @@ func (p program) probeType(ctx context.Context, path []string, flag string) stri
 	return ""
 }
 
-// loadSettings returns the error message of 'concord serve' with a settings file and environment
-// variables. An invalid flag ends the command after it has read its settings.
+// loadSettings runs 'concord serve' with a settings file and environment variables, and returns its error message. It passes an invalid
+// flag, so that the command exits after it has read its settings.
 func (p program) loadSettings(ctx context.Context, env []string, file string) string {
 	out, _ := p.run(ctx, env, "serve", "--config", file, "--log-format=invalid", "--client-addr=127.0.0.1:0", "--data-dir=data")
 	return out

@@ -1,12 +1,11 @@
 // Command upgrade tests a rolling upgrade from each released version of Concord to the version
 // in the current directory. It builds the released version from the history of git.
 //
-// The program replaces three released members one after the other while clients write. It stops a
-// member as soon as 'concord cluster status' reports that the next member can be replaced. It returns to
-// the released version during the upgrade, and also afterwards if the status reports that this is possible.
-// No write may fail, and each member must return every write. A second test enables history after the
-// upgrade. A third test forms a new cluster from members of both versions, and a fourth opens backups and profiles.
-// For the last release, the second test upgrades, returns and upgrades again instead, with clean stops and kills.
+// The program replaces three released members one after the other while clients write. It stops a member as soon as 'concord cluster
+// status' reports that the next member can be replaced. It downgrades to the released version during the upgrade, and also afterwards if
+// the status reports that this is possible. No write may fail, and each member must return every write. A second test enables history after
+// the upgrade. A third test forms a new cluster from members of both versions, and a fourth opens backups and profiles. For the last
+// release, the second test upgrades, downgrades and upgrades again instead, with clean stops and kills.
 //
 //	go -C test/programs run ./upgrade
 package main

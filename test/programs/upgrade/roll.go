@@ -104,8 +104,8 @@ func (t *upgradeTest) awaitAdvice(ctx context.Context, m *cluster.Member) error 
 	return nil
 }
 
-// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then
-// checks that this field is false while m is stopped, unless m has handed over its vote.
+// stopWhenAdvised stops m as soon as the field can_replace in the cluster status is true. It then checks that this field is false while m
+// is stopped, unless another member has replaced m as a voter.
 func (t *upgradeTest) stopWhenAdvised(ctx context.Context, m *cluster.Member) (waited time.Duration, err error) {
 	start := time.Now()
 	if err := t.awaitAdvice(ctx, m); err != nil {

@@ -17,14 +17,15 @@ import (
 // lastRelease is the commit of the newest released version.
 const lastRelease = "bdbc6257"
 
-// writePause separates the writes of each writer for the last release. Without it, the longer test takes minutes on a busy machine.
+// writePause is the pause between two writes of a writer in the test of the last release. Without it, that test, which is longer than the
+// others, takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.
 var damageLine = regexp.MustCompile(`(?m)^.*level=(WARN|ERROR).*(damaged|were lost|lost entries|data mismatch|renam).*$`)
 
-// roundTrip upgrades three members, returns to the released version, and upgrades them again. In each direction, some
-// members stop cleanly and some are killed. Neither version may take the files of the other for damage.
+// roundTrip upgrades three members, downgrades them to the released version, and upgrades them again. In each direction, some members stop
+// cleanly and some are killed. Neither version may report the files of the other version as damaged.
 func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	ids, err := t.memberIDs(ctx)
 	if err != nil {
@@ -48,7 +49,7 @@ func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	return nil
 }
 
-// checkAndReplace ends a member, lets both versions check its data directory, and starts it with program.
+// checkAndReplace stops a member, lets both versions of Concord check its data directory, and restarts it with the binary program.
 func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, program string, kill bool) error {
 	if err := t.awaitAdvice(ctx, m); err != nil {
 		return err

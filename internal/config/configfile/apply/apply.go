@@ -65,7 +65,7 @@ type Plan struct {
 	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
 	// other configurations contain them.
 	NoOtherRecords bool
-	// SchemaLacksKey is true if the plan replaces a schema that has no key; see package schemakey.
+	// SchemaLacksKey is true if the plan replaces a schema that is not stored in a key of its own; see package schemakey.
 	SchemaLacksKey bool
 
 	adopt bool
@@ -122,7 +122,7 @@ func New(ctx context.Context, s kv.KV, r Request) (*Plan, error) {
 	return p, nil
 }
 
-// SetSchema adds the change of a schema. old can be nil.
+// SetSchema adds the change of a schema to the plan. old is the current schema, or nil.
 func (p *Plan) SetSchema(ctx context.Context, s kv.KV, old, next *kv.Schema) error {
 	if old != nil && *old == *next {
 		return nil
@@ -256,8 +256,8 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn adds comparisons to the transaction. [Plan.Commit] then returns [ErrOutdated] if, since [New], another client has
-// created a key below prefix, or has deleted a key prefix+name. If values is true, it also fails after a change of a value.
+// DependOn adds comparisons to the transaction. [Plan.Commit] then returns [ErrOutdated] if, since [New], another client has created a key
+// below prefix, or has deleted a key prefix+name. If values is true, Commit also fails after a change of the value of such a key.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -283,7 +283,8 @@ func (p *Plan) DropDependence() (had bool) {
 	return had
 }
 
-// Conflict returns an error that wraps [ErrConflict] and names a key, unless a later plan has the same changes as p.
+// Conflict compares p with later, a plan that was made after p. If their changes differ, it returns an error that wraps [ErrConflict] and
+// names a key.
 func (p *Plan) Conflict(later *Plan) error {
 	unmatched := map[string]Change{}
 	for _, c := range p.Changes {
@@ -302,7 +303,8 @@ func (p *Plan) Conflict(later *Plan) error {
 	return fmt.Errorf("%s: %w", slices.Min(slices.Collect(maps.Keys(unmatched))), ErrConflict)
 }
 
-// onlyDeletes reports whether the plan only deletes keys. Its one put then removes these keys from the record of owned keys.
+// onlyDeletes reports whether the plan only deletes keys. Such a plan still contains one put, which removes the deleted keys from the list
+// of keys that the configuration owns.
 func (p *Plan) onlyDeletes() bool {
 	firstPut := slices.IndexFunc(p.ops, func(op kv.Op) bool { return op.Kind == kv.OpPut })
 	return firstPut > 0 && firstPut == len(p.ops)-1 && !p.record.moved
@@ -322,8 +324,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 	txn := kv.Txn{Compare: slices.Concat(p.compare, p.related), Success: p.ops}
 	res, err := s.Txn(ctx, txn)
 	if errors.Is(err, kv.ErrNoSpace) && p.onlyDeletes() {
-		// A full cluster accepts deletions, but rejects the put of the record, so retry without this put. The record then still
-		// lists the deleted keys, which a later plan ignores.
+		// A cluster that is out of space accepts deletions, but rejects the put that updates the list of owned keys, so retry without this
+		// put. The list then still contains the deleted keys, which a later plan ignores.
 		txn.Success = p.ops[:len(p.ops)-1]
 		res, err = s.Txn(ctx, txn)
 	}

@@ -13,7 +13,8 @@ func (p *Plan) CheckLimits(l kv.Limits) error {
 	return err
 }
 
-// CheckQuota returns an error that wraps [kv.ErrQuotaExceeded] if the plan increases a use of q beyond its limit.
+// CheckQuota returns an error that wraps [kv.ErrQuotaExceeded] if the plan increases the number or the size of the keys beyond a limit of
+// q.
 func (p *Plan) CheckQuota(q kv.Quota) error {
 	var keys, bytes int64
 	for _, c := range p.Changes {

@@ -45,8 +45,8 @@ func (r *record) hasPrefix(key string) bool {
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether the record lists an existing key of the current request. If so, claim assigns the key
-// to the prefix of the request.
+// claim reports whether the record lists key, and the key has not been deleted and created again since. If so, claim notes in the record
+// that the key belongs to the prefix of the current request.
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
 	if e.Created != current.CreateRevision {
@@ -68,7 +68,7 @@ func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	}
 }
 
-// adopt adds an existing key that the plan does not write.
+// adopt adds an existing key to the list of owned keys, for the case that the plan does not write this key.
 func (r *record) adopt(k *kv.KeyValue) {
 	r.keys[string(k.Key)] = applyrecord.Entry{Key: k.Key, Version: applyrecord.VersionOf(k), PrefixBytes: new(len(r.prefix))}
 	r.moved = true
@@ -86,7 +86,7 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether one of the entries has the current version of a key, so no other client has changed the key.
+// describes reports whether one of the entries has the current revisions of the key k. If so, no other client has changed the key.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }

@@ -16,7 +16,8 @@ import (
 // The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
 // They work without the history.
 
-// Versions returns the revision at which each key got its planned state.
+// Versions returns, for each key, the revision at which the key got the state that the configuration specifies. The keys that the plan
+// changes and the other keys are in separate maps.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {
@@ -69,7 +70,8 @@ func (p *Plan) readChanged(ctx context.Context, s kv.KV, written kv.Revision) (m
 	return current, err
 }
 
-// Revert restores the changed keys and their owner at one revision, unless another client has written one of them since.
+// Revert restores, at one revision, the old values of the changed keys and the record of which configuration owns them. It restores nothing
+// if another client has written one of these keys since the commit.
 func (p *Plan) Revert(ctx context.Context, s kv.KV, written kv.Revision) (kv.Revision, error) {
 	current, err := p.readChanged(ctx, s, written)
 	record := p.record

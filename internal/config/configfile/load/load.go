@@ -43,7 +43,7 @@ type Summary struct {
 	Reserved int64
 	// Skipped is the number of lines that Request.Skip has selected.
 	Skipped int64
-	// Flagged is the number of keys of Consul that were written without their flags.
+	// Flagged counts the keys of a Consul export that had flags. The import writes these keys without their flags.
 	Flagged int64
 }
 
@@ -82,7 +82,7 @@ const (
 	batchLines = 1000
 )
 
-// item is a line, or an element of a list, with its put.
+// item is one input line, or one element of a JSON list, together with the put that imports it.
 type item struct {
 	number  int // increases with each item
 	line    int
