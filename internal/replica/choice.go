@@ -21,18 +21,18 @@ type Stored struct {
 
 // Choice describes the state in a data directory: a snapshot, and the log entries that follow it.
 type Choice struct {
-	// Snapshot was loaded. Its index is 0 if there is none.
+	// Snapshot is the snapshot that ChooseSnapshot has loaded. Its index is 0 if none was loaded.
 	Snapshot SnapshotMeta
 	// ReplacesLog is true if the log does not contain the last entry of Snapshot. No entry of the log may then be applied.
 	ReplacesLog bool
 	// Commit and Last are the indexes of the last committed entry and the last entry. Both are at least Snapshot.Index.
 	Commit, Last uint64
-	// Contradicted are the snapshots of another history: they contradict the committed entries of the log.
+	// Contradicted lists the snapshots that cannot be used, because they conflict with the committed entries of the log.
 	Contradicted []SnapshotMeta
 }
 
-// MismatchError means that the log or the snapshots have lost data. The member must not continue with its ID, because it may
-// have lost votes or acknowledged entries.
+// MismatchError means that the log or the snapshots have lost data. The member must not run with its old member ID again, because it
+// may have lost votes or acknowledged entries.
 type MismatchError struct{ Reason string }
 
 func (e *MismatchError) Error() string { return e.Reason }
@@ -52,14 +52,14 @@ func IsDamage(err error) bool {
 // ErrOtherCluster means that a snapshot was copied from the data directory of another cluster.
 var ErrOtherCluster = errors.New("the snapshot belongs to another cluster")
 
-// logRelation is the relation of a snapshot to the log.
+// logRelation describes where the last entry of a snapshot lies relative to the log, and whether the two agree.
 type logRelation int
 
 const (
-	inLog        logRelation = iota // the log contains its last entry, or starts directly after it
-	beforeLog                       // entries between it and the log are missing
-	afterLog                        // it continues the committed entries, but the log ends before it or has an entry of another term
-	contradicted                    // it does not continue the committed entries
+	inLog        logRelation = iota // the log contains the snapshot's last entry, or starts directly after that entry
+	beforeLog                       // entries are missing between the snapshot and the start of the log
+	afterLog                        // the snapshot is newer than the committed entries, and the log lacks its last entry
+	contradicted                    // the snapshot conflicts with the committed entries
 )
 
 // ChooseSnapshot selects the snapshot and the log entries that form the state of a member. It writes nothing. It calls load
@@ -107,13 +107,14 @@ func ChooseSnapshot(s Stored, load func(SnapshotMeta) error) (Choice, error) {
 	return c, s.missingSnapshot(failed)
 }
 
-// commitInLog returns the last index that is committed and has a known term. Only committed entries are removed from a log.
+// commitInLog returns the highest index that the log shows to be committed, but at most the last index of the log. Entries before the
+// first index count as committed, because compaction removes only committed entries.
 func commitInLog(log LogReader) uint64 {
 	return min(max(log.State().Commit, log.FirstIndex()-1), log.LastIndex())
 }
 
 func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
-	if m.Index == 0 { // a new member of a release up to 0.4.0 wrote such a snapshot on a full disk; it has no content
+	if m.Index == 0 { // up to version 0.4.0, a new member with a full disk could write such an empty snapshot
 		return contradicted, nil
 	}
 	if m.Index+1 < log.FirstIndex() {
@@ -124,7 +125,8 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 		if err != nil {
 			return 0, err
 		}
-		// An equal index is not enough. A former leader can have an uncommitted entry there, which the snapshot replaces.
+		// Compare the term too, because a former leader can have an uncommitted entry at the index of the snapshot. The snapshot must
+		// replace such an entry.
 		if term == m.Term {
 			return inLog, nil
 		}
@@ -134,15 +136,17 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// Terms never decrease along one history. A snapshot with a lower term would undo a recovery, and the writes after it.
+	// The snapshot conflicts with the log if it differs from a committed entry, or if its term is lower, because terms never decrease
+	// in a log. Loading a snapshot with a lower term would undo a recovery of the cluster, and all later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}
 	return afterLog, nil
 }
 
-// missingSnapshot returns the error for a log that continues no loaded snapshot. failed contains the errors of the candidates.
-// They decide whether the data is damaged: a lack of memory or file descriptors is no reason to discard it.
+// missingSnapshot returns the error for the case that no snapshot from which the log continues could be loaded. failed contains the
+// errors from loading the snapshots. The result wraps them, because only they show whether the data is damaged: a lack of memory or
+// file descriptors is no reason to discard the data.
 func (s Stored) missingSnapshot(failed error) error {
 	first, last := s.Log.FirstIndex(), s.Log.LastIndex()
 	switch {
@@ -154,7 +158,7 @@ func (s Stored) missingSnapshot(failed error) error {
 	return mismatch("no snapshot fits the log, which has entries %d to %d", first, last)
 }
 
-// checkLogEnd returns an error if the log must have had more entries than it has.
+// checkLogEnd returns an error if the commit index or the chosen snapshot proves that entries are missing from the end of the log.
 func (s Stored) checkLogEnd(c Choice) error {
 	state, last := s.Log.State(), s.Log.LastIndex()
 	neverWritten := state == HardState{} && last == 0
@@ -164,8 +168,8 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// No entry is committed without the only voter, so its log contained the entry. Another member can have received
-		// the snapshot, and crashed before it reset its log.
+		// This member is the only voter, so its log once contained every committed entry, and has lost some. With several voters this
+		// state is no error: the member may have received the snapshot from the leader, and crashed before it reset its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
 	}
 	return nil
@@ -198,7 +202,8 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	// The removal of old snapshots compares only indexes, so it would keep such a snapshot instead of one that fits.
+	// Remove the snapshots that conflict with the log now. The regular cleanup compares only indexes, so it could keep one of them and
+	// delete a usable snapshot instead.
 	for _, m := range choice.Contradicted {
 		logger.Warn("removing a snapshot that contradicts the log", "index", m.Index, "term", m.Term)
 		if err := cfg.Snapshots.Remove(m.Index); err != nil {
@@ -214,7 +219,8 @@ func RestoreState(cfg Config) (SnapshotInfo, error) {
 	return info, nil
 }
 
-// ResetBatch returns the batch that replaces a log with the given hard state by the snapshot at a position.
+// ResetBatch returns the log write that discards all entries, so that the log continues after the snapshot at the position at. state
+// is the current hard state of the log.
 func ResetBatch(state HardState, at LogPosition) Batch {
 	if at.Term > state.Term {
 		state = HardState{Term: at.Term} // the vote belongs to the old term

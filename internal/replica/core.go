@@ -286,7 +286,8 @@ func (c *Core) advance(now int64) {
 	c.checkCache()
 }
 
-// skipPause excludes a pause of this process from the timers.
+// skipPause is called after this process was suspended for duration nanoseconds. It adjusts the timers, so that they do not count this
+// time.
 func (c *Core) skipPause(duration int64) {
 	c.lastTick += duration
 	c.processPaused += duration
@@ -319,8 +320,9 @@ func (c *Core) ready(rd raft.Ready) {
 			c.send(m)
 		}
 	}
-	// The raft library does not delay these requests, and the other voters can be a quorum. If the term were not
-	// durable, this member could lead it again after a crash, with other entries at the same indexes.
+	// Send vote requests only after the new term is durable; the raft library does not wait for that. Otherwise, the other voters
+	// alone could elect this member. After a crash it could then become leader of the same term again, and write different entries at
+	// the same indexes.
 	if len(voteRequests) > 0 {
 		c.deliverWhenDurable(voteRequests)
 	}
@@ -422,7 +424,8 @@ func (c *Core) observeTermCommit() {
 	}
 }
 
-// updateLeadership publishes since when this member leads, its cluster time and its configuration.
+// updateLeadership updates three things in c.state: the time since which this member is the leader, the values from which the cluster
+// time is computed, and the Raft configuration.
 func (c *Core) updateLeadership() {
 	if !c.isLeader() || c.state.Applied < c.termStart {
 		c.state.LeaderSince = 0
@@ -508,7 +511,8 @@ func (c *Core) respond(kind ResponseKind, id uint64, err error) {
 	c.out.Responses = append(c.out.Responses, Response{Kind: kind, ID: id, Err: err})
 }
 
-// unreachable processes the loss of a message. If it was for the leader, the forwarded groups are checked at the next tick.
+// unreachable tells raft that a message to peer was dropped. If peer is the leader, this member asks it at the next tick which
+// forwarded commands are missing.
 func (c *Core) unreachable(peer uint64) {
 	c.node.ReportUnreachable(peer)
 	if peer == c.state.Leader {

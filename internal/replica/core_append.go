@@ -2,14 +2,15 @@ package replica
 
 import "go.etcd.io/raft/v3/raftpb"
 
-// sentAppend is the position of the last MsgApp with entries that a follower has not acknowledged.
+// sentAppend contains the fields Term and Index of the last MsgApp with entries that the leader has sent to a follower, until the
+// follower acknowledges that message.
 type sentAppend struct{ term, index uint64 }
 
 // omitRepeatedEntries removes the entries from a MsgApp that starts at the same position as the previous one.
 //
-// While raft probes a follower, it repeats the same MsgApp after each heartbeat response, and each read causes a
-// heartbeat. The copies would fill the link, so that the follower never catches up. The response to an empty MsgApp
-// ends the probing just as well, and raft then sends the entries that were lost.
+// While raft searches for the end of a follower's log (probing), it repeats the same MsgApp after each heartbeat response, and each
+// read causes a heartbeat. The copies would saturate the connection, so that the follower could never catch up. The response to an
+// empty MsgApp ends the probing just as well, and raft then sends the entries that were lost.
 func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	if len(m.GetEntries()) == 0 {
 		return
@@ -22,8 +23,9 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a MsgAppResp. After an acknowledgement, the same entries may be sent again. A rejection does not
-// permit that, because the follower can reject each of the empty messages, and raft tries another position anyway.
+// appendAnswered processes a MsgAppResp. If the follower has acknowledged the last MsgApp, omitRepeatedEntries lets entries at that
+// position pass again. A rejection does not have this effect, because the follower may reject every empty MsgApp, and each rejection
+// would cause another copy. After a rejection, raft tries another log position anyway.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	if !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index {

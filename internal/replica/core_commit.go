@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// commitDelay is the longest time for which the leader delays a commit message.
+	// commitDelay is the longest time for which the leader delays a commit message (a MsgApp that carries only a new commit index).
 	commitDelay = 2 * time.Millisecond
-	// forwardingTime is how long the leader sends commit messages without delay after a follower
-	// has forwarded a read or a write. The clients of that follower wait for these messages.
+	// forwardingTime is how long the leader sends commit messages without delay after a follower has forwarded a read or a write. A
+	// delay would slow down the clients of that follower, because it needs the new commit index to respond to them.
 	forwardingTime = 50 * time.Millisecond
 )
 
@@ -36,8 +36,8 @@ type commitMessages struct {
 	forwardedUntil int64
 }
 
-// delayAppend reports whether the leader has delayed the MsgApp m. Each MsgApp replaces the delayed
-// message for the same follower.
+// delayAppend delays the MsgApp m if m only carries a new commit index and another MsgApp is likely to follow soon. It reports whether
+// it has delayed m. In any case, it drops an earlier delayed message for the same follower, because m replaces that message.
 func (c *Core) delayAppend(m *raftpb.Message) bool {
 	s := &c.commits
 	s.delayed = slices.DeleteFunc(s.delayed, func(old *raftpb.Message) bool { return old.GetTo() == m.GetTo() })

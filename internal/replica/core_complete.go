@@ -5,19 +5,19 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file decides when a configuration change is complete; see State.Complete.
+// This file decides when a configuration change is complete; see State.Complete. Applying the change is not enough, because a member
+// restarts with the configuration at the commit index on its disk. If a voter restarts before it has stored the commit index of the
+// change, it needs a majority of the previous voters again.
 //
-// A member starts with the configuration at its stored commit index. After a restart, a voter that has applied a
-// change but has not stored this index needs a majority of the previous voters again.
-//
-// Two fields that raft leaves unused carry the evidence. Commit in a heartbeat response is the stored commit index of
-// the follower. Index in a heartbeat is State.Complete of the leader. Both are at least 1; older programs send 0.
+// The members exchange their progress in two fields that raft leaves unused. In a heartbeat response, Commit is the commit index on
+// the follower's disk. In a heartbeat, Index is State.Complete of the leader. Both are at least 1; older versions of Concord send 0.
 
-// olderStoreTime is the number of heartbeat intervals after which an older program is assumed to have stored a commit
-// index. Such a program starts the write after one interval, and does not report its end.
+// olderStoreTime is the number of heartbeat intervals after which the leader assumes that a follower with an older version of Concord
+// has written a new commit index to disk. Such a follower starts the write after one interval, and does not report when it is done.
 const olderStoreTime = 3
 
-// addCompletion adds the evidence of this member to a heartbeat or a heartbeat response.
+// addCompletion adds the index from which the receiver learns whether a configuration change is complete. A heartbeat gets
+// State.Complete, and a heartbeat response gets the commit index on this member's disk.
 func (c *Core) addCompletion(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		m.Index = new(max(c.state.Complete, 1))
@@ -26,7 +26,8 @@ func (c *Core) addCompletion(m *raftpb.Message) {
 	}
 }
 
-// recordStoredCommit processes a response to the heartbeat that this leader sent at the time sentAt.
+// recordStoredCommit records which commit index a follower has on its disk. m is the follower's response to the heartbeat that this
+// leader sent at the time sentAt.
 func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	if !c.leadsTerm(m.GetTerm()) {
 		return
@@ -43,12 +44,13 @@ func (c *Core) recordStoredCommit(m *raftpb.Message, sentAt int64) {
 	}
 }
 
-// recordCompletion processes a heartbeat of the leader.
+// recordCompletion learns from the leader's heartbeat m up to which index the configuration changes are complete; see
+// [State.Complete].
 func (c *Core) recordCompletion(m *raftpb.Message) {
 	switch {
 	case m.GetIndex() != 0:
 		c.conf.complete = max(c.conf.complete, m.GetIndex())
-	case !c.conf.isJoint() && c.writes.durableCommit >= c.conf.index: // an older leader reports nothing, so the own disk must suffice
+	case !c.conf.isJoint() && c.writes.durableCommit >= c.conf.index: // an older leader sends 0: rely on this member's disk
 		c.conf.complete = max(c.conf.complete, c.conf.index)
 	}
 }
@@ -63,7 +65,8 @@ func (c *Core) updateCompletion() {
 	}
 }
 
-// isConfigurationStored reports whether the configuration is final, and a majority of its voters would start with it.
+// isConfigurationStored reports whether the current configuration is not a joint one, and a majority of its voters would restart with
+// it, because they have written its commit index to disk.
 func (c *Core) isConfigurationStored() bool {
 	return !c.conf.isJoint() && uint64(c.conf.voters.CommittedIndex(storedCommits{c})) >= c.conf.index
 }

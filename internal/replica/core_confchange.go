@@ -12,9 +12,10 @@ import (
 	"github.com/concord-kv/concord/internal/cluster/transport"
 )
 
-// This file takes a configuration change from its request to the log of the leader.
+// This file handles a configuration change from the request until the leader has appended the change to its log.
 
-// localChange is a change that was requested on this member, and sent to the leader of a term.
+// localChange identifies a configuration change that was requested on this member. term is the term of the leader that the request was
+// sent to.
 type localChange struct {
 	id, term uint64
 }
@@ -25,7 +26,8 @@ type changeProposal struct {
 	change                *raftpb.ConfChangeV2 // its context is that of ConfChange
 	stepped               bool                 // raft has received it
 	acceptedAt            int64
-	// The change waits until a majority of the new voters has stored an empty entry, which proves that they work.
+	// Before the leader proposes the change, it tests the new voters: it appends an empty entry, and waits until a majority of them
+	// has stored that entry.
 	testProposed bool   // the leader has proposed this entry
 	testIndex    uint64 // the first index that the leader has appended since acceptedAt, or 0
 }
@@ -179,8 +181,9 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed reports whether a majority of the voters after p has stored an entry that is newer than p. Only that reveals a
-// link or disk that has just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
+// isConfirmed reports whether a majority of the voters that result from the change p has stored an entry that was appended after p was
+// accepted. It proposes an empty entry for this test, because older acknowledgements would not reveal a connection or disk that has
+// just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
@@ -198,9 +201,9 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	return p.testIndex != 0 && len(voters)-missing > len(voters)/2
 }
 
-// checkMajorityAfter returns an error if cc takes a vote away, and no majority of the resulting voters works.
-// The cluster could then commit nothing more, not even a change that undoes cc. raft does not check this, and a check
-// before the request misses concurrent changes.
+// checkMajorityAfter returns an error if cc removes or demotes a voter, and no majority of the remaining voters works. The cluster
+// could then commit nothing more, not even a change that undoes cc. The leader must check this here, because raft does not, and a
+// check by the requester would miss concurrent changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := c.votersAfter(cc)
 	if !takesVote {
@@ -208,13 +211,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// A change that does not make a bad state worse is allowed, because a repair can need several steps.
+	// If the working voters already lack a fully connected majority, allow a change that does not make this worse, because a repair
+	// can need several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// After a start or an election, the voters need a moment to connect and to test their links. The caller therefore tries
-	// again, unless too many voters are absent.
+	// If most voters may be running, return an error after which the caller retries. After a start or an election, the voters need a
+	// moment to connect and to test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -271,9 +275,9 @@ func (c *Core) proposeChange() {
 	p.stepped = true
 }
 
-// retryLeaveJoint appends an empty entry if an idle leader is in a joint configuration. raft proposes to leave it when
-// an entry is applied, but drops that proposal during a leadership transfer. If the transfer then failed, all further
-// changes would wait for the next write.
+// retryLeaveJoint appends an empty entry if an idle leader is in a joint configuration. raft proposes to leave that configuration
+// whenever an entry is applied, but drops that proposal during a leadership transfer. If the transfer then failed, all further changes
+// would wait for the next write.
 func (c *Core) retryLeaveJoint() {
 	if !c.conf.isJoint() || !c.isLeader() || c.conf.transferring {
 		return
@@ -284,9 +288,10 @@ func (c *Core) retryLeaveJoint() {
 	}
 }
 
-// isLosingVote reports whether the log of this leader ends with a change that takes its vote. It must then append no
-// commands. Voters that miss the commit of the change still need its vote, which it would refuse if its log were longer
-// than theirs. Older programs do not learn the commit from this refusal; see addAppliedEntry.
+// isLosingVote reports whether this leader has appended, but not yet applied, a change that removes or demotes the leader itself. It
+// must then append no commands. Voters that miss the commit of the change still need its vote, and it would refuse that vote if its
+// log were longer than theirs. Current versions of Concord learn the commit index from such a refusal, but older ones do not; see
+// addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
 // checkProposedChange is called after entries were appended to the log. It fails the proposed

@@ -18,7 +18,8 @@ type configuration struct {
 	members []uint64 // voters and learners, sorted
 	index   uint64   // of the change or the snapshot that contains this configuration
 	setAt   int64    // when this member switched to it
-	// complete is an index up to which all changes are known to be complete. It can exceed the applied index.
+	// complete is a log index up to which all configuration changes are known to be complete, as [State.Complete] defines it. It can
+	// exceed the applied index.
 	complete uint64
 	// local contains the configuration changes that were requested on this member and
 	// are not applied yet.
@@ -30,7 +31,7 @@ type configuration struct {
 	// lastChange is the index of the last configuration change in the log. When a
 	// member becomes leader, it sets lastChange to its last index, as raft does.
 	lastChange   uint64
-	takesOwnVote bool // this member is no voter after the change at lastChange
+	takesOwnVote bool // the change at lastChange removes or demotes this member
 	transferring bool // a leadership transfer is in progress
 }
 

@@ -62,7 +62,7 @@ type detector struct {
 	contacts map[uint64]contact // the last message from each sender
 }
 
-// detectorConfig is the constant input of a detector.
+// detectorConfig contains the settings of the failure detector, which never change.
 type detectorConfig struct {
 	id, incarnation   uint64 // of this member
 	heartbeatInterval time.Duration
@@ -83,15 +83,16 @@ func (r *roster) isVoter(id uint64) bool {
 	return slices.Contains(r.voters, id) || slices.Contains(r.outgoingVoters, id)
 }
 
-// These limits are in election timeouts.
+// The unit of these time limits is the election timeout.
 const (
-	workLimit  = 2  // for messages to arrive, and for a committed entry to be stored
-	applyLimit = 3  // for a committed entry to be applied
+	workLimit  = 2  // time allowed for a member's messages to arrive, and for it to store a committed entry
+	applyLimit = 3  // time allowed for a member to apply a committed entry
 	stuckLimit = 5  // see State.Stuck
-	jumboTime  = 60 // for which probes fill a jumbo frame after a large message; an idle cluster saves this traffic
+	jumboTime  = 60 // how long probes stay as large as a jumbo frame after a large message; limited to save traffic
 )
 
-// never is the timestamp of an event that has not happened. It lies far in the past, and now-never does not overflow.
+// never is the timestamp of an event that has not happened. It is far in the past, but not so far that subtracting it from the current
+// time overflows.
 const never = -maxNumber
 
 // maxPeers limits the number of senders for which a member keeps records. Processes that are not members can also
@@ -104,8 +105,8 @@ type peerHealth struct {
 	applied  uint64    // its applied index, from the same notice
 	noticeAt int64
 	probeAt  int64 // of its last probe
-	appendAt int64 // of its last ping or entries; entries count, because a ping can wait behind them
-	closedAt int64 // when the connection to it was closed; never after the connection is open again
+	appendAt int64 // when its last ping or log entries arrived; entries count, because they can delay a ping
+	closedAt int64 // when the connection to it was closed; reset to never when the connection opens again
 	report   report
 	setbacks setbacks
 
@@ -114,20 +115,22 @@ type peerHealth struct {
 	workedAt int64    // when it last worked, or became a member
 }
 
-// contact is the arrival time of a message, on the clocks detector.now and detector.realNow.
+// contact is the arrival time of the last message from a member. at excludes the time for which this process was paused, and realAt
+// includes it.
 type contact struct{ at, realAt int64 }
 
-// lagMeter measures the time by which an index follows the commit index. An index that only rises is no evidence that a
-// member keeps up, because the commit index can rise faster.
+// lagMeter measures for how long an index of a member, such as its acknowledged or applied index, has been behind the commit index. It
+// is not enough to check that the index rises, because the commit index can rise faster.
 type lagMeter struct {
-	// target is the commit index at the time targetAt. It remains until the index reaches it.
+	// target is the value that the commit index had at the time targetAt. Both fields stay unchanged until the measured index reaches
+	// target.
 	target   uint64
 	targetAt int64
-	// currentAsOf is the latest time whose commit index the index is known to have reached.
+	// currentAsOf is the latest time for which the measured index is known to include all entries that were committed by then.
 	currentAsOf int64
 }
 
-// unknownLag is the lagMeter of a member that has acknowledged nothing yet.
+// unknownLag is the initial lagMeter of a member that has acknowledged no entry yet. Such a member counts as lagging.
 var unknownLag = lagMeter{targetAt: never, currentAsOf: never}
 
 func (m *lagMeter) observe(index, commit uint64, now int64) {
@@ -162,7 +165,8 @@ func newDetector(cfg detectorConfig, r roster, now int64) *detector {
 	}
 }
 
-// peer returns the record of a member, and creates it if necessary. Beyond maxPeers, a new record is not retained.
+// peer returns the health record of a member, and creates it if necessary. If the detector already has maxPeers records, it returns a
+// new record without storing it.
 func (d *detector) peer(id uint64) *peerHealth {
 	if p := d.peers[id]; p != nil {
 		return p
@@ -177,7 +181,8 @@ func (d *detector) peer(id uint64) *peerHealth {
 	return p
 }
 
-// track creates the record of a member if necessary, and reports whether the detector retains it.
+// track creates the health record of a member if necessary. It returns false if the record was not stored, because the limit maxPeers
+// is reached.
 func (d *detector) track(id uint64) bool {
 	p := d.peer(id)
 	return d.peers[id] == p
@@ -186,7 +191,7 @@ func (d *detector) track(id uint64) bool {
 // timeouts returns the duration of n election timeouts in nanoseconds.
 func (d *detector) timeouts(n int64) int64 { return n * int64(d.electionTimeout) }
 
-// within reports whether fewer than n election timeouts have passed since a run time.
+// within reports whether fewer than n election timeouts have passed since the timestamp since, which is on the clock d.now.
 func (d *detector) within(n, since int64) bool { return d.now-since < d.timeouts(n) }
 
 // faultOf is the definition of a working member: the result is NoFault if the member works. Only the leader can call it,
@@ -199,15 +204,16 @@ func (d *detector) faultOf(id uint64) Fault {
 	if !d.responds(id) {
 		return FaultSilent
 	}
-	// The member has found a fault itself. In an idle cluster, no missing acknowledgement would reveal its full disk.
+	// The member has reported a fault of its own. The leader needs this report, because in an idle cluster it could not detect a full
+	// disk from missing acknowledgements.
 	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
 		return notice.fault
 	}
-	// Heartbeats pass, but the next large write would not.
+	// Small heartbeats reach the member, but large messages or log entries are lost in at least one direction.
 	if !d.linked(d.id, id) {
 		return FaultLink
 	}
-	// The probes pass and the member knows no fault, but commits cannot rely on it.
+	// The connection works and the member reports no fault, but it does not acknowledge committed entries in time.
 	if !d.storesInTime(id) {
 		return FaultLog
 	}
@@ -217,8 +223,9 @@ func (d *detector) faultOf(id uint64) Fault {
 // works reports whether a member has no fault. Only the leader can call it.
 func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
 
-// responds reports whether a message of any kind has arrived from a member within workLimit. After the connection was
-// closed, the messages of the next heartbeat interval do not count, because the member has probably sent them before.
+// responds reports whether any message has arrived from a member within the last workLimit election timeouts. Messages that arrive
+// within one heartbeat interval after the connection was closed do not count, because the member probably sent them before it was
+// closed.
 func (d *detector) responds(id uint64) bool {
 	last, ok := d.contacts[id]
 	if !ok || !d.within(workLimit, last.at) {
@@ -227,8 +234,9 @@ func (d *detector) responds(id uint64) bool {
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member has stored the entries that this leader had committed workLimit ago. After a
-// pause of this process, the result is false until the next message, because the member may have stopped in the pause.
+// storesInTime reports whether a member has stored the entries that this leader had committed workLimit election timeouts ago. If this
+// process was suspended for that long, the result is false until the member's next message, because the member may have stopped in the
+// meantime.
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
@@ -238,13 +246,14 @@ func (d *detector) storesInTime(id uint64) bool {
 	return isCurrent && sentRecently
 }
 
-// noticeOf returns the last notice of another member, and whether it has arrived within workLimit.
+// noticeOf returns the condition that another member has stated in its last health notice. isRecent is true if that notice arrived
+// within the last workLimit election timeouts.
 func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
 	p := d.peer(id)
 	return p.notice, d.within(workLimit, p.noticeAt)
 }
 
-// appliedBy returns the applied index in the last notice of another member.
+// appliedBy returns the applied index that another member has stated in its last health notice.
 func (d *detector) appliedBy(id uint64) uint64 { return d.peer(id).applied }
 
 // isPaused reports whether another member has announced that it applies no entries for lack of memory.
@@ -253,7 +262,8 @@ func (d *detector) isPaused(id uint64) bool {
 	return id != d.id && isRecent && notice.paused
 }
 
-// declinesVote reports whether another member has announced a fault or its departure.
+// declinesVote reports whether another member should not be promoted to a voter, because it has recently announced that it has a
+// fault, or that it will stop or leave the cluster.
 func (d *detector) declinesVote(id uint64) bool {
 	notice, isRecent := d.noticeOf(id)
 	if !isRecent {
@@ -262,7 +272,8 @@ func (d *detector) declinesVote(id uint64) bool {
 	return notice.fault != NoFault || notice.departure != Staying
 }
 
-// departureOf returns the last announcement of a member, also after the member has stopped.
+// departureOf returns whether a member has announced that it stays, stops or leaves the cluster. The last announcement remains valid
+// after the member has stopped.
 func (d *detector) departureOf(id uint64) Departure {
 	p := d.peer(id)
 	switch {
@@ -270,7 +281,7 @@ func (d *detector) departureOf(id uint64) Departure {
 		return d.self.departure
 	case d.isOlderProgram(id):
 		return Staying
-	case p.noticeAt+d.timeouts(1) > p.report.at: // the report, which others pass on, counts only if it is much newer
+	case p.noticeAt+d.timeouts(1) > p.report.at: // prefer the direct notice, unless a relayed report is much newer
 		return p.notice.departure
 	default:
 		return p.report.departure
@@ -284,10 +295,9 @@ func (d *detector) hasRecentMessage(id uint64) bool {
 	return ok && d.realNow-last.realAt < d.timeouts(1)
 }
 
-// silentFor returns the time since the last message from a member. Before this member became
-// leader, the others sent their messages to the previous leader, so an older time has no meaning.
-// The result is therefore limited to the time since this member became leader, or to the election
-// timeout if that is longer.
+// silentFor returns the time since the last message from a member. Before this member became leader, the others sent their messages to
+// the previous leader, so their silence at that time proves nothing. The result is therefore limited to the time since this member
+// became leader, or to the election timeout if that is longer.
 func (d *detector) silentFor(id uint64) time.Duration {
 	silent := int64(math.MaxInt64)
 	if last, ok := d.contacts[id]; ok {
@@ -302,7 +312,7 @@ func (d *detector) failedFor(id uint64) time.Duration {
 	return time.Duration(d.now - max(d.peer(id).workedAt, d.roleSince))
 }
 
-// absentFor returns the age of the newest report of a member, or 0 if none is known.
+// absentFor returns the age of the newest health report that the given member has created, or 0 if no report of it is known.
 func (d *detector) absentFor(id uint64) time.Duration {
 	r := &d.peer(id).report
 	if r.member == 0 {
@@ -311,7 +321,8 @@ func (d *detector) absentFor(id uint64) time.Duration {
 	return time.Duration(d.now - r.at)
 }
 
-// isPresent reports whether a member responds, or has had less than an election timeout to do so. Only the leader can call it.
+// isPresent reports whether a member responds, or has been failing for less than an election timeout and so may still respond. Only
+// the leader can call it.
 func (d *detector) isPresent(id uint64) bool {
 	return id == d.id || d.responds(id) || d.failedFor(id) < d.electionTimeout
 }
@@ -319,8 +330,9 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether another leader would also have to wait for a busy voter: one of the other voters is busy,
-// and those that are not are no majority. A change of the leader would then only add an election to the overload.
+// othersAreSlow reports whether a different leader would also have to wait for a busy voter. That is the case if another voter is
+// busy, and the other voters that are not busy do not form a majority. Changing the leader would then only add an election to the
+// overload.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {
@@ -347,7 +359,8 @@ func (d *detector) isBusy(id uint64) bool {
 	return d.isReceiving(id)
 }
 
-// isReceiving reports whether parts of a large message from a member are arriving. Its link is then slow, not broken.
+// isReceiving reports whether parts of a large message from a member are arriving. If so, the connection to that member is slow, but
+// not broken.
 func (d *detector) isReceiving(from uint64) bool { return d.receiving != nil && d.receiving(from) }
 
 // knowsEligibleVoter reports whether another voter says that it could work as the leader; see condition.eligible.

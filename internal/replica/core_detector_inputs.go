@@ -5,16 +5,17 @@ import (
 	"slices"
 )
 
-// This file contains the inputs of the detector about the time, the configuration and the other members.
+// This file contains the methods that tell the failure detector about the time, the Raft configuration and the other members.
 
-// setTime sets both clocks. paused is the total time for which this process was paused.
+// setTime sets the two clocks of the detector: d.realNow includes the pauses of this process, and d.now excludes them. paused is the
+// total time for which this process was paused.
 func (d *detector) setTime(now, paused int64) {
 	d.realNow = now
 	d.now = now - paused
 }
 
-// setRoster follows a change of the configuration, and forgets all senders that are not members. A new member is
-// recorded as if its last message had arrived one election timeout ago.
+// setRoster stores the members of a new Raft configuration, and deletes the records of all processes that are not members. A new
+// member is recorded as if its last message had arrived one election timeout ago.
 func (d *detector) setRoster(r roster) {
 	d.roster = r
 	old := d.contacts
@@ -34,7 +35,8 @@ func (d *detector) setRoster(r roster) {
 // roleChanged records that the term or the role of this member has changed.
 func (d *detector) roleChanged() { d.roleSince = d.now }
 
-// becameLeader discards the acknowledgements of an earlier term.
+// becameLeader is called when this member becomes the leader. It discards what the detector knows from earlier terms about the entries
+// that the other members have stored.
 func (d *detector) becameLeader() {
 	for _, id := range d.roster.members {
 		d.peer(id).stored = unknownLag
@@ -46,8 +48,8 @@ func (d *detector) connectionOpened(id uint64) {
 	d.sendSoon()
 }
 
-// connectionClosed discards the evidence that a member works. Its process has probably ended, and it must not count for
-// another workLimit.
+// connectionClosed discards the evidence that a member works, because its process has probably ended. Otherwise, the member would
+// count as working for another workLimit election timeouts.
 func (d *detector) connectionClosed(id uint64) {
 	p := d.peer(id)
 	p.closedAt = d.now
@@ -69,7 +71,8 @@ func (d *detector) messageReceived(from uint64) {
 	}
 }
 
-// appendReceived records log entries or forwarded commands. They use the same channel as a ping, and replace it.
+// appendReceived records that log entries or forwarded commands have arrived from a member. Like a ping, they prove that the Append
+// channel from that member is not blocked.
 func (d *detector) appendReceived(from uint64) { d.peer(from).appendAt = d.now }
 
 func (d *detector) pingReceived(from uint64) {
@@ -88,7 +91,8 @@ func (d *detector) noticeReceived(from uint64, m noticeMessage) {
 	p.noticeAt = d.now
 }
 
-// probeReceived records a probe with the report of its sender, and the reports that the sender passes on.
+// probeReceived records that a probe (a large test message) has arrived. reports contains the health report of the sender, and the
+// reports of other members that the sender relays.
 func (d *detector) probeReceived(from uint64, reports []report) {
 	if p := d.peer(from); !d.hasJustClosed(p) {
 		p.probeAt = d.now
@@ -109,7 +113,8 @@ func (d *detector) probeReceived(from uint64, reports []report) {
 	d.checkSoon()
 }
 
-// newerThan reports whether r replaces old. Numbers restart with the member, so only the time orders two incarnations.
+// newerThan reports whether r is newer than old. If the member has restarted between the two reports, newerThan compares their times,
+// because the report numbers start again after a restart.
 func (r *report) newerThan(old *report) bool {
 	if r.incarnation != old.incarnation {
 		return r.at > old.at
@@ -117,15 +122,16 @@ func (r *report) newerThan(old *report) bool {
 	return r.number > old.number
 }
 
-// wantsAck reports whether the leader should pass the next acknowledgement of a member to ackReceived. While the member
-// keeps up, two per heartbeat interval are enough.
+// wantsAck reports whether the leader should pass the next acknowledgement of a member to ackReceived. While the member keeps up with
+// the log, the detector needs only two acknowledgements per heartbeat interval.
 func (d *detector) wantsAck(from uint64) bool {
 	p := d.peer(from)
 	isCurrent := d.now-p.stored.currentAsOf < int64(d.heartbeatInterval/2)
 	return !isCurrent && !d.hasJustClosed(p)
 }
 
-// ackReceived records that a member has stored the log of this leader up to an index, while commit is the commit index.
+// ackReceived records that the member from has stored the log of this leader up to the index stored. commit is the leader's current
+// commit index.
 func (d *detector) ackReceived(from, stored, commit uint64) {
 	d.peer(from).stored.observe(stored, commit, d.now)
 }

@@ -2,11 +2,13 @@ package replica
 
 import "slices"
 
-// This file evaluates the links between the members. A clique is a set of voters in which each has a link to each other.
-// Members relay no entries or commands, so a client can write only through a member that has a link to the leader.
+// This file evaluates the links between the members. Two members have a link if large messages pass between them in both directions. A
+// clique is a set of voters in which every pair has a link. Members do not relay entries or commands, so a client can write only
+// through a member that has a link to the leader.
 
-// isOlderProgram reports whether a member sends messages, but has sent no notice or report for workLimit. Programs before
-// version 0.4.0 do that. Their links are assumed to work; otherwise they would all count as failed during an upgrade.
+// isOlderProgram reports whether a member seems to run a version of Concord before 0.4.0: it sends messages, but has sent no health
+// notice or report for workLimit election timeouts. The detector assumes that the connections of such members work, because otherwise
+// they would all count as failed during an upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
@@ -16,7 +18,8 @@ func (d *detector) isOlderProgram(id uint64) bool {
 	return d.contacts[id].at-lastEvidence >= d.timeouts(workLimit)
 }
 
-// reportOf returns the report of a member, or nil if there is none that is younger than workLimit.
+// reportOf returns the latest health report that a member has created, or nil if there is none from the last workLimit election
+// timeouts.
 func (d *detector) reportOf(id uint64) *report {
 	if id == d.id {
 		return &d.self.report
@@ -38,7 +41,7 @@ func (d *detector) linked(a, b uint64) bool {
 	return d.isOlderProgram(a) || d.isOlderProgram(b)
 }
 
-// reportsReceipt reports whether the report of receiver lists sender.
+// reportsReceipt reports whether the member receiver has recently stated that the probes and pings of the member sender reach it.
 func (d *detector) reportsReceipt(receiver, sender uint64) bool {
 	r := d.reportOf(receiver)
 	return r != nil && slices.Contains(r.receivesFrom, sender)
@@ -48,22 +51,25 @@ func filter(ids []uint64, keep func(uint64) bool) []uint64 {
 	return slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return !keep(id) })
 }
 
-// linkedTo returns the members in among that have a link to the member id. That includes the member itself.
+// linkedTo returns the members in among that can exchange large messages with the member id. The result includes id itself if among
+// contains it.
 func (d *detector) linkedTo(id uint64, among []uint64) []uint64 {
 	return filter(among, func(other uint64) bool { return d.linked(id, other) })
 }
 
-// reachesMajority reports whether this member has links to a majority of the voters.
+// reachesMajority reports whether this member can exchange large messages with a majority of the voters.
 func (d *detector) reachesMajority() bool {
 	voters := d.roster.voters
 	return len(d.linkedTo(d.id, voters)) > len(voters)/2
 }
 
-// exactCliques is the number of voters up to which largestClique is exact. Above it, the result can be too low.
+// exactCliques is the maximum number of voters for which largestClique computes the exact result. With more voters, the result can be
+// too low.
 const exactCliques = 9
 
-// largestClique returns the size of the largest clique among ids. That clique either lacks the voter with the fewest
-// links, or consists of neighbors of this voter.
+// largestClique returns the size of the largest subset of ids in which every two members are linked. It picks the voter with the
+// fewest links, and recursively tries two cases: the subset excludes this voter, or it contains only voters that are linked to this
+// voter.
 func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	var worst uint64 // the voter with the fewest links
 	neighbors := ids // of worst
@@ -84,15 +90,17 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	return size
 }
 
-// margin returns by how many voters the largest clique of working voters exceeds a majority. A voter that has announced
-// its stop does not count. The result is negative if no such clique is a majority. Only the leader can call it.
+// margin returns how many voters could fail before no majority remains. It counts only the largest set of working voters that are all
+// linked to each other, without the voters that have announced that they will stop. The result is negative if this set is already
+// smaller than a majority. Only the leader can call it.
 func (d *detector) margin(voters []uint64) int {
 	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns [Peers.Tolerance]. stuck is [State.Stuck]. In a joint configuration, the worse half decides.
+// tolerance returns [Peers.Tolerance]. stuck is [State.Stuck]. In a joint configuration, it returns the lower of the results for the
+// previous and the new voters.
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
@@ -104,7 +112,8 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// The margin can be negative although this leader commits. The status must not report a lost majority then.
+		// Use at least 0, because the status must not report a lost majority while this leader still commits entries. The result of
+		// margin can be negative in that case.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance
@@ -112,15 +121,15 @@ func (d *detector) tolerance(stuck bool) int {
 
 // grade says how well a voter would serve as the leader. A higher grade is better.
 //
-// Among up to seven voters, each member of a majority clique has a link to a voter with gradeReachesAll. The leadership
-// therefore arrives there in at most two transfers.
+// A majority clique is a majority of the voters in which every pair is linked. With up to seven voters, each member of such a clique
+// has a link to a voter with the highest grade, so such a voter becomes the leader after at most two transfers.
 type grade int64
 
 const (
 	gradeFailing          grade = iota // it does not work, or has no links to a majority
 	gradeReachesMajority               // it can commit entries
-	gradeInMajorityClique              // it also belongs to a clique of voters without a fault that is a majority
-	gradeReachesAll                    // it has links to the members of all such cliques, so that clients can write through them
+	gradeInMajorityClique              // it also belongs to a majority of healthy voters that are all linked to each other
+	gradeReachesAll                    // it is linked to all members of every such majority, so their clients can write
 )
 
 // gradeOf returns the grade of a voter. Only the leader can call it.
@@ -144,7 +153,8 @@ func (d *detector) gradeOf(id uint64) grade {
 	return gradeReachesMajority
 }
 
-// reportsNoFault reports whether a member finds no fault in itself. Unlike works, it needs no link to this member.
+// reportsNoFault reports whether a member has stated that it has no fault. Unlike the method works, it does not require a working
+// connection between that member and this one.
 func (d *detector) reportsNoFault(id uint64) bool {
 	if r := d.reportOf(id); r != nil && r.fault == NoFault {
 		return true
@@ -152,8 +162,8 @@ func (d *detector) reportsNoFault(id uint64) bool {
 	return d.isOlderProgram(id)
 }
 
-// wouldKeepLeadership reports whether a voter is at least as good a leader as this one, and so would not pass the
-// leadership back.
+// wouldKeepLeadership reports whether the voter id would be at least as good a leader as this member, so that it would not transfer
+// the leadership back.
 func (d *detector) wouldKeepLeadership(id uint64) bool {
 	if !d.roster.isVoter(id) || d.departureOf(id) != Staying {
 		return false

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// This file contains the inputs of the detector about this member, the periodic check, and the content of the probes.
+// This file contains the part of the failure detector that concerns this member itself: its inputs, the periodic check, and the
+// content of the probes.
 
 // ownHealth is the evidence about this member.
 type ownHealth struct {
@@ -20,7 +21,7 @@ type ownHealth struct {
 	largeMessageAt int64    // when this member last sent or received a message that is larger than a normal probe
 }
 
-// ownFacts is the state of this member at the time of a check.
+// ownFacts is the state of this member that the core passes to the failure detector for each health check.
 type ownFacts struct {
 	leader                     uint64 // 0 if none is known
 	isLeader                   bool
@@ -40,7 +41,8 @@ func (d *detector) setDeparture(departure Departure) {
 	d.checkSoon()
 }
 
-// observeWrite records for how long the oldest log write has been in progress, and reports whether the disk is stalled.
+// observeWrite records for how long the oldest log write has been in progress, and reports whether the disk is stalled: the write has
+// taken longer than an election timeout.
 func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 	if duration > d.electionTimeout/2 {
 		d.self.slowAt = d.now
@@ -55,8 +57,8 @@ func (d *detector) observeWrite(duration time.Duration) (stalled bool) {
 // taskApplied records that the state machine has finished a task.
 func (d *detector) taskApplied() { d.self.appliedAt = d.now }
 
-// observeSize records the size of a message. A network can pass normal probes and lose jumbo frames, so the probes
-// become larger when the messages do.
+// observeSize records the size of a sent or received message. After a large message, this member sends larger probes for some time,
+// because a network can deliver probes of the normal size and still lose jumbo frames.
 func (d *detector) observeSize(bytes int) {
 	if bytes > probeBytes {
 		d.self.largeMessageAt = d.now
@@ -66,14 +68,14 @@ func (d *detector) observeSize(bytes int) {
 // checkSoon makes a check due.
 func (d *detector) checkSoon() { d.nextCheckAt = never }
 
-// sendSoon makes a check due, after which this member sends its notice, ping and probe.
+// sendSoon schedules an immediate health check, after which this member sends its notice, ping and probe to the other members.
 func (d *detector) sendSoon() {
 	d.nextCheckAt = never
 	d.nextSendAt = never
 }
 
-// startCheck reports whether a check is due, and then schedules the next one. A check is due once per heartbeat interval,
-// and after an input that can change its result.
+// startCheck reports whether a health check is due, and if so, schedules the next one. A check is due once per heartbeat interval, and
+// after an input that can change its result.
 func (d *detector) startCheck() bool {
 	if d.now < d.nextCheckAt {
 		return false
@@ -82,8 +84,8 @@ func (d *detector) startCheck() bool {
 	return true
 }
 
-// check updates the report of this member. It reports whether the caller must now send the notice, ping and probe: twice
-// per election timeout, and at once if the report has changed.
+// check updates the health report of this member. It returns true if the caller must now send the health messages (notice, ping and
+// probe). That is the case twice per election timeout, and at once if the report has changed.
 func (d *detector) check(f ownFacts) (send bool) {
 	d.self.applied.observe(f.applied, f.commit, d.now)
 	if f.applied >= f.lastIndex {
@@ -117,17 +119,18 @@ func (d *detector) check(f ownFacts) (send bool) {
 	return true
 }
 
-// findOwnFault returns the fault that this member announces in its notices and reports.
+// findOwnFault returns the fault that this member announces to the other members, or NoFault.
 func (d *detector) findOwnFault(f ownFacts) Fault {
 	switch {
 	case d.self.externalFault != NoFault: // a missing directory, a full or damaged disk, or a quarantine
 		return d.self.externalFault
 	case f.paused:
 		return FaultMemory
-	case d.within(workLimit, d.self.stalledAt): // it outlasts the write, so a very slow disk does not work between two writes
+	case d.within(workLimit, d.self.stalledAt): // keep the fault after the write, or a slow disk would seem to recover
 		return FaultStalled
 	}
-	// A leader that still applies entries is only overloaded. Its clients would overload the next leader too.
+	// A leader that lags but still applies entries is only overloaded. This is not a fault, because the same clients would overload
+	// the next leader too.
 	if f.isLeader && d.within(applyLimit, d.self.appliedAt) {
 		return NoFault
 	}
@@ -138,7 +141,7 @@ func (d *detector) findOwnFault(f ownFacts) Fault {
 	return NoFault
 }
 
-// checkIncomingLinks lists the members whose probes and pings arrive, in the report of this member.
+// checkIncomingLinks updates the health report of this member with the list of members whose probes and pings it receives.
 func (d *detector) checkIncomingLinks() {
 	r := &d.self.report
 	r.receivesFrom = nil
@@ -146,7 +149,8 @@ func (d *detector) checkIncomingLinks() {
 		if d.receivesAllFrom(id) {
 			r.receivesFrom = append(r.receivesFrom, id)
 		}
-		// While a link fails with large probes, they remain large. Smaller ones would pass, and hide the fault.
+		// Keep sending large probes while they fail to pass to or from a responding member. Smaller probes could pass, and would hide
+		// the fault.
 		if d.hadLargeMessage() && d.responds(id) && !d.linked(d.id, id) {
 			d.self.largeMessageAt = d.now
 		}
@@ -168,14 +172,15 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member could store and apply more data. A slow member counts, because it only delays writes.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. Applying entries slowly
+// does not make the result false, because that only delays writes.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
 	storesEntries := fault == NoFault || fault == FaultApply
 	return storesEntries && !memoryScarce && d.self.departure != Stopping
 }
 
-// ownCondition returns the result of the last check.
+// ownCondition returns the health of this member, as the last call of the method check has determined it.
 func (d *detector) ownCondition() condition { return d.self.report.condition }
 
 // externalFault returns the argument of the last setExternalFault.
@@ -184,10 +189,11 @@ func (d *detector) externalFault() Fault { return d.self.externalFault }
 // isStuck returns [State.Stuck].
 func (d *detector) isStuck() bool { return !d.within(stuckLimit, d.self.appliedAt) }
 
-// nextProbes numbers the report of this member, and returns the probes that carry it.
+// nextProbes increments the number of this member's health report, and returns the two probe messages that carry the report.
 //
-// Both pass on the reports of the absent and the stopping members, so that a later leader knows since when they are absent.
-// Between two voters, a probe also has the reports of all voters, so that the leader knows the voters that it cannot reach.
+// Both probes also relay the reports of absent and stopping members, so that a later leader knows since when these members are absent.
+// The probe between two voters also relays the reports of all voters, so that the leader learns the state of voters that it cannot
+// reach directly.
 func (d *detector) nextProbes() (betweenVoters, withLearner probeMessage) {
 	d.self.report.number++
 	size := probeBytes

@@ -6,25 +6,26 @@ import (
 	"github.com/concord-kv/concord/internal/sys/backoff"
 )
 
-// This file computes the pause that delays the voluntary transfers of the leadership: to a faster disk, and to a better
-// placed voter.
+// This file computes how long a leader waits before an optional leadership transfer: to a voter with a faster disk, or with a better
+// placement.
 
-// These times are in election timeouts.
+// The unit of these durations is the election timeout.
 const (
-	firstPause    = 10 // doubles with each setback
+	firstPause    = 10 // the wait without setbacks; it doubles with each setback
 	maxPause      = 600
-	setbackMemory = 2 * maxPause // outlasts the pause, or a voter that keeps failing would start again with firstPause
+	setbackMemory = 2 * maxPause // how long setbacks count; above maxPause, or a failing voter would return to firstPause
 )
 
-// setbacks counts how often a voter has lost the leadership, or has not taken it in a transfer. Without this memory, a voter whose
-// link or disk fails again and again would get the leadership back each time, and each failure would cost an election.
-// Every member counts for all voters, so the next leader knows them too.
+// setbacks counts how often a voter has lost the leadership, or has not taken it in a transfer. Without this count, a voter whose link
+// or disk fails again and again would get the leadership back each time, and each failure would cost an election. Every member keeps
+// these counts for all voters, so that the next leader has them too.
 type setbacks struct {
 	count  int64
 	lastAt int64
 }
 
-// addSetback is the input for a voter that has lost the leadership without an announcement, or has not taken it.
+// addSetback records that a voter has lost the leadership without having announced its departure, or that a leadership transfer to it
+// has failed.
 func (d *detector) addSetback(id uint64) {
 	count := d.recentSetbacks(id).count
 	d.peer(id).setbacks = setbacks{count: count + 1, lastAt: d.now}
@@ -38,8 +39,8 @@ func (d *detector) recentSetbacks(id uint64) setbacks {
 	return s
 }
 
-// remainingPause returns [Standing.Pause]. The pause also begins with each term, so that the leadership cannot circle
-// quickly among voters that are slow only while they lead.
+// remainingPause returns how long an optional leadership transfer to the voter id must still wait; see [Standing.Pause]. The wait
+// restarts with each term, so that the leadership cannot rotate quickly among voters that are slow only while they lead.
 func (d *detector) remainingPause(id uint64) time.Duration {
 	s := d.recentSetbacks(id)
 	pause := backoff.Doubled(firstPause*d.electionTimeout, s.count, maxPause*d.electionTimeout)

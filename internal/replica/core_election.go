@@ -96,7 +96,7 @@ func (c *Core) checkElectionTimeout() {
 	c.campaign()
 }
 
-// peerUp resends requests to the leader when the connection to the leader is open again.
+// peerUp is called when a connection to peer was opened. If peer is the leader, this member resends its pending commands and reads.
 func (c *Core) peerUp(peer uint64) {
 	c.detector.connectionOpened(peer)
 	if peer == c.election.lostLeader {
@@ -108,10 +108,10 @@ func (c *Core) peerUp(peer uint64) {
 	}
 }
 
-// peerDown plans a campaign, because the connection to the leader was closed. The leader's process
-// has probably ended, so there is no need to wait for the election timeout. If the leader still
-// runs, the members that are connected to it ignore the pre-vote. If this member has promised to
-// respect a read lease of the leader, it campaigns only after the lease has expired.
+// peerDown is called when the connection to peer was closed. If peer is the leader, peerDown plans a campaign. The leader's process
+// has probably ended, so there is no need to wait for the election timeout. If the leader still runs, the members that are connected
+// to it ignore the pre-vote. If this member has promised to respect a read lease of the leader, it campaigns only after the lease has
+// expired.
 func (c *Core) peerDown(peer uint64) {
 	c.detector.connectionClosed(peer)
 	c.observeRaft()
@@ -161,21 +161,22 @@ func (c *Core) checkCampaign() {
 	if c.isLeader() || !c.conf.isVoter(c.id) {
 		return
 	}
-	if c.state.Leader != raft.None { // its read lease has expired, and there was no contact since peerDown
+	if c.state.Leader != raft.None { // the leader has been silent since peerDown, and its read lease has expired
 		_ = c.node.ForgetLeader()
 	}
 	c.campaign()
 	c.planRetry()
 }
 
-// These times are in election timeouts.
+// The unit of these durations is the election timeout.
 const (
-	campaignDelay = 4  // for which a voter that would be a bad leader leaves the election to the others
-	resignMemory  = 20 // for which a leader that has resigned counts as a bad leader
+	campaignDelay = 4  // how long a voter that would be a bad leader waits before it campaigns
+	resignMemory  = 20 // how long a member counts as a bad leader after it has stepped down
 )
 
-// campaign starts an election. A voter that would be a bad leader first gives the others time; otherwise it could win, and
-// would have to give up the leadership again. It cannot abstain for good, because it may have the only complete log.
+// campaign starts an election. A voter that would be a bad leader first waits, so that another voter can win; otherwise it could win,
+// and would have to give up the leadership again. After that wait it campaigns anyway, because it may be the only voter with a
+// complete log.
 func (c *Core) campaign() {
 	if c.wouldBeBadLeader() {
 		_ = c.node.ForgetLeader()
@@ -187,7 +188,8 @@ func (c *Core) campaign() {
 	_ = c.node.Campaign()
 }
 
-// wouldBeBadLeader reports whether this voter has recently resigned, or is not eligible while another voter is.
+// wouldBeBadLeader reports whether this voter should let others campaign first. That is the case if it has recently stepped down as
+// leader (see [State.Resigned]), or if it has a fault or cannot reach a majority while another voter has neither problem.
 func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
@@ -199,9 +201,9 @@ func (c *Core) wouldBeBadLeader() bool {
 	return !c.detector.ownCondition().eligible && c.detector.knowsEligibleVoter()
 }
 
-// planRetry schedules the next campaign, in case the current one does not succeed. The
-// delay is long enough for members with slow disks to write their votes. Voters that have split
-// a vote retry in ID order: random delays would often end in the same tick, and split it again.
+// planRetry schedules the next campaign, in case the current one does not succeed. The delay is long enough for members with slow
+// disks to write their votes. Voters that have split a vote retry in ID order, because random delays would often end in the same tick,
+// and split the vote again.
 func (c *Core) planRetry() {
 	c.election.attempts++
 	wait := int64(backoff.Doubled(c.options.HeartbeatInterval, int64(c.election.attempts), c.options.ElectionTimeout))
@@ -214,7 +216,8 @@ func (c *Core) planRetry() {
 // process started.
 func (c *Core) replaying() bool { return c.state.Applied < c.election.replayTo }
 
-// replayDone starts the election timers, which had to wait for the replay.
+// replayDone is called when this member has applied all entries that were committed before its process started. It restarts the
+// election timers, because the member could not campaign until now.
 func (c *Core) replayDone() {
 	c.detector.checkSoon()
 	c.resetElectionTimeout()
@@ -290,7 +293,8 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	// During a read lease, the leader serves reads alone. They would miss the writes of a new leader.
+	// Do not vote while a read lease may be valid. The leader then serves reads without asking a quorum, so these reads would miss the
+	// writes of a new leader.
 	mayHaveOldPromise := c.now < c.election.noVoteUntil
 	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
 	if mayHaveOldPromise || promisedToOther {

@@ -41,7 +41,8 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	isCancellation := m.count == 0 && m.stream >= next
 	followsGap := m.count > 0 && m.stream > next
 	isQuestion := m.stream == 0
-	// A full leader has caused the gap itself. Its response would make the follower send all groups again, in an endless loop.
+	// Do not report missing groups of commands if this leader has dropped them because its queue is full. The follower would send all
+	// groups again, and the leader would drop them again, in an endless loop.
 	reportsGap := followsGap && !f.full
 	switch {
 	case isExpectedGroup:
@@ -57,7 +58,7 @@ func (c *Core) receiveForward(from uint64, m forwardMessage) error {
 	return nil
 }
 
-// acceptForwarded queues the group that this leader has expected from a follower, unless the queue is full.
+// acceptForwarded queues the next group of commands from a follower for the log, unless the queue is full.
 func (c *Core) acceptForwarded(key streamKey, m forwardMessage) error {
 	f := &c.forwarded
 	g := encodedGroup{origin: key.origin, incarnation: key.incarnation, seq: m.seq, count: int(min(m.count, math.MaxInt32)), data: m.data}

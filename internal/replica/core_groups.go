@@ -28,14 +28,15 @@ type groupQueue struct {
 	lastAbandoned uint64
 }
 
-// maxGroupAge is the age from which a member no longer forwards or appends a group. The client may long have repeated
-// its commands at another member, and the state machine can forget their request IDs after five minutes. It would
-// then execute them a second time.
+// maxGroupAge is the age at which a member stops forwarding a group of commands or appending it to the log. By then, the client may
+// have retried the commands at another member. The state machine can forget request IDs after five minutes, so it could execute a late
+// group a second time.
 const maxGroupAge = time.Minute
 
 func (c *Core) isTooOld(g *Group) bool { return c.now-g.CreatedAt >= int64(maxGroupAge) }
 
-// failOldUnsentGroups fails the groups that are too old to be sent. They have had no effect.
+// failOldUnsentGroups returns an error for the unsent groups of commands that have reached maxGroupAge. These commands were not
+// executed.
 func (c *Core) failOldUnsentGroups() {
 	q := &c.queue
 	for i := len(q.groups) - 1; i >= q.sent; i-- {
@@ -67,7 +68,7 @@ func (c *Core) awaitingOldTerm() bool {
 	return c.queue.sent > 0 && c.queue.groups[0].sentTerm != c.state.Term
 }
 
-// removeAppliedGroups removes the groups with these sequence numbers from the front of the queue.
+// removeAppliedGroups removes the groups of commands with these sequence numbers from the front of the queue.
 func (c *Core) removeAppliedGroups(seqs []uint64) {
 	q := &c.queue
 	for _, seq := range seqs {
@@ -111,8 +112,8 @@ func (c *Core) requeueLostGroups(term uint64) {
 	c.failOldUnsentGroups()
 }
 
-// abandonSentGroups fails all commands that were sent to a leader. Their results are unknown
-// after a snapshot was installed, and if they are too old to be sent again.
+// abandonSentGroups fails all commands that were sent to a leader. It is called when this member can no longer learn their results:
+// after it has installed a snapshot, or when they are too old to be sent again.
 func (c *Core) abandonSentGroups() {
 	q := &c.queue
 	for _, g := range q.groups[:q.sent] {
@@ -154,12 +155,13 @@ func (c *Core) ReadyForGroup(count int, bytes int64) bool {
 
 func (q *groupQueue) hasUnsent() bool { return len(q.groups) > q.sent }
 
-// mayForward reports whether this member can send groups to another member that leads.
+// mayForward reports whether this member can forward commands now: another member is the leader, and no commands that were sent in an
+// earlier term still have an unknown outcome.
 func (c *Core) mayForward() bool {
 	return c.state.Leader != raft.None && !c.isLeader() && !c.awaitingOldTerm()
 }
 
-// forwardGroups sends the unsent groups to the leader.
+// forwardGroups sends the unsent groups of commands to the leader.
 func (c *Core) forwardGroups() {
 	q := &c.queue
 	if !q.hasUnsent() || !c.mayForward() {

@@ -12,7 +12,8 @@ import (
 
 // This file connects the failure detector to the core. See [detector] for the rules.
 
-// checkHealth runs the check of the detector if it is due, and the decisions that depend on it.
+// checkHealth runs the periodic check of the failure detector if it is due. It also decides whether this member must stop applying
+// entries for lack of memory, and whether it must give up the leadership.
 func (c *Core) checkHealth() {
 	c.followLeaderSize()
 	if !c.detector.startCheck() {
@@ -41,8 +42,8 @@ func (c *Core) checkHealth() {
 	}
 }
 
-// checkDisk detects a stalled disk. A leader with such a disk still sends heartbeats, so Raft would keep it:
-// hashicorp/raft#503, cockroachdb/cockroach#41691, tarantool/tarantool#9399.
+// checkDisk detects a stalled disk. Raft alone would never replace a leader with such a disk, because that leader still sends
+// heartbeats. See hashicorp/raft#503, cockroachdb/cockroach#41691, tarantool/tarantool#9399.
 func (c *Core) checkDisk() {
 	stalled := c.detector.observeWrite(c.writeDuration())
 	if stalled && !c.state.DiskStalled {
@@ -51,10 +52,12 @@ func (c *Core) checkDisk() {
 	c.state.DiskStalled = stalled
 }
 
-// sendHealth sends a notice, a ping and a probe to each other member. Two learners exchange nothing.
+// sendHealth sends the three messages of the failure detector (notice, ping and probe) to each other member. A learner sends none to
+// other learners.
 func (c *Core) sendHealth() {
 	notice := noticeMessage{condition: c.detector.ownCondition(), applied: c.state.Applied, memory: c.announcedMemory()}.encode()
-	// A paused member applies no configuration changes, so its leader can be missing from its configuration.
+	// A member that is paused for lack of memory applies no configuration changes, so it may not know its leader as a voter. Send the
+	// notice to such a leader separately.
 	leader := c.state.Leader
 	if c.state.Paused && leader != raft.None && !c.conf.isVoter(leader) {
 		c.sendPayload(leader, transport.Control, notice)
@@ -89,7 +92,8 @@ func (c *Core) sendHealth() {
 	}
 }
 
-// receiveHealth passes a message to the detector. It ignores the kinds that a later program may add.
+// receiveHealth passes a notice, ping or probe to the failure detector. It ignores unknown kinds of health messages, which a later
+// version of Concord may add.
 func (c *Core) receiveHealth(from uint64, e envelope) error {
 	switch e.readHealthKind() {
 	case kindNotice:
@@ -108,7 +112,8 @@ func (c *Core) receiveHealth(from uint64, e envelope) error {
 	return nil
 }
 
-// recordAck processes a response to entries or to a heartbeat, before raft does.
+// recordAck tells the failure detector how much of the log a follower has stored. m is a response to a MsgApp or a heartbeat, which
+// raft has not processed yet.
 func (c *Core) recordAck(m *raftpb.Message) {
 	from := m.GetFrom()
 	isAck := c.leadsTerm(m.GetTerm()) && !m.GetReject()
@@ -121,7 +126,7 @@ func (c *Core) recordAck(m *raftpb.Message) {
 		}
 		c.detector.ackReceived(from, max(pr.Match, m.GetIndex()), c.state.Commit)
 		voterCatchesUp := m.GetIndex() > pr.Match && !pr.IsLearner
-		if voterCatchesUp { // the next commit may wait for this voter, which is no reason to resign
+		if voterCatchesUp { // the leader must not step down while commits wait for a voter that makes progress
 			c.tenure.progressAt = c.runTime()
 		}
 	})

@@ -9,19 +9,20 @@ import (
 
 // This file decides when a leader gives up the leadership. Raft itself keeps a leader for as long as its heartbeats are answered.
 
-// These times are in election timeouts.
+// The unit of these durations is the election timeout.
 const (
-	commitLimit   = 3 // for a leader to commit an entry
-	stallLimit    = 2 // for a log write of a leader: one until it counts as stalled, and one for the transfer that follows
-	retryInterval = 3 // between two transfers to a higher grade, because each attempt delays the writes
+	commitLimit   = 3 // time allowed for a leader to commit an entry
+	stallLimit    = 2 // time allowed for a leader's log write: one timeout to detect the stall, one to transfer the leadership
+	retryInterval = 3 // minimum time between two transfers to a better voter, because each attempt delays the writes
 )
 
-// tenure describes the work of this leader in its term. The times are run times.
+// tenure tracks the progress and the leadership transfers of this leader in its current term. The timestamps are on the clock of
+// [Core.runTime].
 type tenure struct {
 	commit         uint64 // the commit index at the time progressAt
 	progressAt     int64  // when the leader last committed an entry, or had a reason to wait
-	unchallengedAt int64  // when it was last neither cut off nor outranked
-	transferAt     int64  // when it last began a transfer because it was outranked
+	unchallengedAt int64  // when checkLeadership last found it neither cut off from a majority nor worse than another voter
+	transferAt     int64  // when it last began a leadership transfer because another voter would lead better
 	target         uint64 // of the transfer in progress
 }
 
@@ -76,7 +77,8 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// The reports about one event arrive at different times. Acting on the first could select the wrong voter.
+	// Wait for one election timeout before a transfer, unless the fault is local. The health reports of the members about one failure
+	// arrive at different times, so acting on the first report could select the wrong voter.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 
@@ -99,7 +101,8 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure records the progress of this leader, and the failure of a transfer.
+// updateTenure records when this leader last committed an entry or had a valid reason not to. It also records a failed leadership
+// transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
@@ -117,11 +120,12 @@ func (c *Core) updateTenure() {
 	}
 }
 
-// hasLocalFault reports whether this member has a fault that neither load nor a late report can explain.
+// hasLocalFault reports whether this member lacks memory, or has a fault that was set with [Replica.SetFault]. Unlike other faults,
+// these cannot be the effect of high load or of a delayed health report.
 func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
 
-// isOutranked reports whether the successor has a higher grade than this leader. Load lowers grades too, so the leader
-// of a cluster that is only slow is not outranked.
+// isOutranked reports whether the best other voter would be a better leader than this member: it has a higher [grade]. The result is
+// false if the other voters are slow too and this member has no local fault, because high load alone can lower a grade.
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()
@@ -132,7 +136,8 @@ func (c *Core) isOutranked() bool {
 	return best.grade > own
 }
 
-// successorHasFasterDisk reports whether a voluntary transfer would make the writes much faster.
+// successorHasFasterDisk reports whether this leader should transfer the leadership now, because the best other voter has a much
+// faster disk.
 func (c *Core) successorHasFasterDisk() bool {
 	if !slices.ContainsFunc(c.conf.state.GetVoters(), c.comparison.isFaster) { // the usual case needs no ranking
 		return false

@@ -9,15 +9,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file lets a cluster continue without a member that has no memory for its state.
+// This file lets a cluster continue without a member that lacks the memory for the state. Such a member pauses: it applies no entries,
+// and reports FaultMemory. Raft keeps only a few committed entries in memory. The leader sends no entries to a paused member, so that
+// the member's disk does not fill up. Only if the leader needs the member for a majority, the member receives and stores entries
+// again, still without applying them.
 //
-// Such a member pauses: it applies no entries, and reports FaultMemory. Raft keeps only a few committed entries in memory.
-// The leader sends a paused member nothing, so that its disk does not fill. Only if no majority commits without it, the
-// member stores the log again, still without applying it.
-//
-// A paused member continues with the log if the state was never too large for its memory. Otherwise, applying the log would
-// build that large state again. The member then skips those entries with a "fitting snapshot", which the leader takes when
-// the state fits again.
+// When the pause ends, the member continues with its log if the state was never too large for its memory. Otherwise, applying the log
+// would build that large state again. The member then skips those entries by installing a "fitting snapshot", which the leader takes
+// when the state is small enough again.
 
 // Memory is a measurement of the memory of this member. Sizes are in bytes, and refer to the state machine.
 type Memory struct {
@@ -25,7 +24,8 @@ type Memory struct {
 	Size, Limit int64
 	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
 	Full, Scarce bool
-	// Room is the largest size at which the memory is not scarce. MaxSize is the largest size that is safe for a short time.
+	// Room is the largest value of Size at which Scarce is still false. MaxSize is the largest value of Size that is safe for a short
+	// time.
 	Room, MaxSize int64
 }
 
@@ -44,23 +44,26 @@ func (s *State) hasRoomWithout(id uint64) bool {
 	return suffices(s.confState.GetVoters())
 }
 
-// fittingInterval is the number of election timeouts between two snapshots for the same paused member.
+// fittingInterval is the minimum time, in election timeouts, between two snapshots that the leader takes for the same member that is
+// paused for lack of memory.
 const fittingInterval = 10
 
 type memoryState struct {
 	Memory
 	leaderSize int64  // the last known size of the leader's state
-	peakSize   int64  // the largest such size since this member has paused and fallen behind
+	peakSize   int64  // the largest leaderSize since this member has paused and fallen behind
 	leader     uint64 // the last one that followLeaderSize has seen
-	// fittingIndex is the index of the snapshot that this member may install although it is paused.
+	// fittingIndex is the index of a received snapshot that fits into this member's memory. The member may install this snapshot even
+	// while it is paused for lack of memory.
 	fittingIndex uint64
 }
 
-// peerMemory describes the memory of another member. Followers use only size.
+// peerMemory describes the memory of another member. A follower uses only the field size; the leader uses all fields.
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the lowest index of a snapshot that fits into room, or 0 if none is being taken.
+	// snapshotFrom is the applied index at which the leader has requested a snapshot that fits into this member's memory, or 0 if
+	// there is no such request. Snapshots with a lower index may be too large.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -72,8 +75,10 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused pauses this member. The leader would otherwise repeat the same snapshot, even if its state has shrunk.
-// This member does not pause under an older leader, which announces no size and would never send a fitting snapshot.
+// snapshotRefused is called when this member has refused a snapshot that exceeds its memory limit. It pauses the member (see
+// [State.Paused]), because otherwise the leader would send the same snapshot again and again, even after the state has shrunk. The
+// member does not pause if the leader runs an older version of Concord, which announces no state size and would never send a smaller
+// snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
 	if leader == raft.None || leader == c.id || c.peer(leader).memory.size == 0 {
@@ -84,16 +89,17 @@ func (c *Core) snapshotRefused(size int64) {
 	c.detector.checkSoon()
 }
 
-// snapshotMeasured corrects the memory of the newest snapshot, which may have included compacted data that was not yet freed.
-// In an idle cluster, a paused member would otherwise wait forever for a smaller snapshot.
+// snapshotMeasured updates the recorded memory size of the newest snapshot. The first measurement may have included compacted data
+// that was not yet freed. Without the update, a member that is paused for lack of memory could wait forever for a smaller snapshot,
+// because an idle cluster creates none.
 func (c *Core) snapshotMeasured(s SnapshotInfo) {
 	if s.Index == c.storage.snapshot.Index {
 		c.storage.snapshot.Memory = s.Memory
 	}
 }
 
-// room returns the largest state that this member can install. It includes the entries that wait to be applied, because a
-// snapshot replaces them.
+// room returns the size in bytes of the largest state that this member can install from a snapshot. The memory of entries that wait to
+// be applied counts as available, because a snapshot replaces these entries.
 func (c *Core) room() int64 {
 	room := c.memory.Room
 	for _, task := range c.tasks.waiting {
@@ -104,7 +110,8 @@ func (c *Core) room() int64 {
 	return room
 }
 
-// announcedMemory returns the size for the notice of this member.
+// announcedMemory returns the number of bytes that this member states in its health notice: the available memory if the member is
+// paused, otherwise the size of its state.
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
 		return uint64(max(c.room(), 0))
@@ -112,7 +119,7 @@ func (c *Core) announcedMemory() uint64 {
 	return uint64(max(c.memory.Size, 1))
 }
 
-// recordMemory processes the size in a notice. Older programs send 0.
+// recordMemory stores the memory size from the health notice of another member; see announcedMemory. Older versions of Concord send 0.
 func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	p := c.peer(from)
 	size := int64(min(m.memory, maxNumber))
@@ -126,9 +133,9 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	}
 }
 
-// followLeaderSize takes the size from the last notice of a new leader, because its entries can arrive before its next
-// notice. The sizes of other members must not pause this member. A paused member does not campaign, so a large learner could
-// prevent every election.
+// followLeaderSize is used after a change of the leader: it takes the size of the new leader's state from that leader's last health
+// notice, because entries can arrive before the next notice. Only the leader's size may pause this member for lack of memory. A paused
+// member does not campaign, so if other sizes counted, a learner with a large state could prevent every election.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -160,7 +167,8 @@ func (c *Core) recordLeaderSize() {
 	}
 }
 
-// isMajority reports whether the selected voters are a majority, in both halves of a joint configuration.
+// isMajority reports whether the selected voters are a majority, among both the previous and the new voters if the configuration is
+// joint.
 func (c *Core) isMajority(selected func(id uint64) bool) bool {
 	votes := map[uint64]bool{}
 	for _, id := range c.conf.members {
@@ -202,19 +210,21 @@ func (c *Core) checkPause() {
 	outgrown := m.leaderSize > max(m.Limit, m.Size)
 	logTooLarge := c.state.Paused && m.peakSize > max(m.MaxSize, m.Size)
 	c.state.Paused = dispensable || outgrown || logTooLarge
-	if c.state.Paused && !c.isLeader() { // nothing reads the cache, and its memory could prevent the return
+	if c.state.Paused && !c.isLeader() { // free the unused cache, whose memory could prolong the pause
 		c.storage.emptyCache()
 	}
 }
 
-// commitsWithoutPaused reports whether this leader needs no paused follower. A new leader assumes so until it knows better.
+// commitsWithoutPaused reports whether this leader can commit entries without the followers that are paused for lack of memory. During
+// its first election timeout, a leader assumes that it can.
 func (c *Core) commitsWithoutPaused() bool {
 	isNewLeader := c.detector.isNewLeader()
 	storesWithoutPause := func(id uint64) bool { return !c.detector.isPaused(id) && c.detector.storesInTime(id) }
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold drops entries and snapshots for a paused member, and reports whether it has dropped m. Raft repeats them later.
+// withhold drops entries and snapshots for a member that is paused for lack of memory, unless commits need that member. It reports
+// whether it has dropped m. Raft sends the dropped data again later.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -231,7 +241,8 @@ func (c *Core) withhold(m *raftpb.Message) bool {
 	return true
 }
 
-// checkPausedPeers publishes the needs of the paused members, and helps them to return.
+// checkPausedPeers handles the members that are paused for lack of memory. On the leader, it sets State.NeededPaused and
+// State.PausedRoom, and sends each such member a snapshot once the state fits into its memory.
 func (c *Core) checkPausedPeers() {
 	c.state.NeededPaused = raft.None
 	c.state.PausedRoom = 0
@@ -250,8 +261,9 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot takes a new snapshot when the state fits into the memory of a paused member, and sends it. An older
-// snapshot could be larger. The field Index, which raft leaves unused in a snapshot message, marks it as fitting.
+// sendFittingSnapshot takes a new snapshot when the state fits into the memory of a paused member, and sends it. An existing snapshot
+// is not used, because it could be larger. To tell the member that this snapshot fits, the message has the snapshot's index in the
+// field Index, which raft leaves unused there.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot
@@ -274,9 +286,11 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 	}
 }
 
-// offerWhilePaused is offerSnapshot for a paused member. The snapshot replaces the tasks that wait.
+// offerWhilePaused passes a received snapshot to raft while this member is paused for lack of memory. If the snapshot is accepted, it
+// replaces the committed entries that wait to be applied.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
-	// skipTo starts raft again, so the storage must contain the whole state of raft.
+	// Wait until no task, log write or output of raft is pending. skipTo may restart raft from the storage, which must then contain
+	// the whole state of raft.
 	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() {
 		return
 	}
@@ -307,7 +321,8 @@ func (c *Core) offerWhilePaused(m *raftpb.Message) {
 	}
 }
 
-// dropWaitingTasks tells raft that the waiting entries are done. Otherwise they would count towards its limit forever.
+// dropWaitingTasks discards the committed entries that wait to be applied, and reports them to raft as applied. Otherwise they would
+// count forever towards raft's limit for the size of unapplied entries.
 func (c *Core) dropWaitingTasks() {
 	for _, task := range c.tasks.waiting {
 		c.reportApplied(task.Entries)
@@ -315,8 +330,8 @@ func (c *Core) dropWaitingTasks() {
 	c.tasks.waiting = nil
 }
 
-// skipTo continues with a snapshot whose last entry is in the log. Raft would ignore such a snapshot, and the later entries
-// must remain, because this member has acknowledged them. Raft therefore starts again, as after a restart of the process.
+// skipTo installs a received snapshot whose last entry is already in the log, and keeps the later entries, because this member has
+// acknowledged them. Raft would ignore such a snapshot, so skipTo restarts raft from the storage, as after a restart of the process.
 func (c *Core) skipTo(s SnapshotInfo) {
 	c.tasks.waiting = nil
 	c.useSnapshot(s)
@@ -330,7 +345,8 @@ func (c *Core) skipTo(s SnapshotInfo) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// mustWaitForMemory reports whether a task must wait for the end of the pause.
+// mustWaitForMemory reports whether the task t must wait, because this member is paused for lack of memory. Only the installation of a
+// snapshot that fits into the memory need not wait.
 func (c *Core) mustWaitForMemory(t Task) bool {
 	installsFittingSnapshot := t.Install.Index != 0 && t.Install.Index == c.memory.fittingIndex
 	return c.state.Paused && !installsFittingSnapshot

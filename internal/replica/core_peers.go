@@ -20,8 +20,8 @@ type Peers struct {
 	ChangePending bool
 	// Settled means that the last configuration change is complete, and that all working voters have applied it.
 	Settled bool
-	// Tolerance is the number of voters that can stop, whichever they are, so that the others still commit entries.
-	// It is -1 if this leader cannot commit.
+	// Tolerance is the number of voters that can fail, in the worst case, while the others can still commit entries. It is -1 if this
+	// leader cannot commit.
 	Tolerance int
 	// Self describes the leader. List contains the other members, ordered by ID.
 	Self Peer
@@ -38,14 +38,15 @@ type Peer struct {
 	Lag uint64
 	// CaughtUp means that the member would not delay commits if it were a voter.
 	CaughtUp bool
-	// Fault is NoFault if the member works. FailedFor is the time since it last worked for this leader.
+	// Fault is NoFault if the member works. FailedFor is the time since this leader last saw the member work.
 	Fault     Fault
 	FailedFor time.Duration
-	// AbsentFor is the time since the last report of the member reached any member, or 0 if it is unknown. It includes the
-	// time before the term of this leader.
+	// AbsentFor is the age of the member's newest health report, which other members may have relayed, or 0 if no report is known. It
+	// can include time before the term of this leader.
 	AbsentFor time.Duration
 	Departure Departure
-	// Unlinked contains the working voters to which this working member has no link.
+	// Unlinked lists the working voters with which this member cannot exchange large messages in both directions. It is empty if this
+	// member has a fault.
 	Unlinked []uint64
 	// CanLead means that the member would be as good a leader as this one.
 	CanLead  bool
@@ -112,8 +113,8 @@ func (c *Core) isCaughtUp(id uint64, pr *tracker.Progress) bool {
 	return followsLog && c.detector.hasRecentMessage(id)
 }
 
-// learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is about to stop would
-// enlarge the majority without helping to reach it.
+// learnerReady reports whether a learner may become a voter. A learner that lags, has a fault or is about to stop must not be
+// promoted, because it would increase the size of the quorum without helping to commit entries.
 func (c *Core) learnerReady(id uint64) bool {
 	caughtUp := false
 	c.node.WithProgress(func(peer uint64, _ raft.ProgressType, pr tracker.Progress) {
@@ -133,7 +134,8 @@ type peerState struct {
 	memory       peerMemory
 }
 
-// peer returns the record of a member. It is retained only if the detector retains one too, which limits their number.
+// peer returns the core's record of a member, and creates it if necessary. To limit the number of records, a new one is stored only if
+// the failure detector also stores a record for this member.
 func (c *Core) peer(id uint64) *peerState {
 	if p := c.peers[id]; p != nil {
 		return p
@@ -145,7 +147,8 @@ func (c *Core) peer(id uint64) *peerState {
 	return p
 }
 
-// updatePeers follows a change of the configuration, and forgets all senders that are not members.
+// updatePeers is called after a change of the Raft configuration. It informs the failure detector, and deletes the records of all
+// processes that are not members.
 func (c *Core) updatePeers() {
 	c.detector.setRoster(c.conf.roster())
 	maps.DeleteFunc(c.peers, func(id uint64, _ *peerState) bool { return !slices.Contains(c.conf.members, id) })

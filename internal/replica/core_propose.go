@@ -29,8 +29,8 @@ func (f *proposalFlow) committed(index uint64) {
 	f.uncommitted = f.uncommitted[n:]
 }
 
-// Waiting commands with a total size of largeEntry bytes do not wait for the commit of the previous
-// entry. The leader then prepares their entry while the disk still writes the previous entry.
+// If the waiting commands have at least largeEntry bytes in total, the leader proposes them without waiting for the commit of the
+// previous entry. It can then prepare the new entry while the disk still writes the previous one.
 const largeEntry = 64 << 10
 
 // allows reports whether another log entry may be proposed. The argument inProgress is the number

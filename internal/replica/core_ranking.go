@@ -11,26 +11,29 @@ import (
 
 // This file contains the ranking that selects the target of each automatic leadership transfer.
 
-// Standing is the place of a voter in the leader's ranking. The fields are in the order of their importance.
+// Standing describes how suitable a voter is as the next leader. Voters are compared field by field, and earlier fields take
+// precedence.
 type Standing struct {
 	responds bool // it has sent a message within the last election timeout
 	grade    grade
 	stays    bool // it has announced no departure
 	keepsUp  bool // it can get the whole log before a transfer times out
-	// Pause is the time for which a voluntary transfer to the voter must still wait.
+	// Pause is the remaining time before the leader may start an optional leadership transfer to this voter, for example because of a
+	// faster disk.
 	Pause      time.Duration
 	fasterDisk bool // see diskComparison
-	// Rank is the result of [Config.Rank]. The lowest is the best. [Core.Peers] leaves it to its caller.
+	// Rank is the result of [Config.Rank]. A lower rank is better. [Core.Peers] does not set this field; its caller must do so.
 	Rank  int
 	match uint64 // the last index that it has acknowledged
 }
 
-// Compare returns a positive number if s is the better leader, and a negative number if other is.
+// Compare returns a positive number if the voter with the standing s would be the better leader, and a negative number if the voter
+// with the standing other would be.
 func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key returns the fields that precede match as numbers, of which the higher is the better.
+// key converts all fields except match to numbers for a comparison, in their order of precedence. A higher number is better.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),
@@ -74,7 +77,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader records a setback for the previous leader, unless it has announced its stop.
+// observeLeader detects a change of the leader. It counts the change as a failure of the previous leader (see setbacks), unless that
+// member has announced that it stops or leaves.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

@@ -77,7 +77,8 @@ func (c *Core) readIndexReceived(rs raft.ReadState) {
 	if r.id == 0 || len(key) != readKeyBytes {
 		return
 	}
-	// The response to an earlier read has an index from before the start of this read, which could miss acknowledged writes.
+	// Ignore responses to earlier reads. Their read index is from before the start of this read, so this read could miss acknowledged
+	// writes.
 	incarnation := binary.LittleEndian.Uint64(key)
 	attempt := binary.LittleEndian.Uint64(key[8:])
 	isOwnAttempt := r.first <= attempt && attempt <= r.attempt

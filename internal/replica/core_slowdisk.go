@@ -21,14 +21,15 @@ type diskComparison struct {
 	took   time.Duration // of the last timed write
 }
 
-// A write counts for a voter that acknowledged it at least slowDiskFactor times as fast, and only if the leader's write
-// takes a tenth of the election timeout or longer (100 ms by default). Faster writes do not affect clients noticeably.
+// The score of a voter rises if it acknowledges a write at least slowDiskFactor times as fast as the leader's disk completes it. The
+// leader's write must also take at least a tenth of the election timeout (100 ms by default), because shorter writes do not affect
+// clients noticeably. At the score slowDiskScore, the voter's disk counts as faster.
 const (
 	slowDiskFactor = 8
 	slowDiskScore  = 8
 )
 
-// isFaster reports whether the disk of a voter has repeatedly been much faster than the leader's.
+// isFaster reports whether the disk of the voter id has repeatedly been much faster than the disk of this leader.
 func (d *diskComparison) isFaster(id uint64) bool { return d.scores[id] == slowDiskScore }
 
 // start begins to time the log write w, unless another write is being timed.

@@ -67,7 +67,8 @@ func (c *Core) snapshotCreated(s SnapshotInfo, oldest uint64) {
 		Batch{State: c.writes.hardState, Snapshot: LogPosition{Index: s.Index, Term: s.Term}})
 }
 
-// snapshotFailed removes the log entries that were retained only for other members. The next attempt may need their space.
+// snapshotFailed is called when a snapshot could not be stored. It removes the log entries that were retained only for other members,
+// because the next attempt may need their disk space.
 func (c *Core) snapshotFailed() {
 	c.snapshots.failed = true
 	c.snapshotsRemoved(c.snapshots.oldest)
@@ -83,9 +84,10 @@ func (c *Core) snapshotsRemoved(index uint64) {
 	}
 }
 
-// catchUpBytes returns [Options.CatchUpBytes]. When a transfer starts, the log after the snapshot can be as large as the
-// snapshot. If the link is faster than the writes, the log grows by less than that again, and while the receiver stores
-// the snapshot. After that, the lag shrinks.
+// catchUpBytes returns [Options.CatchUpBytes], or its default, which lets a follower catch up after a snapshot transfer. When the
+// transfer starts, the log after the snapshot can be as large as the snapshot. If the network is faster than the clients write, the
+// log grows by less than that size during the transfer. It grows further while the follower stores the snapshot. After that, the
+// follower's lag shrinks.
 func (c *Core) catchUpBytes() int64 {
 	o := &c.options
 	return cmp.Or(o.CatchUpBytes, 2*max(o.SnapshotBytes, c.snapshots.lastSize)+o.SnapshotBytes)
@@ -137,8 +139,7 @@ func (c *Core) truncateLog() {
 	c.out.TruncateBefore = first
 }
 
-// sendSnapshot requests the transfer of the snapshot that m describes. Only one
-// snapshot is sent to a member at a time.
+// sendSnapshot requests the transfer of the snapshot that the MsgSnap m describes. Only one snapshot is sent to a member at a time.
 func (c *Core) sendSnapshot(m *raftpb.Message) {
 	to, index := m.GetTo(), m.GetSnapshot().GetMetadata().GetIndex()
 	for _, s := range c.snapshots.sending {
@@ -233,9 +234,9 @@ func (c *Core) offerSnapshot() {
 	_ = c.node.Step(m)
 }
 
-// readdressSnapshot makes the offered snapshot of an earlier leader a message of the current one. raft would ignore it,
-// and a transfer that takes longer than a term would never succeed. A snapshot contains only committed entries, which
-// every later leader has too.
+// readdressSnapshot rewrites the message of a snapshot that an earlier leader has sent, so that it has the ID and term of the current
+// leader. Otherwise raft would ignore the message, and a transfer that takes longer than a term would never succeed. This is safe,
+// because a snapshot contains only committed entries, which every later leader has too.
 func (c *Core) readdressSnapshot() {
 	m := c.snapshots.offered
 	if m == nil {
@@ -249,8 +250,9 @@ func (c *Core) readdressSnapshot() {
 	}
 }
 
-// isInstalling reports whether this member is still installing a snapshot, and so rejects the next one. A paused member
-// accepts the next one once the previous one is in its log, because only a smaller snapshot may fit into its memory.
+// isInstalling reports whether this member is still installing a snapshot, and so rejects the next one. A member that is paused for
+// lack of memory accepts the next snapshot as soon as its log records the previous one, because only a smaller snapshot may fit into
+// its memory.
 func (c *Core) isInstalling() bool {
 	waitsForMachine := c.state.Applied < c.storage.snapshot.Index && !c.state.Paused
 	return c.snapshots.offered != nil || c.writes.installsSnapshot(1) || waitsForMachine
@@ -273,7 +275,8 @@ func (c *Core) installSnapshot(s SnapshotInfo) {
 	c.useSnapshot(s)
 }
 
-// useSnapshot continues with a received snapshot that fits the log.
+// useSnapshot switches the core to the received snapshot s, and queues a task that restores the state machine from it. The log must
+// already contain the last entry of s, or start directly after it.
 func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.storage.snapshot = s
 	c.snapshots.failed = false
@@ -286,7 +289,8 @@ func (c *Core) useSnapshot(s SnapshotInfo) {
 	c.snapshots.newBytes = 0
 	c.snapshots.lastSize = s.Size
 	c.snapshots.oldest = s.Index
-	// A newer snapshot can have arrived during the write for s, and is still offered to raft.
+	// Forget only older snapshots, because a newer one may have arrived during the log write for s. That one must still be passed to
+	// raft.
 	c.snapshots.received = slices.DeleteFunc(c.snapshots.received, func(r SnapshotInfo) bool { return r.Index < s.Index })
 	if c.snapshots.offered.GetSnapshot().GetMetadata().GetIndex() < s.Index {
 		c.snapshots.offered = nil

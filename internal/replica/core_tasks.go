@@ -65,7 +65,8 @@ func (c *Core) issueTasks() {
 		}
 		c.issueTask(task)
 	}
-	// Before a waiting snapshot is installed, the configuration is newer than the state machine.
+	// Take no snapshot while a received snapshot waits to be installed, because the Raft configuration is then newer than the state
+	// machine.
 	awaitsInstall := slices.ContainsFunc(q.waiting, func(t Task) bool { return t.Install.Index != 0 })
 	if q.changing || awaitsInstall {
 		return

@@ -16,8 +16,8 @@ type InputKind uint8
 
 // Each comment names the fields that an Input of this kind uses, in addition to Now.
 const (
-	// InputTick only advances the time. Send at least one input per
-	// Options.TickInterval, because timers are checked only when an input arrives.
+	// InputTick only advances the time. Send it at the time that [Core.NextTick] returns, because the core checks its timers only
+	// when an input arrives.
 	InputTick InputKind = iota
 	// InputMessage: Payload was received from Peer. Do not modify Payload afterwards.
 	InputMessage
@@ -69,9 +69,10 @@ const (
 	InputSnapshotFailed
 	// InputMemory: Memory is a new measurement.
 	InputMemory
-	// InputSnapshotRefused: Snapshot has the sizes of a snapshot of the leader that exceeds the memory limit.
+	// InputSnapshotRefused: this member has refused a snapshot of the leader, because it exceeds the memory limit. Only the fields
+	// Size and Memory of Snapshot are set.
 	InputSnapshotRefused
-	// InputSnapshotMeasured: Snapshot has the index and the current memory of a state whose snapshot already exists.
+	// InputSnapshotMeasured: Snapshot.Memory is a new measurement of the memory that the existing snapshot at Snapshot.Index needs.
 	InputSnapshotMeasured
 )
 
@@ -239,9 +240,9 @@ type Rejected struct {
 type State struct {
 	Term, Leader, Commit, Applied uint64
 	Role                          Role
-	// Complete is the highest applied index up to which all configuration changes are complete. A change is complete
-	// when its joint configuration has ended, and a majority of the new voters has stored its commit index. From then
-	// on, no restart brings back the need for the previous voters. A removed member does not learn this.
+	// Complete is the highest applied index up to which all configuration changes are complete. A change is complete when its joint
+	// configuration has ended, and a majority of the new voters has stored a commit index that includes the change. From then on, the
+	// cluster does not need the previous voters, even after a restart. A removed member never learns that its removal is complete.
 	Complete uint64
 	// Campaign is the reason why this member last asked for votes, or "".
 	Campaign string
@@ -267,24 +268,28 @@ type State struct {
 	// has a faster disk. It is the duration of the log write that caused the transfer. Otherwise it
 	// is 0.
 	SlowWrite time.Duration
-	// LeadAfter is the end of the pause that began when this member last lost the leadership, on the clock of Input.Now, or 0.
+	// LeadAfter is the time before which the leadership should not be transferred back to this member, because it has recently lost
+	// the leadership. It is on the clock of Input.Now, or 0.
 	LeadAfter int64
 	// Resigned is when this member last stepped down because it was cut off or could not commit, on the clock of Input.Now, or 0.
 	Resigned int64
-	// Yielded is when this member last began a transfer because of a fault or of missing links, on the same clock, or 0.
+	// Yielded is when this member last began to transfer the leadership because it had a fault or could not reach some voters. It is
+	// on the clock of Input.Now, or 0.
 	Yielded int64
-	// Stuck means that this member has waited for five election timeouts to apply the next entry of its log.
+	// Stuck means that this member has unapplied entries in its log, and has applied none for five election timeouts.
 	Stuck bool
-	// Failing means that this member has a fault, or no link to its leader.
+	// Failing means that this member has a fault, or cannot exchange large messages with its leader in both directions.
 	Failing bool
 	// Paused means that this member applies no entries, because it lacks the memory. It is false without a memory limit.
 	Paused bool
-	// OthersHaveRoom means that a majority of the voters has room for more data without this member. It is false without a
-	// memory limit.
+	// OthersHaveRoom means that a majority of the voters has the memory and disk space for more data, not counting this member. It is
+	// false without a memory limit.
 	OthersHaveRoom bool
-	// NeededPaused is a paused voter without which this leader cannot commit, or 0.
+	// NeededPaused is the ID of a voter that is paused for lack of memory, if this leader cannot commit without such voters. Otherwise
+	// it is 0.
 	NeededPaused uint64
-	// PausedRoom is the largest [Memory.Room] among the paused voters of this leader, or 0.
+	// PausedRoom is the largest [Memory.Room] among the voters that are paused for lack of memory. It is 0 if there are none, or if
+	// this member is not the leader.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
 	LostIndex uint64
@@ -304,8 +309,9 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether the disk is stalled, or whether this member has recently lost the leadership. A leader
-// that has just started, or runs an older program, does not know that. now is the current time on the clock of Input.Now.
+// FailedAsLeader reports whether the disk is stalled, or whether this member has recently lost the leadership. The member must report
+// this itself, because a leader that has just started, or runs an older version of Concord, has no record of it. now is the current
+// time on the clock of Input.Now.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

@@ -30,13 +30,14 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if m.GetType() == raftpb.MsgSnap {
 		return fmt.Errorf("%w: snapshot message outside of a snapshot stream", errInvalidMessage)
 	}
-	// A message from before the connection was closed would make this member follow the lost leader again.
+	// Ignore a message that the previous leader sent before its connection was closed. Otherwise, this member would accept that
+	// probably stopped member as its leader again.
 	fromLostLeader := from == c.election.lostLeader && c.now < c.election.lostUntil
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// This must precede checkMessage, which rejects the response of a follower that is ahead of its leader. Such a follower
-	// must receive entries again, so that its checkCommitted finds the difference.
+	// Call appendAnswered before checkMessage, which rejects the response of a follower whose log is longer than the leader's. The
+	// leader must still send entries to such a follower, so that the follower's checkCommitted detects that the logs differ.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -191,8 +192,8 @@ func checkReadContext(m *raftpb.Message, limit uint64) error {
 	return nil
 }
 
-// checkCommitted sets State.LostIndex if the leader sends other entries than this member has committed. Raft assumes
-// that they are equal, which is false if another voter has returned to an old copy of its disk.
+// checkCommitted sets State.LostIndex if the leader sends entries that differ from those that this member has committed. Raft assumes
+// that this cannot happen, but it can if another voter was started from an old copy of its disk.
 func (c *Core) checkCommitted(m *raftpb.Message) {
 	check := func(index, term uint64) {
 		if c.state.LostIndex != 0 || index > c.state.Applied {

@@ -5,15 +5,15 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file passes a commit index between a candidate and a member that is no voter in its own configuration.
+// This file lets vote messages carry a commit index between a candidate and a member that is not a voter according to its own
+// configuration. Such a member does not campaign, and it refuses its vote if its log is longer. If the candidate's configuration needs
+// that vote, nobody can be elected. One of the two has then missed the commit of a demotion, a removal or a promotion.
 //
-// Such a member does not campaign, and with a longer log it refuses its vote. If the candidate's configuration needs that
-// vote, nobody can be elected. One of the two has then missed the commit of a demotion, a removal or a promotion.
-//
-// Each therefore names its last applied entry, in two fields that raft leaves unused in these messages: Commit is its
-// index, and RejectHint its term. Older programs ignore them.
+// Each of the two therefore states its last applied entry, in two fields that raft leaves unused in vote requests and responses:
+// Commit is the index of the entry, and RejectHint is its term. Older versions of Concord ignore these fields.
 
-// addAppliedEntry completes a request for a vote, or the response to it.
+// addAppliedEntry adds the index and term of this member's last applied entry to m, if m is a vote request, or a rejection from a
+// member that is not a voter. The receiver learns from them that the entry is committed.
 func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	isRequest := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 	refusesAsLearner := m.GetReject() && !c.conf.isVoter(c.id)
@@ -21,7 +21,7 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 		return
 	}
 	if senderTerm(m) < c.node.BasicStatus().GetTerm() {
-		return // m has waited for the disk, and the entry may have been committed in a later term than that of m
+		return // the term has risen while m waited for the disk, so the applied entry may be from a later term than m
 	}
 	term, err := c.storage.Term(c.state.Applied)
 	if err != nil {
@@ -31,7 +31,8 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	m.RejectHint = new(term)
 }
 
-// commitAppliedEntry commits the log up to the entry that m names. Two logs with the same entry are equal up to it.
+// commitAppliedEntry commits the log up to the entry that the sender of the vote message m has applied, if this member's log contains
+// that entry. This is safe, because two Raft logs that contain the same entry are equal up to that entry.
 func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	status := c.node.BasicStatus()
 	if status.Lead != raft.None || m.GetCommit() <= status.GetCommit() {
@@ -41,9 +42,11 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	if err != nil || term != m.GetRejectHint() {
 		return
 	}
-	// This member must adopt the term of the sender. A leader from before the commit may have other entries.
+	// Adopt the term of the sender. Otherwise, this member could still follow a leader of a term before the commit, whose log may have
+	// different entries.
 	newTerm := max(status.GetTerm(), senderTerm(m))
-	// raft accepts a commit index only from a leader, so the sender has this role for one message without entries.
+	// raft accepts a commit index only from a leader. Pass it an empty MsgApp as if the sender were the leader, and then make it
+	// forget that leader.
 	_ = c.node.Step(&raftpb.Message{
 		Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(newTerm),
 		Index: m.Commit, LogTerm: m.RejectHint, Commit: m.Commit,
@@ -51,7 +54,7 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	_ = c.node.ForgetLeader()
 }
 
-// senderTerm returns the term in which a member has created m. A pre-vote names the next term.
+// senderTerm returns the term in which a member has created m. For a pre-vote request, that is one less than the term in the message.
 func senderTerm(m *raftpb.Message) uint64 {
 	if m.GetType() == raftpb.MsgPreVote {
 		return m.GetTerm() - 1

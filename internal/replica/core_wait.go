@@ -56,8 +56,8 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Request the next tick within two heartbeat intervals. If the process is paused, the timers
-	// count the pause up to the requested tick, so that tick must not be far in the future.
+	// Request the next tick within two heartbeat intervals. If the process is suspended, the core excludes only the time after the
+	// requested tick from its timers. A tick far in the future would therefore let a suspension count towards the election timeout.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }

@@ -72,7 +72,7 @@ func (c *Core) storageAppend(m *raftpb.Message) {
 	c.startWrite(w, b)
 }
 
-// deliverWhenDurable delivers messages after all log writes that have started.
+// deliverWhenDurable delivers messages as soon as all log writes that have been requested so far are durable.
 func (c *Core) deliverWhenDurable(messages []*raftpb.Message) {
 	if n := len(c.writes.pending); n > 0 {
 		last := &c.writes.pending[n-1]
@@ -147,8 +147,8 @@ func (c *Core) saveCommitIndex() {
 	}
 }
 
-// saveConfiguration writes the commit index of an applied configuration change without delay. The change is not
-// complete before that.
+// saveConfiguration writes the commit index of an applied configuration change without delay. Until that write is durable, this member
+// would restart with the previous configuration; see [State.Complete].
 func (c *Core) saveConfiguration() {
 	w := &c.writes
 	if w.savedCommit < c.conf.index && w.maxCommit() >= c.conf.index {
@@ -156,8 +156,9 @@ func (c *Core) saveConfiguration() {
 	}
 }
 
-// FinalWrite returns the write with which a clean stop stores the commit index, and whether it is necessary. Call it
-// when no log write is running; it does not depend on the writes that were never started. Do not call Step afterwards.
+// FinalWrite returns the log write that stores the latest commit index during a clean shutdown. necessary is false if the log already
+// contains that index. Call FinalWrite when no log write is running; queued writes that never started may be discarded. Do not call
+// Step afterwards.
 func (c *Core) FinalWrite() (b Batch, necessary bool) {
 	b.State = c.storage.log.State()
 	commit := c.writes.storableCommit()
@@ -176,7 +177,8 @@ func (c *Core) writeDuration() time.Duration {
 	return time.Duration(c.now - c.writes.pending[0].started)
 }
 
-// writesDone does the work that has waited for the log writes up to seq.
+// writesDone is called when the log writes up to the number seq are durable. It does the work that depends on them, such as sending
+// responses and installing a snapshot.
 func (c *Core) writesDone(seq uint64) {
 	if seq > c.writes.lastSeq {
 		panic(fmt.Sprintf("replica: write %d is reported as durable, but the last write is %d", seq, c.writes.lastSeq))

@@ -6,8 +6,8 @@ import "fmt"
 // leader in time, and has its data directory. The comment of the type detector has the exact rules.
 type Fault uint8
 
-// A member reports FaultMemory and the faults up to FaultApply itself, so do not change their numbers.
-// The leader finds the others.
+// The faults from FaultStalled to FaultApply, and FaultMemory, are detected by the member itself and sent to other members, so their
+// numbers must not change. The leader detects the other faults.
 const (
 	NoFault Fault = iota
 	FaultStalled
@@ -35,7 +35,7 @@ var faultTexts = [...]string{
 	FaultMemory:      "has reached its memory limit",
 }
 
-// String returns the words that follow the name of the member in a sentence. They are empty for NoFault.
+// String describes the fault as a phrase that follows the name of a member, such as "has a full disk". It returns "" for NoFault.
 func (f Fault) String() string {
 	if int(f) < len(faultTexts) {
 		return faultTexts[f]
@@ -46,14 +46,16 @@ func (f Fault) String() string {
 // Departure is the announced end of a member.
 type Departure uint8
 
-// A member that stops does so in any case, and may return. A member that leaves runs until it is removed.
+// Staying means that the member continues to run. Stopping means that it is about to shut down in any case, and may restart later.
+// Leaving means that it keeps running until it is removed from the cluster.
 const (
 	Staying Departure = iota
 	Stopping
 	Leaving
 )
 
-// SetFault reports a fault that the replica cannot find itself, or its end.
+// SetFault reports a fault of this member that the replica cannot detect itself, such as a full disk. NoFault reports that the fault
+// has ended.
 func (r *Replica) SetFault(f Fault) {
 	if Fault(r.fault.Swap(uint32(f))) != f {
 		r.inbox.put(Input{Kind: InputFault, ID: uint64(f)})
@@ -63,5 +65,5 @@ func (r *Replica) SetFault(f Fault) {
 // Fault returns the argument of the last SetFault.
 func (r *Replica) Fault() Fault { return Fault(r.fault.Load()) }
 
-// SetDeparture announces the end of this member to the others.
+// SetDeparture tells the other members that this member is about to shut down or to leave the cluster.
 func (r *Replica) SetDeparture(d Departure) { r.inbox.put(Input{Kind: InputDeparture, ID: uint64(d)}) }

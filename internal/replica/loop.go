@@ -29,8 +29,7 @@ func (r *Replica) runCore() error {
 		r.awaitMoreCalls()
 		r.stepRequests()
 		r.dispatch(r.takeOutput())
-		// After Core.Take, the core may accept more proposals. Repeat until it accepts no more
-		// requests.
+		// Core.Take may have made the core ready for more proposals. Pass it waiting requests until it accepts no more.
 		for r.stepRequests() {
 			r.dispatch(r.takeOutput())
 		}
@@ -50,8 +49,8 @@ func (r *Replica) runCore() error {
 	}
 }
 
-// takeOutput reads the wall clock after the core has received the calls, so that the time of a change is not before
-// the start of its call.
+// takeOutput returns the output of the core. It first reads the wall clock for the new log entries. Reading it only now, after the
+// core has received the calls, ensures that the timestamp of a write is not earlier than the start of its call.
 func (r *Replica) takeOutput() Output {
 	r.core.wall = r.cfg.Wall()
 	return r.core.Take()
@@ -68,7 +67,8 @@ func (r *Replica) awaitMoreCalls() {
 	}
 }
 
-// yieldWhileGrowing lets other goroutines run until count, which was n, stays the same.
+// yieldWhileGrowing yields the processor to other goroutines until the result of count stops changing, at most 8 times. n is the last
+// result of count.
 func yieldWhileGrowing(n int, count func() int) {
 	for range 8 {
 		runtime.Gosched()
@@ -216,7 +216,7 @@ func (r *Replica) publishState(s State) {
 	}
 }
 
-// logProblems logs each problem that s has and old had not.
+// logProblems logs each problem that is present in the new state s, but not in the previous state old.
 func (r *Replica) logProblems(old, s *State) {
 	if s.Leaderless && !old.Leaderless {
 		r.cfg.Logger.Warn("no leader: writes and linearizable reads are rejected until a leader is elected", "term", s.Term)
@@ -242,7 +242,8 @@ func (r *Replica) logProblems(old, s *State) {
 	}
 }
 
-// rejectCalls ends the calls that could wait for as long as this member is partitioned or paused.
+// rejectCalls fails waiting and new calls while this member has no leader or is paused for lack of memory, because they could
+// otherwise wait indefinitely. It accepts calls again when that state ends.
 func (r *Replica) rejectCalls(old, s *State) {
 	rejected := old.Leaderless || old.Paused
 	rejects := s.Leaderless || s.Paused

@@ -8,7 +8,9 @@ func (r *Replica) SetMemory(m Memory) {
 	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
 }
 
-// checkSnapshotSize refuses a snapshot with which this member could not start, unless the majority may need the member.
+// checkSnapshotSize returns an error if a snapshot from the leader needs more memory than this member's limit, because the member
+// could not restart with it. As an exception, a paused member accepts the snapshot if the other voters lack a majority with space for
+// more data.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()
@@ -25,5 +27,6 @@ func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 // Paused returns [State.Paused].
 func (r *Replica) Paused() bool { return r.state.Load().Paused }
 
-// HasRoomWithout reports whether this member knows a majority of the voters that has room for more data without member id.
+// HasRoomWithout reports whether this member knows that a majority of the voters, not counting the member id, has the memory and disk
+// space for more data.
 func (r *Replica) HasRoomWithout(id uint64) bool { return r.state.Load().hasRoomWithout(id) }

@@ -15,7 +15,8 @@ type Options struct {
 	// campaigns. Each follower adds a random time of up to the same length. The default
 	// is 10 heartbeat intervals; the minimum is 5.
 	ElectionTimeout time.Duration
-	// JumboFrames makes the member test its links with jumbo frames even before a large write.
+	// JumboFrames makes the member always test its connections with messages that fill a jumbo frame. By default, it does so only
+	// after it has sent or received a large message.
 	JumboFrames bool
 	// TickInterval is the resolution of timers. The default is a fifth of HeartbeatInterval.
 	TickInterval time.Duration
@@ -29,7 +30,7 @@ type Options struct {
 	// Also set the option if it may have been enabled before a restart. A lease from before the
 	// restart may still be valid, and the option prevents the member from voting during that time.
 	ReadLease bool
-	// UncheckedRemovals lets a leader accept a change after which no majority of the voters responds.
+	// UncheckedRemovals lets a leader accept a configuration change even if no majority of the resulting voters responds.
 	UncheckedRemovals bool
 	// MaxPending is the maximum number of proposals on this member that wait for a
 	// result. The default is 65,536.

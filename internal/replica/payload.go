@@ -37,7 +37,7 @@ type encodedGroup struct {
 	data                     []byte
 }
 
-// appendPayloadHeader appends the header of an entry. Without a wall-clock time, it has version 1.
+// appendPayloadHeader appends the header of an entry. If wall is 0, it writes the header of version 1, which has no wall-clock time.
 func appendPayloadHeader(dst []byte, time, wall int64) []byte {
 	if wall == 0 {
 		return binary.LittleEndian.AppendUint64(append(dst, payloadVersion), uint64(time))
@@ -109,7 +109,7 @@ func parseGroup(data []byte) (g encodedGroup, rest []byte, err error) {
 	return g, rest, nil
 }
 
-// appendCommands appends the commands of g to dst. The appended slices share the memory of g.
+// appendCommands appends the commands of g to dst. The appended slices point into g.data.
 func appendCommands(dst [][]byte, g encodedGroup) ([][]byte, error) {
 	rest := g.data
 	for i := range g.count {

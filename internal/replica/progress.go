@@ -53,7 +53,7 @@ func (p *progress) set(index uint64) {
 	}
 }
 
-// reject ends the waiting calls and all later ones with err, until it is called with nil.
+// reject makes all waiting calls and all future calls fail with err. reject(nil) lets future calls wait normally again.
 func (p *progress) reject(err error) {
 	p.mu.Lock()
 	waiting := p.waiting
@@ -78,7 +78,8 @@ type readRounds struct {
 	err     error  // after close
 }
 
-// join adds a ReadIndex call to the next batch, and reports whether this batch can start now.
+// join adds a ReadIndex call to the calls that share the next read index request. start is true if w is the first of these calls and
+// no request is in progress, so that the caller must wake the core.
 func (r *readRounds) join(w *waiter) (start bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +90,8 @@ func (r *readRounds) join(w *waiter) (start bool, err error) {
 	return r.id == 0 && len(r.next) == 1, nil
 }
 
-// concurrent returns the number of calls for a request that can start now, or 0 if only one call waits.
+// concurrent returns the number of ReadIndex calls that wait for the next request. It returns 0 if a request is still in progress, or
+// if only one call waits.
 func (r *readRounds) concurrent() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -179,7 +179,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in p.open, or 0 while its delay timer runs.
+// openCount returns the number of commands in the group that currently collects new commands, or 0 while that group deliberately waits
+// for more commands.
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,7 +222,7 @@ func (p *proposals) submit(g *pendingGroup) *Group {
 	return &g.group
 }
 
-// addTermBound queues cmd alone. Only the leader of the given term may append cmd to the log.
+// addTermBound queues cmd in a group of its own. Only the leader of the given term may append cmd to the log.
 func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,7 +23,8 @@ type Config struct {
 	Cluster uint64
 	// Machine is the state machine. The replica restores it from a snapshot.
 	Machine Machine
-	// StateBytes returns the memory that Machine uses, so that a member can refuse a snapshot that does not fit. It may be nil.
+	// StateBytes returns the memory in bytes that the state machine uses, so that a member can refuse a snapshot that does not fit. It
+	// may be nil.
 	StateBytes func() int64
 	Log        Log
 	// Snapshots contains the snapshot at index 1 when an initial member starts for the first time;
@@ -47,7 +48,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Observer may be the zero value.
 	Observer Observer
-	// EntryTimes, if not nil, records the times of log entries, so that the machine can read them.
+	// EntryTimes, if not nil, records the times of log entries, so that the state machine can read when an entry was queued, written
+	// and committed.
 	EntryTimes *EntryTimes
 }
 

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// sendSnapshot sends a snapshot to another member. It has no time limit: with one, a large snapshot on a slow link would
-// never arrive. The transport ends a transfer that makes no progress.
+// sendSnapshot sends a snapshot to another member. It sets no time limit, because a large snapshot might then never arrive over a slow
+// connection. Instead, the transport ends a transfer that makes no progress.
 func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	began := time.Now()
 	err := errors.New("replica: no transport")
@@ -35,8 +35,9 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
-// replaceLostSnapshot takes a new snapshot if the one at index was the newest, and is damaged. The follower would
-// otherwise wait for the next regular one. A quarantined member takes none, because its data in memory may be wrong.
+// replaceLostSnapshot is called when the snapshot at index could not be sent. If that snapshot was the newest one and was discarded as
+// damaged, it requests a new snapshot, because the follower would otherwise have to wait for the next regular one. A quarantined
+// member takes no snapshot, because its data in memory may be wrong.
 func (r *Replica) replaceLostSnapshot(index uint64) {
 	list := r.cfg.Snapshots.List()
 	isLost := len(list) == 0 || list[0].Index < index
@@ -64,7 +65,8 @@ func encodeSizes(s SnapshotInfo) []byte {
 	return binary.AppendUvarint(b, uint64(s.Memory))
 }
 
-// announcedSizes returns the fields Size and Memory from the header of a snapshot. Older programs send neither.
+// announcedSizes returns the fields Size and Memory from the header of a snapshot. Both are 0 if the sender runs an older version of
+// Concord.
 func announcedSizes(header []byte) SnapshotInfo {
 	m := &raftpb.Message{}
 	e, err := parseEnvelope(header)
@@ -79,7 +81,8 @@ func announcedSizes(header []byte) SnapshotInfo {
 	return SnapshotInfo{Size: max(0, int64(size)), Memory: max(0, int64(memory))}
 }
 
-// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if it is unknown.
+// Receiving returns the progress of the snapshot that this member receives, in bytes. size is 0 if the total size is unknown. active
+// is false if no snapshot is being received.
 func (r *Replica) Receiving() (received, size int64, active bool) {
 	in := r.receiving.Load()
 	if in == nil {
@@ -100,7 +103,7 @@ func (r *Replica) ReceiveStream(from uint64, header []byte, body io.Reader) erro
 		return errors.New("replica: another snapshot is being received")
 	}
 	defer r.receiving.Store(nil)
-	if r.snapshots.installing.Load() { // a member that cannot install snapshots would fill its disk with them
+	if r.snapshots.installing.Load() { // otherwise a member that cannot install snapshots would fill its disk with them
 		return errors.New("replica: the previous snapshot is still being installed")
 	}
 	r.cfg.Logger.Info("receiving a snapshot from the leader", "bytes", in.size)

@@ -23,7 +23,8 @@ func restore(cfg Config, index uint64) error {
 	}
 	err = cfg.Machine.Restore(rd)
 	if err != nil {
-		// The machine need not wrap the error of the reader, whose type tells a damaged file from other failures.
+		// Read the rest of the file to get the error of the reader, because Machine.Restore may not have wrapped it. The type of that
+		// error distinguishes a damaged file from other failures.
 		_, readErr := io.Copy(io.Discard, rd)
 		err = cmp.Or(readErr, err)
 	}
@@ -90,7 +91,8 @@ func (r *Replica) Snapshot(ctx context.Context) (SnapshotMeta, error) {
 	return m, err
 }
 
-// takeSnapshot captures the state, and stores it in another goroutine. It reuses a snapshot with the same index.
+// takeSnapshot captures the state, and stores it in another goroutine. If the newest snapshot on disk already has the applied index,
+// takeSnapshot uses that one instead.
 func (r *Replica) takeSnapshot(conf *raftpb.ConfState) {
 	info := r.applier.Snapshot()
 	info.ConfState = conf
@@ -155,8 +157,8 @@ func (r *Replica) removeOldSnapshots(index uint64) {
 	}
 }
 
-// removeOldFiles removes the snapshots up to index except the newest of them, and the log that only they need. The next
-// snapshot may not fit on the disk beside that log.
+// removeOldFiles removes the snapshots up to index except the newest of them, and the log entries that only the removed snapshots
+// need. Otherwise, the disk might lack the space for the next snapshot.
 func (r *Replica) removeOldFiles(index uint64) error {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		return err

@@ -72,7 +72,8 @@ type SnapshotStore interface {
 	Create(m SnapshotMeta, write func(io.Writer) error) (SnapshotMeta, error)
 	// Open returns a reader of the state in the snapshot at index. The reader verifies checksums.
 	Open(index uint64) (io.ReadCloser, error)
-	// SendTo writes the snapshot at index in the format that Receive reads. If it finds damage, List omits the snapshot.
+	// SendTo writes the snapshot at index in the format that Receive reads. If SendTo finds that the snapshot is damaged, later calls
+	// of List omit that snapshot.
 	SendTo(index uint64, w io.Writer) error
 	// Receive stores a snapshot that SendTo wrote on another member. When it returns,
 	// the snapshot is durable and verified.

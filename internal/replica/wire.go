@@ -38,7 +38,7 @@ const (
 	wireTransfer
 )
 
-// wireLayout describes the bytes that follow the kind.
+// wireLayout describes the part of a message that follows its first byte, the [wireKind].
 type wireLayout struct {
 	fixedBytes      int
 	hasVariablePart bool
@@ -57,7 +57,8 @@ var wireLayouts = [...]wireLayout{
 
 var errInvalidMessage = errors.New("replica: invalid message")
 
-// envelope is a received message whose kind and length are valid. The decode function of its kind therefore cannot fail.
+// envelope is a received message, split into its parts. parseEnvelope has already checked its kind and length, so the function that
+// decodes this kind of message cannot fail.
 type envelope struct {
 	kind     wireKind
 	fixed    []byte // the fixed fields that were not read yet
@@ -92,7 +93,8 @@ func (e *envelope) readUint8() uint8 {
 	return v
 }
 
-// startPayload encodes the kind and the u64 fields of a message. The result has the capacity for the rest of the message.
+// startPayload encodes the kind and the u64 fields of a message. It allocates enough capacity for the caller to append the rest of the
+// message, including variableBytes bytes of variable data.
 func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
 	b := make([]byte, 0, 1+wireLayouts[kind].fixedBytes+variableBytes)
 	b = append(b, byte(kind))
@@ -102,14 +104,17 @@ func startPayload(kind wireKind, variableBytes int, fields ...uint64) []byte {
 	return b
 }
 
-// raftHeader precedes a message of raft. The kind wireRaft uses no other field.
+// raftHeader is the header that Concord sends before each message of raft. Only heartbeats and their responses use the fields after
+// kind.
 type raftHeader struct {
 	kind wireKind
-	// sentAt is the time at which the leader has sent a heartbeat, on its own clock. The response repeats it.
+	// sentAt is the time at which the leader has sent a heartbeat, on the leader's clock. The follower copies this value into its
+	// response.
 	sentAt uint64
 	// lease is the duration in nanoseconds of the read lease that a heartbeat requests, or 0.
 	lease uint64
-	// promised means that the sender of a heartbeat response respects the read lease.
+	// promised means that the sender of a heartbeat response will not vote for another member until the leader's read lease has
+	// expired.
 	promised bool
 }
 
@@ -182,7 +187,7 @@ func decodeForward(e envelope) forwardMessage {
 	}
 }
 
-// forwardStatusMessage names the forwarded group that the leader expects next from a follower.
+// forwardStatusMessage tells a follower which of its forwarded groups of commands the leader expects next.
 type forwardStatusMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

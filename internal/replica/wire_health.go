@@ -7,9 +7,9 @@ import (
 
 // healthKind is the kind of a message of the failure detector.
 //
-// Each voter exchanges one message per channel with each other member, twice per election timeout: a notice on Control, a
-// ping on Append, and a probe on Bulk. Only the probe is larger than a packet, because its loss blocks nothing
-// else. All are forward messages with the term 0, which older programs ignore. v is a uvarint.
+// Each voter exchanges one message per channel with each other member, twice per election timeout: a notice on Control, a ping on
+// Append, and a probe on Bulk. Only the probe is larger than a packet, because a stalled Bulk channel delays no urgent messages. All
+// three are encoded as a forwardMessage with the term 0, which older versions of Concord ignore. v is a uvarint.
 //
 //	notice  0 u64 | 1 u64 | condition u64 | applied index u64 | memory u64
 //	probe   0 u64 | 2 u64 | 0 u64 | 0 u64 | number of reports u64 | report… | padding
@@ -28,23 +28,26 @@ const (
 	unusedField = 0
 
 	probeBytes      = 1600 // above the MTU of Ethernet
-	jumboProbeBytes = 8900 // one frame, because virtual switches check no MTU for offloaded segments
+	jumboProbeBytes = 8900 // fits into one jumbo frame, because virtual switches check no MTU for offloaded segments
 )
 
 // isHealthMessage reports whether a message of the kind wireForward belongs to the failure detector.
 func isHealthMessage(e envelope) bool { return e.readUint64() == healthTerm }
 
-// readHealthKind reads the first two fields. The decode functions of this file continue after them.
+// readHealthKind reads the first two fields of a health message: the term 0 and the kind. The functions that decode each kind read the
+// remaining fields.
 func (e *envelope) readHealthKind() healthKind {
 	e.readUint64() // healthTerm
 	return healthKind(e.readUint64())
 }
 
-// noticeMessage describes its sender. It is small, so it also passes a link that loses large packets.
+// noticeMessage tells another member the health and the applied index of the sender. The message is small, so that it also arrives
+// over a network path that loses large packets.
 type noticeMessage struct {
 	condition condition
 	applied   uint64
-	// memory is Memory.Size, or Memory.Room if the member is paused. Older programs send 0.
+	// memory is the size of the sender's state in bytes, or its available memory if it is paused for lack of memory; see
+	// [Core.announcedMemory]. Older versions of Concord send 0.
 	memory uint64
 }
 
@@ -61,13 +64,15 @@ func encodePing() []byte {
 	return startPayload(wireForward, 0, healthTerm, uint64(kindPing), unusedField, unusedField, unusedField)
 }
 
-// probeMessage carries reports. Its arrival shows that the link passes large packets.
+// probeMessage is a large message that carries health reports. Its arrival proves that large packets from the sender reach this
+// member.
 type probeMessage struct {
 	reports []report
 	minSize int // the sender pads the message with zeros to this number of bytes
 }
 
-// encode returns the payload. now is the run time of the sender.
+// encode returns the encoded probe. now is the current time on the sender's clock [Core.runTime], from which encode computes the age
+// of each report.
 func (m probeMessage) encode(now int64) []byte {
 	b := startPayload(wireForward, m.minSize, healthTerm, uint64(kindProbe), unusedField, unusedField, uint64(len(m.reports)))
 	for _, r := range m.reports {
@@ -76,7 +81,8 @@ func (m probeMessage) encode(now int64) []byte {
 	return b[:max(m.minSize, len(b))]
 }
 
-// decodeProbe returns the reports of a probe. now is the run time of the receiver.
+// decodeProbe returns the health reports in a probe. now is the current time on the receiver's clock [Core.runTime], with which
+// decodeProbe converts the age of each report into a timestamp.
 func decodeProbe(e envelope, now int64) ([]report, error) {
 	e.readUint64() // unusedField
 	e.readUint64() // unusedField
@@ -90,15 +96,17 @@ type condition struct {
 	departure Departure
 	// eligible means that the member could work as the leader: it has no fault, and has links to a majority of the voters.
 	eligible bool
-	// busy means that the member needs long for a log write or for the receipt of entries.
+	// busy means that a recent log write of the member was slow, or that the member is still receiving a large message from the
+	// leader.
 	busy bool
-	// room means that the member could apply more data. Older programs never say so.
+	// room means that the member has the memory and disk space for more data. Older versions of Concord never set this field.
 	room bool
 	// paused is State.Paused.
 	paused bool
 }
 
-// An encoded condition has the fault in its lowest byte, then the departure, then these bits.
+// In an encoded condition, the lowest byte is the field fault, and the second byte is the field departure. The following bits are the
+// boolean fields.
 const (
 	departureShift = 8
 
@@ -136,13 +144,13 @@ func decodeCondition(v uint64) condition {
 	}
 }
 
-// report describes a member and its incoming links. Members pass reports on, so that the leader also knows the
-// voters that it cannot reach, and the members that stopped before it joined.
+// report describes the health of a member, and lists the members whose messages reach it. Members relay each other's reports, so that
+// the leader also knows about voters that it cannot reach, and about members that stopped before it joined the cluster.
 type report struct {
 	condition
 	member, incarnation uint64   // of the author
 	number              uint64   // rises with each report of an incarnation
-	at                  int64    // when the author made the report, in the run time of this member; a probe has its age
+	at                  int64    // creation time on this member's Core.runTime; it is transmitted as an age
 	receivesFrom        []uint64 // the members whose probes and pings reach the author
 }
 

@@ -19,7 +19,8 @@ type applyLoop struct {
 	// confIndex is the index of the entry or the snapshot that contains the current configuration.
 	confIndex uint64
 
-	// releaseSnapshot releases the view of the state that is being written to a snapshot.
+	// releaseSnapshot releases the read-only copy of the state from which a snapshot is being written. It is nil while no snapshot is
+	// being written.
 	releaseSnapshot func()
 }
 
@@ -27,7 +28,8 @@ type snapshotStore struct{ *snapshot.Store }
 
 func (s snapshotStore) Open(index uint64) (io.ReadCloser, error) { return s.Store.Open(index) }
 
-// startLog records the write with which a starting member installs a received snapshot.
+// startLog wraps the log of a member during its start. It adds each write to the expected log, because replica.RestoreState can write
+// to the log to install a received snapshot.
 type startLog struct {
 	*wal.Log
 	expected *expectedLog

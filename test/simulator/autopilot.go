@@ -51,8 +51,8 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 	if shape := s.settings.autopilot.shape; shape != nil {
 		v.TargetVoters, v.LeaderZone = shape.voters, shape.leaderZone
 	}
-	// Except in a run with lasting failures, do not make members wait before they may lead again. After the many elections of a
-	// run, this pause would last longer than checkShape waits.
+	// Let members become the leader again without the usual waiting time, except in a run with Options.Lasting. The waiting time grows
+	// with each lost leadership, so after the many elections of a run it would exceed the time limit of checkShape.
 	if !s.options.Lasting {
 		for i := range v.Members {
 			v.Members[i].Standing.Pause = 0

@@ -20,7 +20,7 @@ type Bug struct {
 	Disk func(fs vfs.FS) vfs.FS
 	// BeforeStart is called before a member restarts.
 	BeforeStart func(m *member)
-	// StartFacts modifies the facts from which a member decides how it starts.
+	// StartFacts modifies what a starting member has found in its data directory, before start.Decide chooses how the member starts.
 	StartFacts func(f *start.Facts)
 	// Input is a function that modifies each input of the replica core. Output is a function that
 	// modifies each output of the core, after the simulator has checked this output.
@@ -63,8 +63,8 @@ type replicaBug struct {
 	revokeWithoutTerm bool
 	// addVoters adds new members as voters immediately, without a phase as learners.
 	addVoters bool
-	// skipJournalSync completes snapshots without a sync of the journal.
+	// skipJournalSync is a bug that writes snapshots without first syncing the journal, which stores the history of changes.
 	skipJournalSync bool
-	// uncheckedRemovals makes the leader accept each removal and demotion.
+	// uncheckedRemovals makes the leader accept every removal and demotion of a voter, even if no working majority remains.
 	uncheckedRemovals bool
 }

@@ -70,7 +70,8 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	}
 }
 
-// knowsLossOf reports whether m must know by now that the member other has stopped permanently.
+// knowsLossOf reports whether the member other has stopped permanently, and has been silent for so long that m must have detected
+// this.
 func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }

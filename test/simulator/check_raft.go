@@ -61,8 +61,9 @@ func (m *member) checkWrite(b *replica.Batch) {
 	logs.write(b)
 }
 
-// checkStartCommit reports a violation if more than one configuration change follows the commit index with which Raft starts.
-// The member could then win an election among voters that have no member in common with a majority of the current voters.
+// checkStartCommit reports a violation if more than one configuration change follows the commit index with which Raft starts. The
+// member's configuration could then be two changes old. A majority of those old voters could elect it, without sharing a member with a
+// majority of the current voters.
 func (m *member) checkStartCommit(commit uint64) {
 	var changes []uint64
 	log := &m.expectedLog.written
@@ -77,7 +78,7 @@ func (m *member) checkStartCommit(commit uint64) {
 	}
 }
 
-// pendingVote is a vote that becomes effective when the write with number seq is durable.
+// pendingVote is a Raft vote that is not durable yet. It takes effect when the log write with the number seq completes.
 type pendingVote struct {
 	seq   uint64
 	state replica.HardState
@@ -126,8 +127,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Also accept a majority of the previous configuration, because one output can contain both a commit and a
-		// configuration change that the core applied after this commit.
+		// Also accept a majority of the previous configuration. One output of the core can report a commit under that configuration
+		// together with a later configuration change.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

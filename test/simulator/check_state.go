@@ -51,10 +51,9 @@ func (s *simulation) checkExpiry() {
 	}
 }
 
-// checkFinalState reports a violation unless all members end with the same state as the reference
-// model.
+// checkFinalState reports a violation if any member ends the run with a state that differs from the reference model.
 func (s *simulation) checkFinalState() {
-	s.checkExpiry() // before waitForApply, because expiry has stopped with the clients
+	s.checkExpiry() // call it before waitForApply, because leaders stop expiring keys when the clients stop
 	s.waitForApply()
 	last := s.raft.lastCommitted()
 	for _, m := range s.members {

@@ -19,7 +19,7 @@ const (
 	opSwap // put if the current value is the expected one; "" means that the key does not exist
 )
 
-// registerInput is the input of an operation on one key, for porcupine.
+// registerInput is the input of an operation on one key, in the form that the linearizability checker porcupine uses.
 type registerInput struct {
 	kind            opKind
 	key             string

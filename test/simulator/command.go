@@ -25,7 +25,7 @@ type command struct {
 	authChange  *auth.Change
 	tokenChange *tokenChange
 	caller      *kv.Caller // nil: the embedding program, which has all permissions
-	expiryBug   bool       // the revoke is an expiry by an injected bug, not a request
+	expiryBug   bool       // an injected bug has sent this revoke command to expire a lease; no client has
 
 	// proposedAt is the virtual time at which the command was first proposed. The fields proposed
 	// and applied count how often it was proposed and applied. modelResults contains one result of

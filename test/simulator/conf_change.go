@@ -41,8 +41,9 @@ func (s *simulation) faultConfChange() {
 	}
 }
 
-// canRequest reports whether the members with intact data can finish a membership change. The simulator must check this itself,
-// because the leader does not know of damaged data until the affected member has restarted and found the damage.
+// canRequest reports whether the simulator may request a membership change: the members with intact data must be a majority during and
+// after the change. The simulator must check this itself, because the leader does not know of damaged data until the affected member
+// has restarted and found the damage.
 func (s *simulation) canRequest(changes ...*raftpb.ConfChangeSingle) bool {
 	return s.canFinish(changes, (*member).isIntact)
 }

@@ -26,14 +26,16 @@ func (m *member) checkComplete(index uint64) {
 	}
 }
 
-// isStored reports whether a configuration is not joint, and a majority of its voters would start with it or with a later one.
+// isStored reports whether conf is not a joint configuration, and a majority of its voters would restart with conf or a later
+// configuration, because their disks show conf as committed.
 func (s *simulation) isStored(conf appliedConf) bool {
 	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
 		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
 	})
 }
 
-// isMajority reports whether counts is true for a majority of the voters, or whether there are none.
+// isMajority reports whether the function counts returns true for a majority of the voters. It also returns true if the list of voters
+// is empty.
 func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool {
 	count := 0
 	for _, id := range voters {
@@ -47,8 +49,9 @@ func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool
 // isIntact reports whether no fault has damaged or deleted the data of the member.
 func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
 
-// canLose reports whether the cluster must survive the loss of the data of a member. This is the case if the last configuration
-// that a member has reported as complete, and each later one, keeps a majority with intact data.
+// canLose reports whether the simulator may destroy the data of the member lost, because the cluster must survive that. This is the
+// case if a majority of the voters keeps intact data in every configuration that may still be in use: the last one that a member has
+// reported as complete, and all later ones.
 func (s *simulation) canLose(lost *member) bool {
 	if !lost.isIntact() {
 		return false
@@ -68,7 +71,8 @@ func (s *simulation) canLose(lost *member) bool {
 	return true
 }
 
-// canFinish reports whether the available members are a majority during and after a change of the newest configuration.
+// canFinish reports whether the voters for which the function available returns true form a majority, both while and after the changes
+// are applied to the newest configuration.
 func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
 	voters := slices.Clone(s.conf.GetVoters())
 	for _, c := range changes {

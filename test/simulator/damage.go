@@ -21,7 +21,8 @@ func (s *simulation) faultFlip() {
 	}
 }
 
-// faultDelete deletes a part of a data directory. The member must not use its ID again if it has lost a vote or an entry.
+// faultDelete deletes a part of a data directory. If this destroys a vote or a log entry, the member must never run with its old
+// member ID again.
 func (s *simulation) faultDelete() {
 	m := s.stopForDamage()
 	if m == nil {
@@ -64,8 +65,8 @@ type oldCopy struct {
 
 func (c *oldCopy) leads() bool { return c.leader.isLeader() && c.leader.state.Term == c.term }
 
-// faultOldCopy copies the log and the snapshots of a follower, and puts the copy back later in the same term. After the member has
-// detected the loss, it must never use its ID again.
+// faultOldCopy copies the log and the snapshots of a follower. Later in the same term, it replaces the follower's files by this
+// outdated copy. After the follower has detected that it lost entries, it must never run with its old member ID again.
 func (s *simulation) faultOldCopy() {
 	leader, m, confIndex := s.leader(), s.faultTarget(), s.confIndex
 	if leader == nil || leader == m || !m.running() {
@@ -97,7 +98,7 @@ func (s *simulation) faultOldCopy() {
 	})
 }
 
-// accepts reports whether the process of the member receives a message on this route.
+// accepts reports whether the process of m accepts a message that arrives from the sender and on the channel in r.
 func (m *member) accepts(r route) bool {
 	sender := m.sim.members[r.from]
 	if m.oldCopy != nil {
@@ -146,7 +147,8 @@ func (d *disk) readFiles(dirs ...string) (copies []fileCopy) {
 	return copies
 }
 
-// replaceFiles damages the disk: it deletes files and writes others. No other fault affects or reverses this.
+// replaceFiles damages the disk: it deletes the files in deleted and writes those in written. It syncs these changes and bypasses the
+// injected disk faults, so they cannot fail, and a crash cannot undo them.
 func (d *disk) replaceFiles(deleted []string, written []fileCopy) {
 	hook := d.memory.Hook
 	d.memory.Hook = nil

@@ -9,8 +9,8 @@ import (
 
 // expectedLog describes the content that the log of a member must have.
 type expectedLog struct {
-	// The terms of the log entries at three stages: the replica core has requested the write, the
-	// disk contains the entry, and the core has been told that the write is complete.
+	// These fields contain the terms of the log entries at three stages. issued: the replica core has requested the write. written:
+	// the disk contains the entry. acknowledged: the core has been told that the write is complete.
 	issued, written, acknowledged logTerms
 	// The last hard state that was acknowledged to the core, and the last one that was written to
 	// the disk.
@@ -87,8 +87,8 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// An unacknowledged write has replaced this entry and all later ones. The write comes
-			// from a newer leader, so it can also delete the entry or replace it with a lower term.
+			// This is no loss: a later write, which was not yet acknowledged, has replaced this entry and all following ones. That
+			// write comes from a newer leader, so it may also have deleted the entry, or replaced it by one with a lower term.
 			return 0
 		default:
 			return i

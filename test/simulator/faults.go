@@ -73,7 +73,7 @@ func describeFaults(faults []fault) string {
 	return strings.Join(parts, " ")
 }
 
-// scheduleFaults starts the random faults. They stop when the healthy phase starts.
+// scheduleFaults injects each type of fault repeatedly at random times, until the phase with faults ends.
 func (s *simulation) scheduleFaults() {
 	for i := range s.faults {
 		f := &s.faults[i]

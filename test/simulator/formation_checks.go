@@ -82,8 +82,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// With a static list of peers, q may know after the loss of a disk that c cannot get a majority, and may have formed
-		// another cluster.
+		// With a static list of peers, q may have formed another cluster after some server lost its disk, because q can then know that
+		// the cluster c cannot get a majority.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))
@@ -94,7 +94,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 	}
 	for _, d := range s.clusters {
 		if s.processByID(d.proposal.Proposer) == nil {
-			// The proposer of d has lost its disk, so servers without a record of d may have dropped their promises for it.
+			// Skip the earlier cluster d, because its proposer has lost its disk. Servers that never learned that d was formed may
+			// then have ended their promises to join d, and may belong to the new cluster.
 			continue
 		}
 		for _, m := range x.Members {

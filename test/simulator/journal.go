@@ -14,14 +14,16 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// journalState contains the settings of a run for the history.
+// journalState contains what a simulation run needs to test the history feature, which records past changes in a journal.
 type journalState struct {
-	// encoder is a state machine with history, which adds authors to commands. It is nil if history is disabled.
+	// encoder is a state machine with history enabled. The simulator uses it only to encode the author of each command. It is nil if
+	// history is disabled.
 	encoder *machine.Machine
 	random  random
 }
 
-// enableHistory enables history in the initial state of most runs whose feature level permits it.
+// enableHistory enables the history feature in the initial state of the cluster. It does so in 80% of the runs without an injected
+// bug, if the feature level supports history. The bug skipJournalSync also enables it.
 func (s *simulation) enableHistory(initial *machine.Machine) {
 	s.journal.random = newRandom(s.options.Seed, "history")
 	wanted := s.options.Bug == nil && s.journal.random.chance(0.8) || s.bug().replica.skipJournalSync
@@ -31,15 +33,16 @@ func (s *simulation) enableHistory(initial *machine.Machine) {
 	}
 }
 
-// addAuthor adds an author to the commands of clients.
+// addAuthor appends an author, which the history records, to the encoded command c. It does nothing for expiry commands, or if history
+// is disabled.
 func (s *simulation) addAuthor(c *command) {
 	if s.journal.encoder != nil && c.expire == nil {
 		c.encoded = s.journal.encoder.AppendAuthor(c.encoded, &kv.Author{Interface: kv.InterfaceGRPC, Reverts: kv.Revision(len(c.encoded) % 3)})
 	}
 }
 
-// wallClock returns the wall-clock time of a member in milliseconds. The clocks of the members differ by
-// both less and more than a minute.
+// wallClock returns the wall-clock time of a member in milliseconds. The clocks of consecutive members are 40 s apart, so that a run
+// has differences below and above one minute.
 func (m *member) wallClock() int64 {
 	if m.sim.journal.encoder == nil {
 		return 0
@@ -74,7 +77,7 @@ func (p *process) writeJournal() {
 	}
 }
 
-// withJournalSync returns a function that also syncs the journal when it writes a snapshot.
+// withJournalSync wraps the function write, which writes a snapshot, so that the journal is synced to disk first.
 func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) error {
 	return func(w io.Writer) error {
 		if p.journal != nil && !p.member.sim.bug().replica.skipJournalSync {
@@ -84,8 +87,9 @@ func (p *process) withJournalSync(write func(io.Writer) error) func(io.Writer) e
 	}
 }
 
-// checkJournals reports a violation unless all members have the same records after they have filled their gaps.
-// A member that has applied all entries itself, on a disk without errors, must not have gaps to begin with.
+// checkJournals lets each member fetch missing history records from the others, and then reports a violation unless all members have
+// the same records. It also reports a violation if a member lacked records although it has applied all entries itself and had no disk
+// errors.
 func (s *simulation) checkJournals() {
 	var members []*member
 	var peers []journal.Peer
@@ -122,7 +126,8 @@ func (s *simulation) checkJournals() {
 	}
 }
 
-// records returns all records of a member, newest first.
+// records returns all history records in the journal of a member, and the gaps where records are missing. The records of key changes
+// come first, then the administrative ones, each newest first.
 func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
 	for _, q := range []kv.HistoryQuery{{}, {Audit: true, Series: kv.SeriesAdmin}} {
 		for q.Limit = kv.MaxHistoryLimit; ; {
@@ -140,7 +145,7 @@ func (m *member) records() (records []kv.HistoryRecord, gaps []kv.HistoryGap) {
 	return records, gaps
 }
 
-// checkPastKeys compares the keys at compacted revisions with those of the reference model.
+// checkPastKeys reads all keys at some compacted revisions from the member's journal, and compares them with the reference model.
 func (m *member) checkPastKeys() {
 	s, all := m.sim, []byte{0}
 	v := m.process.machine.View()

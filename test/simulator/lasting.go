@@ -14,7 +14,7 @@ import (
 // changes" hold during these failures, which a run with temporary failures cannot show. Source of the method:
 // tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 
-// These limits of the guarantees are in election timeouts.
+// These are the time limits within which the guarantees must hold. Their unit is the election timeout.
 const (
 	progressLimit = 10
 	truthLimit    = 5
@@ -33,7 +33,8 @@ func (s *simulation) wait(timeouts float64) {
 	s.loop.run(s.loop.now + int64(timeouts*float64(s.settings.election)))
 }
 
-// require continues the run until done returns true, for at most this number of election timeouts.
+// require continues the simulation until done returns true. If that takes more than the given number of election timeouts, it reports
+// problem as a violation.
 func (s *simulation) require(timeouts int, problem string, done func() bool) {
 	for i := 0; !done(); i++ {
 		if i == 4*timeouts {
@@ -43,7 +44,7 @@ func (s *simulation) require(timeouts int, problem string, done func() bool) {
 	}
 }
 
-// voters returns the voters in random order. The leader is the first more often than the others.
+// voters returns the voters in random order. With a probability of 50%, it then moves the leader to the front.
 func (s *simulation) voters() (voters []*member) {
 	for _, i := range s.faultRand.Perm(len(s.conf.GetVoters())) {
 		voters = append(voters, s.memberByID(s.conf.GetVoters()[i]))
@@ -54,7 +55,8 @@ func (s *simulation) voters() (voters []*member) {
 	return voters
 }
 
-// requireWrites checks that count of the members acknowledge a write that is larger than a jumbo frame.
+// requireWrites sends a write that is larger than a jumbo frame to each of the members. It reports a violation unless at least count
+// of them acknowledge their write within the given number of election timeouts.
 func (s *simulation) requireWrites(problem string, members []*member, count, timeouts int) {
 	pending, done := map[*member]bool{}, map[*member]bool{}
 	s.require(timeouts, fmt.Sprintf("%s: no write through %d of %v", problem, count, members), func() bool {
@@ -75,8 +77,8 @@ func (s *simulation) requireWrites(problem string, members []*member, count, tim
 	})
 }
 
-// checkMajorityServes fails a minority of the voters, and checks that the other voters keep accepting writes. It also checks
-// that the leader stops changing, and that spare learners replace the voters that do not work.
+// checkMajorityServes injects permanent failures into a minority of the voters, and checks that the other voters keep accepting
+// writes. It also checks that the leader stops changing, and that spare learners replace the voters that do not work.
 func (s *simulation) checkMajorityServes() {
 	fail := s.failMinority
 	if s.faultRand.chance(0.1) {
@@ -87,8 +89,8 @@ func (s *simulation) checkMajorityServes() {
 	before := s.stats
 	for range 5 {
 		s.wait(5)
-		// Check only the members that are still voters. The autopilot can move a vote to another zone, and the progress
-		// guarantee does not cover learners.
+		// Check only the members that are still voters. The autopilot may have demoted a voter in favor of a member in another zone,
+		// and the progress guarantee does not cover learners.
 		majority = slices.DeleteFunc(majority, func(m *member) bool { return !slices.Contains(s.conf.GetVoters(), m.id) })
 		s.requireWrites("progress", majority, len(majority), progressLimit)
 	}
@@ -104,8 +106,8 @@ func (s *simulation) checkMajorityServes() {
 	})
 }
 
-// checkTruth checks the failure tolerance that the leader reports. It stops this number of voters, and requires that writes
-// still succeed.
+// checkTruth checks that the leader reports correctly how many more voters can fail. It stops that many voters, and requires that
+// writes still succeed.
 func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
@@ -126,8 +128,8 @@ func (s *simulation) checkTruth() {
 	s.requireWrites(fmt.Sprintf("truth: the status promised %d failures", peers.Tolerance), s.voters(), 1, progressLimit)
 }
 
-// checkConcurrentChanges fails a minority of the voters, and then requests the removal or demotion of most other voters at the
-// same time. The cluster must still accept writes afterwards.
+// checkConcurrentChanges injects permanent failures into a minority of the voters, and then requests the removal or demotion of most
+// other voters at the same time. The cluster must still accept writes afterwards.
 func (s *simulation) checkConcurrentChanges() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)

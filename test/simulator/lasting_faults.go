@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// failMinority selects a random majority of the voters, and injects permanent failures into some of the other voters. broken
-// contains the failed voters that cannot work, whichever member is the leader.
+// failMinority selects a random majority of the voters, and injects permanent failures into some of the other voters. The result
+// broken contains the voters whose failure is so severe that they cannot work under any leader.
 func (s *simulation) failMinority() (majority, broken []*member) {
 	voters := s.voters()
 	outside := (len(voters) - 1) / 2
@@ -21,8 +21,8 @@ func (s *simulation) failMinority() (majority, broken []*member) {
 	return voters[outside:], broken
 }
 
-// loseEntriesOfLeader permanently drops the large append messages of the leader. Small messages still arrive, so no probe of
-// the links detects this failure.
+// loseEntriesOfLeader permanently drops the large append messages of the leader. Small messages still arrive, so the failure
+// detector's test messages do not reveal this failure.
 func (s *simulation) loseEntriesOfLeader() (majority, broken []*member) {
 	leader := s.leader()
 	s.logf("the large entries of %s are lost for good", leader)
@@ -65,7 +65,8 @@ func (s *simulation) failForGood(m *member, voters []*member) (broken bool) {
 	return true
 }
 
-// failLinks drops all messages or the large ones, in one direction or in both.
+// failLinks permanently damages the network between m and the members in others. It randomly chooses whether all messages or only
+// large ones are lost, and whether this affects one direction or both.
 func (s *simulation) failLinks(m *member, others []*member) {
 	r := s.faultRand
 	maxBytes, blocks, directions := pick(r, 0, 0, 1400, 8500), r.chance(0.5), pick(r, []int{0}, []int{1}, []int{0, 1})

@@ -6,7 +6,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// This file simulates members at their memory limit. The sizes are invented, and far above those of the real state.
+// This file simulates members at their memory limit. The simulator reports made-up sizes to the replicas, which are far larger than
+// the actual state.
 const (
 	smallData, largeData   = 1 << 30, 4 << 30
 	smallLimit, largeLimit = 3 << 30, 8 << 30
@@ -26,7 +27,8 @@ type memberMemory struct {
 	applied uint64
 }
 
-// faultMemory changes the size of the data, the limit of a member, or its other memory.
+// faultMemory makes one random change to the simulated memory use: it changes the size of the data or the memory limit of a member, or
+// lets other allocations fill the member's memory for some time.
 func (s *simulation) faultMemory() {
 	m := s.faultTarget()
 	own := &s.memory.members[m.number]
@@ -48,8 +50,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded kills followers, so that the leader needs the voters that are paused at their memory limit for a majority.
-// It then makes the data small again.
+// shrinkWhileNeeded kills some followers, so that the leader has a majority only with the voters that are paused at their memory
+// limit. After a random delay, it makes the data small again.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {
@@ -62,7 +64,8 @@ func (s *simulation) shrinkWhileNeeded() {
 	s.loop.after(s.faultRand.between(0, 5*s.settings.election), func() { s.memory.dataIsLarge = false })
 }
 
-// measureMemory regularly reports the memory to each replica. After the faults, the data fits into all members.
+// measureMemory periodically reports a simulated memory measurement to each replica. After the faults have ended, the reported data
+// size is below the limit of every member.
 func (s *simulation) measureMemory() {
 	for _, m := range s.members {
 		if !m.running() || m.paused {

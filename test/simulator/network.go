@@ -133,7 +133,8 @@ func (n *network) arrive(r route, epoch uint64, payload []byte) {
 // cut interrupts the traffic from one member to another.
 func (n *network) cut(from, to int, mode cutMode) { n.cuts[from][to] = mode }
 
-// heal ends a cut. Messages that the cut has delayed arrive in order, before all newer messages.
+// heal restores the traffic from one member to another after a call of cut. Messages that were held back in the meantime arrive in
+// order, before all newer messages.
 func (n *network) heal(from, to int) {
 	if n.cuts[from][to] == cutNone {
 		return

@@ -22,7 +22,8 @@ type Options struct {
 	Bug *Bug
 	// Faults contains the names of the faults to inject; if it is empty, the seed selects them.
 	Faults []string
-	// Shape selects a run with few requests, in which the autopilot must restore the planned shape; see shape.go.
+	// Shape selects a run with few requests, in which the autopilot must restore the configured number of voters and their
+	// distribution over zones; see shape.go.
 	Shape bool
 	// Lasting selects a run whose failures never end; see lasting.go.
 	Lasting bool

@@ -9,13 +9,14 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// quotaAdmin is a client that sets, changes and removes quotas near the current use.
+// quotaAdmin is a simulated client that sets, changes and removes quotas. It chooses limits close to the current usage.
 type quotaAdmin struct {
 	client
 	random random
 }
 
-// startQuotaAdmin gives half of the runs with many requests a quotaAdmin.
+// startQuotaAdmin starts a client that changes quotas in half of the runs. It starts none in runs with an injected bug or with
+// Options.Shape.
 func (s *simulation) startQuotaAdmin() {
 	r := newRandom(s.options.Seed, "quotas")
 	if s.options.Bug == nil && !s.options.Shape && r.chance(0.5) {
@@ -63,7 +64,8 @@ func (m *model) changeQuota(c *kv.QuotaChange) any {
 	return &q
 }
 
-// exceedsQuota compares the use before and after the transaction.
+// exceedsQuota reports whether the transaction increases the bytes or keys under a prefix to more than the quota of that prefix
+// allows.
 func (txn *modelTxn) exceedsQuota() bool {
 	if len(txn.model.quotas) == 0 {
 		return false
@@ -84,7 +86,7 @@ func (txn *modelTxn) exceedsQuota() bool {
 	return false
 }
 
-// checkQuotas compares the counts of a member with the keys of the model.
+// checkQuotas reports a violation if the quotas of a member, or their usage, differ from those that follow from the reference model.
 func (m *member) checkQuotas() {
 	var want []kv.Quota
 	for _, prefix := range slices.Sorted(maps.Keys(m.sim.model.quotas)) {

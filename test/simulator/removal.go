@@ -8,7 +8,8 @@ import (
 // hasRemoved reports whether the process has applied the removal of a member.
 func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.MemberID(id)) }
 
-// rejects reports whether the transport of the process exchanges no messages with a member.
+// rejects reports whether this process refuses to exchange messages with the member id, because that member was removed and no longer
+// has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
 // noticeRemovals finds the members whose removal this process has applied. Each of them that is running starts to wait for the
@@ -45,14 +46,15 @@ func (p *process) watchRemoval() {
 	})
 }
 
-// endAfterRemoval saves the removal that a peer has confirmed. The next start decides whether the member joins again.
+// endAfterRemoval is called when peer has confirmed that this member was removed. It records the removal in the member file and ends
+// the process. At its next start, the member decides whether it joins the cluster again.
 func (p *process) endAfterRemoval(peer *member) {
 	m, s := p.member, p.member.sim
 	s.logf("%s ends, because %s has confirmed its removal", m, peer)
 	m.knowsRemoval = true
 	cause := peer.process.machine.RemovalOf(kv.MemberID(m.id))
-	// Below feature level 3, the cause of a removal is not stored. In a run with the autopilot, the cause must then be an
-	// absence, because no operator removes members in such a run.
+	// Below feature level 3, the cluster does not store why a member was removed. In a run with the autopilot, assume that the member
+	// was removed for being unreachable, because no operator removes members in such a run.
 	wasAbsent := cause == machine.RemovedWhileAbsent || cause == machine.RemovedForUnknownCause && s.settings.autopilot.enabled
 	p.file.Left = true
 	if wasAbsent {
@@ -61,7 +63,8 @@ func (p *process) endAfterRemoval(peer *member) {
 	p.saveAndEnd()
 }
 
-// saveAndEnd saves a reason why the member must not use its ID again, and ends the process. A supervisor restarts it at once.
+// saveAndEnd saves the member file, in which the caller has recorded why the member must not use its ID again. It then ends the
+// process and restarts it at once, as a supervisor would.
 func (p *process) saveAndEnd() {
 	m := p.member
 	if p.saveFile() == nil {

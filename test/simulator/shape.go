@@ -10,17 +10,17 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A run with Options.Shape checks this property: after the faults have ended, the autopilot restores the
-// planned shape of the cluster without an operator, and then changes nothing.
+// A run with Options.Shape checks this property: after the faults have ended, the autopilot restores the planned shape of the cluster
+// (the number of voters, their distribution over zones, and the zone of the leader) without an operator, and then changes nothing.
 
-// shapeSettings is the planned shape of the cluster: its zones, voters and spare learners. Below feature level 3, there are no
-// zones, and dead members are removed at once.
+// shapeSettings describes the cluster layout that the autopilot must maintain: the numbers of zones, voters and spare learners, and
+// the zone of the leader. Below feature level 3, there are no zones, and the autopilot removes dead members at once.
 type shapeSettings struct {
 	zones, voters, spares int
 	leaderZone            string
 }
 
-// place describes the machine of a member. A member that joins again with a new ID keeps its place.
+// place describes the machine of a member. A member that rejoins with a new ID runs on the same machine, and keeps these values.
 type place struct {
 	zone      string
 	neverVote bool
@@ -29,8 +29,8 @@ type place struct {
 
 func (m *member) addr() string { return fmt.Sprintf("%s:%d", m.name(), 2380+m.place.moves) }
 
-// drawShape selects the planned shape for a run with Options.Shape. It also reduces the requests, messages and snapshots, so
-// that the run is fast.
+// drawShape randomly selects the numbers of zones, voters and spare learners for a run with Options.Shape. It also reduces the
+// requests, messages and snapshots, so that the run is fast.
 func (set *runSettings) drawShape(o *Options) {
 	if !o.Shape {
 		return
@@ -92,7 +92,8 @@ func (s *simulation) addSpares() {
 	}
 }
 
-// faultZoneOutage stops or disconnects a zone, or one member without a zone, for one to five times deadAfter.
+// faultZoneOutage stops or disconnects all members of a zone, or a single member if there are no zones. The outage lasts one to five
+// times deadAfter, the time after which the autopilot considers a member dead.
 func (s *simulation) faultZoneOutage() {
 	target := s.faultTarget()
 	affected := func(m *member) bool { return m == target || m.place.zone != "" && m.place.zone == target.place.zone }
@@ -109,8 +110,8 @@ func (s *simulation) faultZoneOutage() {
 	}
 }
 
-// faultNewAddress changes the address of a member. The simulator does not run the transport, so a time without
-// messages to the member stands for the time that the others need to learn the address.
+// faultNewAddress changes the address of a member. The simulator does not run the transport, so it blocks all messages to the member
+// for a random time instead. This imitates the time that the other members need to learn the new address.
 func (s *simulation) faultNewAddress() {
 	m := s.faultTarget()
 	m.place.moves++
@@ -131,8 +132,8 @@ func (p *process) publishAddr() {
 	}
 }
 
-// checkShape continues the run until the cluster has had its planned shape, without any change, for longer than
-// the autopilot waits before a change.
+// checkShape continues the run until the cluster has the planned voters, zones and leader (see shapeSettings), and has not changed for
+// 12 election timeouts. That is longer than the autopilot waits before it makes a change.
 func (s *simulation) checkShape() {
 	const restTimeouts, maxTimeouts = 12, 200
 	rested, last, problem := 0, runStats{}, ""
@@ -151,7 +152,7 @@ func (s *simulation) checkShape() {
 	}
 }
 
-// shapeProblem returns how the cluster differs from its planned shape, or "".
+// shapeProblem describes how the voters, zones or leader differ from the plan in shapeSettings. It returns "" if they match.
 func (s *simulation) shapeProblem() string {
 	shape, leader := s.settings.autopilot.shape, s.leader()
 	if leader == nil || len(s.conf.GetVotersOutgoing()) > 0 {

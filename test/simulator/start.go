@@ -14,10 +14,12 @@ import (
 // dataDir is the data directory on each simulated disk.
 const dataDir = "."
 
-// maxRefusals is the number of refused starts after which the operator acts.
+// maxRefusals is how often a member refuses to start before the simulated operator intervenes: the operator lets it rejoin with empty
+// data, or gives up on it.
 const maxRefusals = 3
 
-// drawStartOptions lets members discard their data by themselves only if the autopilot manages the membership.
+// drawStartOptions randomly selects the options for start.Decide. The options that let a member discard its data by itself are set
+// only if the autopilot manages the membership.
 func (set *runSettings) drawStartOptions(o *Options) {
 	r := newRandom(o.Seed, "start options")
 	set.start.HasPeers = true
@@ -51,7 +53,8 @@ func (m *member) start() {
 	}
 }
 
-// open executes the decision of package start. It returns no process if the member must not use its data.
+// open inspects the data directory, lets start.Decide choose what to do, and creates the process of the member. It returns nil without
+// an error if the member must not use its data.
 func (m *member) open() (*process, error) {
 	facts, _, err := start.Inspect(m.disk.fs, dataDir)
 	if err != nil {
@@ -72,8 +75,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// In the simulator, a new member runs its core before a leader has admitted it. Its member file therefore names the cluster
-	// from the first start.
+	// Write the cluster ID to the member file already at the first start, because in the simulator a new member runs its replica core
+	// before a leader has admitted it.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++
@@ -91,7 +94,8 @@ func isDamage(err error) bool {
 
 func (p *process) saveFile() error { return memberfile.Save(p.member.disk.fs, dataDir, p.file) }
 
-// proceed reports whether the member may open its data. Otherwise, the member has refused to start or has discarded its data.
+// proceed reports whether start.Decide lets the member open its data. If not, proceed executes the decision: the member refuses to
+// start, or discards its data.
 func (m *member) proceed(facts start.Facts) bool {
 	s := m.sim
 	options := s.settings.start
@@ -126,7 +130,8 @@ func (m *member) proceed(facts start.Facts) bool {
 	return false
 }
 
-// askToHeal returns the answer of the other members to a member with damaged data.
+// askToHeal simulates a member with damaged data that asks the cluster whether it may discard the data and rejoin. It returns the
+// cluster's answer.
 func (m *member) askToHeal() start.Answer {
 	leader := m.sim.leader()
 	if leader != nil && m.reaches(leader) && leader.process.machine.ClusterLevel() >= machine.Level4 {
@@ -135,7 +140,8 @@ func (m *member) askToHeal() start.Answer {
 	return start.MayBeNeeded
 }
 
-// run checks the state with which a process starts, and starts its loops.
+// run makes p the running process of the member. It checks the state that p has recovered from the disk, and starts the periodic
+// events of p.
 func (m *member) run(p *process) {
 	m.process = p
 	if m.retired {

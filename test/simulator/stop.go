@@ -12,8 +12,8 @@ func (s *simulation) faultStop() {
 	}
 }
 
-// stop takes the steps of Node.Close: the member hands over its vote and its leadership, and ends. It then calls stopped,
-// unless the process has crashed in the meantime.
+// stop simulates a clean shutdown, like Node.Close: the member waits until the cluster no longer needs it as a voter, transfers its
+// leadership, and ends. stop then calls stopped, unless the process has crashed in the meantime.
 func (p *process) stop(stopped func()) {
 	m, s := p.member, p.member.sim
 	s.logf("%s begins to stop", m)
@@ -39,7 +39,8 @@ func (p *process) stop(stopped func()) {
 	p.await(stopLimit, func() bool { return !m.isNeeded() }, yield)
 }
 
-// closeLog stores the commit index and closes the log. After a disk error, the next start is like one after a crash.
+// closeLog stores the commit index and closes the log. After a disk error, it leaves the log as it is, so the next start must recover
+// as after a crash.
 func (p *process) closeLog() {
 	m := p.member
 	if batch, necessary := p.core.FinalWrite(); necessary {

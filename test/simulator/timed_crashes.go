@@ -9,8 +9,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// timedCrashes contains the probabilities of a crash directly after certain events. The disk of a member is then between two
-// states for a few milliseconds, so a crash at a random time would rarely test them.
+// timedCrashes contains the probabilities of a crash directly after certain events. After each of these events, the disk of the member
+// is in an intermediate state for only a few milliseconds, which a crash at a random time would rarely hit.
 type timedCrashes struct {
 	storedChange     float64 // a member has stored a configuration change
 	appliedChange    float64 // a member has applied a configuration change
@@ -29,7 +29,7 @@ func (set *runSettings) drawTimedCrashes(o *Options) {
 	}
 }
 
-// mayCrashSoon ends the process with this probability, at the latest after one heartbeat interval.
+// mayCrashSoon schedules, with the given probability, a crash of the process within the next heartbeat interval.
 func (p *process) mayCrashSoon(probability float64) {
 	m, s := p.member, p.member.sim
 	if s.faultsEnded || !s.faultRand.chance(probability) {
@@ -45,8 +45,8 @@ func (p *process) mayCrashSoon(probability float64) {
 	})
 }
 
-// compactAfterElection waits for the leader of a later term, and makes it take a snapshot and delete its log up to this
-// snapshot. The previous leader then receives a snapshot for an index at which its own log can have an uncommitted entry.
+// compactAfterElection waits for the leader of a later term, and makes it take a snapshot and delete its log up to this snapshot. This
+// tests the case that the previous leader receives a snapshot for an index at which its own log has an uncommitted entry.
 func (s *simulation) compactAfterElection(term uint64, deadline int64) {
 	leader := s.leader()
 	if leader == nil || leader.paused || leader.state.Term <= term || leader.state.LeaderSince == 0 {

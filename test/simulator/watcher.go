@@ -59,11 +59,11 @@ func (w *watcher) detach() {
 	w.member = nil
 }
 
-// Wake implements [mvcc.Waker]. It does nothing, because runWatchers wakes all watchers.
+// Wake implements [mvcc.Waker]. It does nothing, because runWatchers polls the watchers after each applied task.
 func (*watcher) Wake() {}
 
-// readIfWoken reads new changes of the watched keys. It reports a violation if the watcher was not
-// notified of one of these changes.
+// readIfWoken reads new changes of the watched keys. It reports a violation if the state machine has not notified the watcher of a
+// revision that contains such a change.
 func (w *watcher) readIfWoken() {
 	select {
 	case <-w.replaced:

@@ -218,9 +218,8 @@ func (b *Bootstrapper) runQueries(ctx context.Context, wait func(context.Context
 	wg.Wait()
 }
 
-// announceResult notifies all members that the cluster is formed. At first, only the member that
-// proposed the cluster knows this. A member that misses the message learns the result from its own
-// next query.
+// announceResult notifies all members that the cluster is formed, which at first only the proposer of the cluster knows. A member that
+// misses the notification learns the result from its own next query.
 func (b *Bootstrapper) announceResult(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*b.cfg.Interval)
 	defer cancel()
@@ -247,8 +246,8 @@ func (b *Bootstrapper) step(in Input) {
 	}
 	out := b.machine.Step(in)
 	if out.Save != nil {
-		// The record must be durable before any message shows it. A process that forgot its promise in a crash could
-		// promise again, and two clusters would count it as a member.
+		// The record must be durable before this process sends it to others. Otherwise, a crash could make the process forget that it
+		// has accepted a proposal. It could then accept a second one, and two clusters would count it as a member.
 		err := b.cfg.Store.SaveRecord(*out.Save)
 		switch {
 		case err != nil:

@@ -29,8 +29,8 @@ type Settings struct {
 	// Keep is true if an operator has decided to keep the data of this process, although another
 	// cluster has the same name.
 	Keep bool
-	// Lineage contains the current and the previous IDs of the cluster. Clusters with a common ID are not reported as
-	// a [DuplicateCluster]. They are two histories of one cluster, which their members detect in another way.
+	// Lineage contains the current and the previous IDs of the cluster. Two clusters whose lineages share an ID have diverged from the
+	// same cluster. The bootstrap does not report them as a [DuplicateCluster], because their members detect this case separately.
 	Lineage []uint64
 	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
 	History bool
@@ -146,11 +146,11 @@ type Input struct {
 	// Target is the name that the queried process has in the member list. It is empty if there is
 	// no member list.
 	Target string
-	// Delayed means that this process was paused, or that a query has timed out. The search for an existing cluster
-	// then starts again, at most maxDelays times.
+	// Delayed means that this process may have missed an existing cluster, because the process was suspended or a query has timed out.
+	// The search for an existing cluster then starts again, at most maxDelays times.
 	Delayed bool
-	// SeedsPending means that a seed address has neither responded nor failed yet. With Expect = 1, the timeout Search starts only
-	// afterwards, so that a slow seed does not cause a second cluster.
+	// SeedsPending means that a seed address has neither responded nor failed yet. With Expect = 1, the search time [Timeouts].Search
+	// starts only when no seed is pending, so that a slow seed does not cause a second cluster.
 	SeedsPending bool
 }
 
@@ -184,7 +184,7 @@ type Machine struct {
 	// startedAt is when this process started. proposedAt is when it proposed a cluster. enoughSince
 	// is when it had found enough other processes to propose a cluster.
 	startedAt, proposedAt, enoughSince time.Duration
-	// proposerSeenAt is when the proposer of the accepted proposal was last known to run.
+	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
 	proposerSeenAt time.Duration
 	// started is true after the first Step. enough is true while this process is Free and has found enough other processes.
 	started, enough bool
@@ -227,7 +227,8 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 // packets would prevent the bootstrap forever.
 const maxDelays = 3
 
-// anyCluster is the value of [Status].Joins while a process with [Settings].JoinOnly has found no cluster.
+// anyCluster is a placeholder for a cluster ID. A process with [Settings].JoinOnly sends it in [Status].Joins until it has found a
+// cluster to join.
 const anyCluster = 1<<64 - 1
 
 // Status returns the message to send as a query or a response.

@@ -115,7 +115,7 @@ func (m *Machine) checkPeer(s *Status, in Input) error {
 		return fmt.Errorf("the process at this address has the same ID as this member: " +
 			"the address belongs to this member itself, or one data directory is a copy of the other")
 	case s.Name == m.settings.Name:
-		if in.IsResponse || !overlap(s.PeerAddrs, m.settings.ownAddrs()) { // otherwise it is an earlier process with this data
+		if in.IsResponse || !overlap(s.PeerAddrs, m.settings.ownAddrs()) { // otherwise the query may be from before this restart
 			m.conflictAt = m.now
 			m.conflictSeen = true
 		}
@@ -218,7 +218,7 @@ func (m *Machine) updateEnough() {
 // findMember returns the new process. It returns nil if it knows neither process.
 func (m *Machine) findMember(x *Member) *peer {
 	known := m.peers[m.key(x.ID, x.Name)]
-	if m.names != nil { // the key is the name, which a new process also has
+	if m.names != nil { // peers are stored by name, so this also finds a replacement of x
 		return known
 	}
 	if known != nil && known.status != nil {

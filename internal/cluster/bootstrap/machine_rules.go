@@ -177,7 +177,7 @@ func (m *Machine) resolvePromise() bool {
 	return false
 }
 
-// becomeFree ends the promise or the proposal of this process.
+// becomeFree returns this process to the phase Free: it drops the proposal that it has accepted or made.
 func (m *Machine) becomeFree() {
 	m.rec.Phase = Free
 	m.rec.Proposal = nil
@@ -188,7 +188,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// After this process has abandoned p, it ignores the proposer: the other members may already have ended their promises.
+	// If this process has abandoned the proposal p, it ignores the proposer's claim that the cluster was formed, because the other
+	// members may already have ended their promises to join that cluster.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }

@@ -16,9 +16,8 @@ type Member struct {
 	// PeerAddrs and ClientAddrs are the addresses for members and for clients.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Placeholder is true if this member did not respond to the process that proposed the cluster.
-	// That process then generated the member's ID. The ID is reserved for the process that has the
-	// member's name.
+	// Placeholder is true if this member did not respond to the process that proposed the cluster. The proposer has then generated the
+	// member's ID, and the cluster reserves this ID for a process that later joins under the member's name.
 	Placeholder bool `json:"placeholder,omitempty"`
 }
 
@@ -32,11 +31,11 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the cluster records its history from the start. All members that have responded must
-	// want it. Programs of feature level 1 never do.
+	// History is true if the cluster records its history from the start. It is true only if all members that responded to the proposer
+	// have set [Settings.History]. Versions of Concord with feature level 1 never set it.
 	History bool `json:"history,omitempty"`
-	// Level is the lowest [Status.Level] of the members that have responded. The cluster starts with this feature
-	// level, or with the level that History needs.
+	// Level is the lowest [Status.Level] of the members that have responded. The cluster starts with this feature level, or with a
+	// higher one if the field History requires that.
 	Level uint32 `json:"level,omitempty"`
 }
 
@@ -141,11 +140,12 @@ type Status struct {
 	// Keep is true if two clusters have the same name, and an operator has decided to keep the data
 	// of the sender.
 	Keep bool `json:"keep,omitempty"`
-	// Lineage is [Settings.Lineage]. Older programs send none.
+	// Lineage is [Settings.Lineage]. Older versions of Concord do not send it.
 	Lineage []uint64 `json:"lineage,omitempty"`
 	// History is true if the sender wants a new cluster to record its history.
 	History bool `json:"history,omitempty"`
-	// Level is the highest feature level that the sender accepts for a new cluster. Programs below level 3 send none.
+	// Level is the highest feature level that the sender accepts for a new cluster. Versions of Concord below feature level 3 do not
+	// send it.
 	Level uint32 `json:"level,omitempty"`
 	// Leaderless is true if the cluster of the sender cannot accept writes, because it has no leader.
 	Leaderless bool `json:"leaderless,omitempty"`

@@ -37,8 +37,8 @@ func (t *target) queryNow() {
 	}
 }
 
-// queryLoop queries the process t periodically until ctx ends. If t was found by discovery and does
-// not respond, the pause between two queries grows, up to eight times [Config].Interval.
+// queryLoop queries the process t periodically until ctx ends. If t was found by discovery and does not respond, the delay between two
+// queries grows, up to eight times [Config].Interval.
 func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	pause := b.cfg.Interval
 	timer := time.NewTimer(0)
@@ -62,11 +62,12 @@ func (b *Bootstrapper) queryLoop(ctx context.Context, t *target) {
 	}
 }
 
-// forgetAfter is the time after which a member no longer queries a discovered address that does not respond. The addresses
-// of replaced members would otherwise fill the table. Discovery adds the address of a process that returns.
+// forgetAfter is the time after which a member no longer queries a discovered address that does not respond. Without this limit, the
+// addresses of replaced members would fill Bootstrapper.targets. If the process returns later, discovery adds its address again.
 const forgetAfter = 24 * time.Hour
 
-// slowQueryLoop queries the process t about once per minute, until ctx ends or t is forgotten.
+// slowQueryLoop queries the process t about once per minute, until ctx ends or t is a discovered address that has not responded for
+// the time forgetAfter.
 func (b *Bootstrapper) slowQueryLoop(ctx context.Context, t *target) {
 	responded := time.Now()
 	for {

@@ -25,8 +25,8 @@ func Advertise(addr string) ([]string, error) {
 	return advertise(addr, hostNetwork{interfaces: reachableInterfaces, outgoing: outgoing})
 }
 
-// AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this machine. It is
-// for a member that does not know in which network the other members will be.
+// AdvertiseAll is like [Advertise], but appends the addresses of the other networks of this machine. A member uses it if it does not
+// know in which network the other members will run.
 func AdvertiseAll(addr string) ([]string, error) {
 	all, err := Advertise(addr)
 	noRoute := func() []netip.Addr { return nil }
@@ -166,8 +166,8 @@ func interfaces() ([]iface, error) {
 	return out, nil
 }
 
-// outgoing returns the source addresses that this machine uses for packets to the internet. The
-// destinations are reserved for documentation (RFC 5737, RFC 3849).
+// outgoing returns the source addresses that this machine uses for packets to the internet. It looks up the routes to two addresses
+// that are reserved for documentation (RFC 5737, RFC 3849), and sends no packet.
 func outgoing() []netip.Addr { return sourceAddrs("198.51.100.1:9", "[2001:db8::1]:9") }
 
 // sourceAddrs returns the source addresses of packets to the destinations, which are IP:PORT. To find

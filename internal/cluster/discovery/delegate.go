@@ -51,9 +51,9 @@ func (d delegate) MergeRemoteState(b []byte, _ bool) {
 
 const maxRelayedSize = maxAnnouncementSize + binary.MaxVarintLen64
 
-// appendRelayed appends an announcement and its age to b. The age is the time since any process
-// last observed the announced process directly, in milliseconds, as a uvarint. Because of the age,
-// an old announcement expires even if other processes continue to relay it.
+// appendRelayed appends an announcement and its age to b. The age is the time since any process last observed the announced process
+// directly, in milliseconds, as a uvarint. The age is sent so that an old announcement expires even if other processes continue to
+// relay it.
 func appendRelayed(b []byte, a Announcement, age time.Duration) []byte {
 	return a.append(binary.AppendUvarint(b, uint64(max(age.Milliseconds(), 0))))
 }

@@ -255,8 +255,8 @@ func newDiscovery(cfg Config, kinds ...func(*Discovery) ([]source, error)) (*Dis
 	return d, nil
 }
 
-// Run searches for processes until ctx ends. It returns nil after all its goroutines have ended.
-// Before that, gossip needs up to 0.3 s to notify the other processes. Run may be called once.
+// Run searches for processes until ctx ends. It returns nil after all its goroutines have ended. This takes up to 0.3 s, because
+// gossip first tells the other processes that this one is leaving. Run may be called once.
 func (d *Discovery) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, s := range d.sources {

@@ -97,8 +97,8 @@ func (s *interfaceConn) updateInterfaces() (added bool) {
 	return added
 }
 
-// usableInterfaces returns the network interfaces on which to join the multicast group,
-// loopback first.
+// usableInterfaces returns the network interfaces on which this process should join the multicast group. The loopback interface comes
+// first.
 func usableInterfaces(list []iface, v4 bool) []iface {
 	var loopback, out []iface
 	for _, i := range list {

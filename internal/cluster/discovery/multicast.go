@@ -18,7 +18,8 @@ const (
 	intervalWaiting = time.Second
 	// intervalInCluster is the beacon interval of a process that belongs to a cluster.
 	intervalInCluster = 10 * time.Second
-	// startQueries is the number of queries that a process sends at its start. Some can be lost.
+	// startQueries is the number of multicast queries that a process sends when it starts. It sends several because packets can be
+	// lost.
 	startQueries       = 3
 	startQueryInterval = 150 * time.Millisecond
 	// replyInterval is the minimum time between two responses to multicast queries from senders
@@ -227,7 +228,8 @@ func (m *multicast) handlePacket(packet []byte, from netip.AddrPort) {
 	m.requestResponse(p, m.queried)
 }
 
-// requestResponse wakes sendLoop through the channel wake if p is a query, and this process has an announcement.
+// requestResponse schedules a response to the beacon p, by waking sendLoop through the channel wake. It does so only if p is a query
+// and this process has an announcement to send.
 func (m *multicast) requestResponse(p beacon, wake chan<- struct{}) {
 	if _, announces := m.registry.current(); announces && p.kind != beaconAnnounce {
 		signal(wake)

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// hypervisorNAT maps the gateway of a hypervisor's NAT to the address that each of its virtual machines
-// receives. No other machine can connect to that address.
+// hypervisorNAT maps the gateway address of each known hypervisor's NAT to the IP address that the hypervisor gives to all its virtual
+// machines. Other machines cannot connect to that IP address.
 var hypervisorNAT = map[string]string{
 	"10.0.2.2":    "10.0.2.15",    // VirtualBox, and so Vagrant; QEMU
 	"192.168.5.2": "192.168.5.15", // Lima
@@ -22,8 +22,8 @@ func reachableInterfaces() ([]iface, error) {
 	return withoutHypervisorNAT(list, defaultGateway()), err
 }
 
-// withoutHypervisorNAT returns the other Ethernet interfaces if one interface belongs to the NAT of a hypervisor.
-// Otherwise, or if they have no address, it returns list.
+// withoutHypervisorNAT checks whether an interface in list is behind the NAT of a hypervisor. If so, it returns only the other
+// Ethernet interfaces that have a unicast address. If there is no NAT, or no such other interface, it returns list unchanged.
 func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 	guest, err := netip.ParseAddr(hypervisorNAT[gateway.String()])
 	isNAT := func(i iface) bool { return slices.Contains(i.addrs, guest) }
@@ -31,7 +31,8 @@ func withoutHypervisorNAT(list []iface, gateway netip.Addr) []iface {
 		return list
 	}
 	shared := slices.DeleteFunc(slices.Clone(list), func(i iface) bool {
-		// Bridges of containers have other names, and the same address on every machine.
+		// Keep only Ethernet interfaces, which are recognized by their names. This excludes the bridges of containers, whose address
+		// is the same on every machine.
 		ethernet := strings.HasPrefix(i.Name, "eth") || strings.HasPrefix(i.Name, "en") || strings.HasPrefix(i.Name, "lima")
 		return isNAT(i) || !ethernet || !slices.ContainsFunc(i.addrs, netip.Addr.IsGlobalUnicast)
 	})

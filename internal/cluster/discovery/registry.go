@@ -161,7 +161,9 @@ func (r *registry) observe(a Announcement, source, from string, age time.Duratio
 	s := Process{Announcement: a, Source: source, From: from, LastSeen: now.Add(-age)}
 	r.mu.Lock()
 	if announces && a.ID == self.ID {
-		// This process also receives its own announcements, which are either older or equal. Any other comes from a copy.
+		// The announcement has the ID of this process. This process also receives its own announcements, but they are older than the
+		// current one or equal to it. Any other announcement comes from a second process that uses the same data directory or a copy
+		// of it.
 		contradicts := !self.newer(a) && !a.SameContent(self)
 		if a.newer(self) || contradicts {
 			r.addConflict(Conflict{Kind: DuplicateID, A: self, B: a})

@@ -22,8 +22,7 @@ type link struct {
 	ends    [2]conn
 }
 
-// conn is one end of a link and implements net.Conn. The mutex of the link guards the
-// fields.
+// conn is one end of a simulated TCP connection (see link), and implements net.Conn. link.mu guards its fields.
 type conn struct {
 	link     *link
 	peer     *conn
@@ -91,7 +90,7 @@ func (e *conn) receive(b []byte) {
 	time.AfterFunc(delay, e.wake)
 }
 
-// arrived returns the number of bytes at the start of the inbox whose delay has passed.
+// arrived returns how many bytes at the start of e.inbox can be read, because their simulated network delay has passed.
 func (e *conn) arrived() int {
 	for len(e.delayed) > 0 && !time.Now().Before(e.delayed[0].arrival) {
 		e.delayedBytes -= e.delayed[0].bytes
@@ -100,7 +99,7 @@ func (e *conn) arrived() int {
 	return len(e.inbox) - e.delayedBytes
 }
 
-// room returns the number of bytes that the peer may send now.
+// room returns how many bytes the other end may send to e now, without exceeding the receive buffer or the limit for data in transit.
 func (e *conn) room() int {
 	onWire := len(e.inbox) - e.arrived()
 	return min(receiveWindow-len(e.inbox), e.incoming.window(e.link.route.Delay)-onWire)

@@ -26,12 +26,13 @@ type Network struct {
 
 // Route describes the connections that one address opens to another. The zero Route has no fault and no latency.
 type Route struct {
-	// Cut acts like a partition. The connections that the other side opens still work, as behind a firewall.
+	// Cut blocks all data on the connections of this route, like a network partition. Connections that are opened in the opposite
+	// direction still work, as behind a firewall.
 	Cut bool
 	// Delay is the latency in each direction.
 	Delay time.Duration
-	// MaxWrite is the size of the largest write that arrives, or 0. A larger write cuts its connection until the routes
-	// change, as TCP stalls on a path that drops large packets.
+	// MaxWrite is the size in bytes of the largest write that is delivered; 0 means no limit. After a larger write, the connection
+	// delivers nothing until a route or the partition changes. This imitates TCP on a path that drops large packets.
 	MaxWrite int
 }
 
@@ -73,7 +74,8 @@ func (n *Network) newListener(addr string) *listener {
 	return l
 }
 
-// Again replaces a closed listener. A member calls it when it starts a second time within one process.
+// Again returns a new listener at the address of the closed listener l. A member calls it when it starts a second time within one
+// process.
 func (l *listener) Again() (net.Listener, error) {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
@@ -223,7 +225,8 @@ func (n *Network) forget(l *link) {
 	delete(n.links, l)
 }
 
-// Describe returns a text for a test failure, such as ", in group 1 of a partition". It returns "" if there is no partition.
+// Describe describes the partition group of addr for the message of a failed test, such as ", in group 1 of a partition". It returns
+// "" if there is no partition.
 func (n *Network) Describe(addr string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

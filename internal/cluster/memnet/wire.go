@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// wire carries the data of all connections from one address to another.
+// wire simulates the bandwidth that all connections from one address to another address share.
 type wire struct {
 	mu   sync.Mutex
 	rate int64     // in bytes per second; 0 means no limit
@@ -44,8 +44,8 @@ func (n *Network) Sent() (bytes int64) {
 	return bytes
 }
 
-// window returns the number of bytes that one connection may have on the wire. Like the congestion window of TCP, it
-// keeps a large transfer from delaying the other connections for long.
+// window returns the maximum number of bytes that one connection may have in transit. Like the congestion window of TCP, this limit
+// prevents a large transfer from delaying the other connections for long.
 func (w *wire) window(latency time.Duration) int {
 	const queueTime, packetBytes = 50 * time.Millisecond, 1500
 	w.mu.Lock()
@@ -56,7 +56,7 @@ func (w *wire) window(latency time.Duration) int {
 	return packetBytes + int(float64(w.rate)*(latency+queueTime).Seconds())
 }
 
-// send adds bytes to the wire, and returns the time until the last of them has left the sender.
+// send queues the given number of bytes for transmission, and returns the time until the last byte has left the sender.
 func (w *wire) send(bytes int) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -29,8 +29,8 @@ const (
 	// Minimum and maximum size of the read buffer.
 	minSlab = 4 << 10
 	maxSlab = 256 << 10
-	// trustedLength is the largest frame length for which the whole read buffer is allocated in
-	// advance. For a longer frame, the buffer grows while the payload arrives.
+	// trustedLength is the largest frame length for which the whole read buffer is allocated in advance. For a longer frame, the
+	// buffer grows while the payload arrives, so that a wrong length cannot cause a huge allocation.
 	trustedLength = 2 << 20
 )
 
@@ -56,7 +56,7 @@ type frameReader struct {
 	// If reuse is true, a returned payload is valid only until the next frame is read. Otherwise the
 	// caller owns the payload.
 	reuse bool
-	// partial, if not nil, is called before each wait for the rest of a frame.
+	// partial is an optional callback. It is called whenever only a part of a frame has arrived, before the reader waits for the rest.
 	partial func()
 
 	slab       []byte

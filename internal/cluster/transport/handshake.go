@@ -37,7 +37,8 @@ type hello struct {
 	scope             uint32 // see scopeChecksum
 }
 
-// scopeChecksum returns the form of [Config].Scope in a hello. It is 0 only for the empty scope.
+// scopeChecksum returns the checksum that represents [Config].Scope in the handshake message [hello]. It is 0 only for the empty
+// scope.
 func scopeChecksum(scope string) uint32 {
 	if scope == "" {
 		return 0

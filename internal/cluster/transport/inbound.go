@@ -92,7 +92,7 @@ func (t *Transport) serve(conn net.Conn) {
 	default:
 		err = l.serve(conn, Channel(h.purpose))
 	}
-	if err != nil { // otherwise a call or stream has ended, several times per second during the bootstrap
+	if err != nil { // do not log successful calls, because the bootstrap makes several per second
 		t.cfg.Logger.Debug("peer connection ended", "address", from, "error", err)
 	}
 }

@@ -56,9 +56,9 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed is the sequence number of the link that connEnded reports as lost; 0 means no report.
-	// After the first message or ping, it is the number of this link. Before, it is the number of the
-	// working link that this link has replaced, if there was one.
+	// lastUsed tells connEnded which link to report as lost when this link ends: it is the sequence number of that link, or 0 for no
+	// report. Once a message or ping has arrived on this link, lastUsed is the number of this link. Until then, it is the number of
+	// the working link that this link has replaced, if there was one.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
@@ -69,17 +69,19 @@ type inboundLink struct {
 	contested time.Time
 }
 
-// excludes reports whether h must be rejected, because it comes from a second process with the ID of the peer. If both were
-// accepted, each would close the link of the other again and again, which causes elections.
+// excludes reports whether the handshake h must be rejected, because it comes from a second process with the same member ID as the
+// peer of l. If both processes were accepted, their links would replace each other again and again, which causes elections. t.mu must
+// be held.
 //
-// A link without a Control connection excludes no process. Only that connection has a timeout, so such a link could remain
-// open forever after its process has died. t.mu must be held.
+// The result is false while l has no Control connection. Only that connection has a timeout, so without it l could stay open forever
+// after its process has died, and block the restarted peer.
 func (l *inboundLink) excludes(h hello) bool {
 	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
 }
 
-// recordRival notes that l has excluded a second process, and logs a warning if this continues. A short overlap is normal
-// after a restart of the peer, but the link of the old process then ends within PeerTimeout. t.mu must be held.
+// recordRival records that a second process with the member ID of the peer was rejected. It logs a warning only if the rejections
+// continue for twice PeerTimeout, because they are normal after a restart of the peer, until the link of the old process times out.
+// t.mu must be held.
 func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()

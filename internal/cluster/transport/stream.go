@@ -15,14 +15,15 @@ import (
 
 const (
 	maxStreamFrame = 256 << 10
-	// streamFrame is the size of the frames that are sent. A stream makes progress if one frame passes per StreamTimeout.
+	// streamFrame is the size in bytes of the data frames that a stream sends. A stream times out unless at least one such frame is
+	// transmitted per StreamTimeout.
 	streamFrame = 32 << 10
 	// maxErrorText is the maximum size of an error text. Longer texts are truncated.
 	maxErrorText = 4 << 10
-	// closeTimeout is the timeout in two cases. After a write error, the sender waits this long for
-	// a response. The side that has sent a response waits this long for the other side to read it.
+	// closeTimeout limits two waits before a connection is closed. After a write error, the sender of a stream waits this long for the
+	// receiver's response. After sending a response, a process waits this long for the other side to read it.
 	closeTimeout = time.Second
-	// maxStreamDelay limits the pause after a failed stream.
+	// maxStreamDelay is the maximum time for which SendStream waits after a failed stream before it returns.
 	maxStreamDelay = 30 * time.Second
 )
 

@@ -78,8 +78,8 @@ type Config struct {
 	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the
 	// transport handles only calls until SetCluster is called.
 	ID, Cluster uint64
-	// Scope separates a cluster from a copy of it, which has the same IDs and keys. Two processes with
-	// different scopes reject all connections of each other. The empty scope matches every scope.
+	// Scope is a label that distinguishes a cluster from a copy of it, which has the same IDs and keys. Two processes with different
+	// scopes reject all connections from each other. A process with an empty scope can connect to any scope.
 	Scope string
 	// Listener accepts connections. Run closes it.
 	Listener net.Listener
@@ -108,10 +108,10 @@ type Config struct {
 	// MaxCall is the maximum size in bytes of a request, a response and a stream header; default 1
 	// MiB.
 	MaxCall int
-	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue
-	// per peer and channel). The limit for Control is a sixteenth of QueueBytes. An empty queue accepts
-	// one message of any allowed size. The default is MaxMessage plus 48 MiB, so that the largest message
-	// fits behind Raft's entries in flight. After a dropped message, Raft would send them all again.
+	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue per peer and channel). The limit
+	// for Control is a sixteenth of QueueBytes. An empty queue accepts one message of any allowed size. The default is MaxMessage plus
+	// 48 MiB, so that the queue can hold the largest message in addition to the entries that Raft has sent without an acknowledgement.
+	// Otherwise, the message would be dropped, and Raft would send all these entries again.
 	QueueBytes int
 	// MaxPeers is the maximum number of members with inbound connections; default 128. Members that
 	// SetPeer has added are always accepted.
@@ -237,8 +237,8 @@ func (t *Transport) Run(ctx context.Context) error {
 		err = nil
 	}
 	cancel()
-	<-closed     // a second Close of the listener would return while its address is still in use
-	t.closeAll() // connections that were accepted in the meantime
+	<-closed     // wait, because a second Close of the listener would return while its address is still in use
+	t.closeAll() // also close the connections that were accepted in the meantime
 	t.goroutines.Wait()
 	return err
 }
@@ -310,9 +310,9 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. The transport
-// then rejects the members in removed, and all unknown members, so that they cannot send Raft messages. The reason is
-// [OtherHistory] and not [Removed]: these members must not conclude that their own cluster has removed them.
+// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. The transport then
+// rejects the members in removed, and all unknown members, so that they cannot send Raft messages. The reject reason is [OtherHistory]
+// and not [Removed], because these members must not conclude that their own cluster has removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -324,7 +324,8 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether Separate excludes a member. mu must be held.
+// inOtherHistory reports whether this member must reject the member id because [Transport.Separate] was called: id was passed to
+// Separate, or is unknown. mu must be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false
@@ -377,11 +378,11 @@ type PeerStatus struct {
 	Inbound bool
 	// RoundTrip is the last measured round-trip time; 0 if there is none.
 	RoundTrip time.Duration
-	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but a higher one only in steps,
-	// so that a busy peer does not appear to be far away.
+	// Distance is a smoothed round-trip time. It follows a lower measurement immediately, but rises only gradually after higher
+	// measurements, so that a busy peer does not appear to be far away.
 	Distance time.Duration
-	// Silent is the time since the last response of the peer. Without a response, it is the time
-	// since the peer was added.
+	// Silent is the time since the last response of the peer. If the peer has never responded, it is the time since the peer was
+	// added.
 	Silent time.Duration
 	// Queued is the number of bytes in the send queue of each Channel.
 	Queued [channels]int64
@@ -411,7 +412,8 @@ func (t *Transport) Peers() []PeerStatus {
 	return out
 }
 
-// Receiving reports whether a part of a large message from a peer has arrived on Append within the time d.
+// Receiving reports whether a part of a large message from the given peer has arrived on the Append channel during the last period of
+// length d.
 func (t *Transport) Receiving(from uint64, d time.Duration) bool {
 	p := t.findPeer(from)
 	return p != nil && p.lastPart.Load() != 0 && t.now()-time.Duration(p.lastPart.Load()) < d
