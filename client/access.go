@@ -16,7 +16,8 @@ type (
 	SecretKeysChange = wire.SecretKeysChange
 )
 
-// Offboard ends the credentials of a user, token or machine, and those that it has created. After an error, repeat the call.
+// Offboard ends the access of a user, token or machine: it invalidates the credentials of that identity, and the credentials that the
+// identity has created. After an error, repeat the call.
 func (c *Client) Offboard(ctx context.Context, r OffboardRequest) ([]OffboardingStep, error) {
 	out, err := send(ctx, c, &wire.Offboard, r)
 	if kv.CodeOf(err) == kv.NotFound { // the route is unknown; a script would take that for "nothing to do"
@@ -31,7 +32,7 @@ func (c *Client) ExpiredTokens(ctx context.Context) ([]ExpiredToken, error) {
 	return out.Expired, err
 }
 
-// SecretKeys returns the rules for the keys whose values the command line and the console hide.
+// SecretKeys returns the rules that select the secret keys. The command line and the console hide the values of such keys.
 func (c *Client) SecretKeys(ctx context.Context) (SecretKeys, error) {
 	return send(ctx, c, &wire.GetSecretKeys, wire.None{})
 }

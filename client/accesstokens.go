@@ -23,7 +23,8 @@ func (c *Client) CreateToken(ctx context.Context, t kv.NewAccessToken) (kv.Acces
 	return token, wire.ToHeader(created.Header), err
 }
 
-// checkNewToken returns the errors of an embedded member for values that the JSON form cannot contain.
+// checkNewToken rejects invalid values that the JSON request cannot represent. It returns the same errors as an embedded member does
+// for these values.
 func checkNewToken(t *kv.NewAccessToken) error {
 	switch {
 	case t.TTL < 0:
@@ -77,8 +78,8 @@ type RevokedToken struct {
 	Name string
 }
 
-// RevokeTokenByName is like [Client.RevokeAccessToken] for a token that a user has named: by its name, by
-// the text of its ID, or by its complete ID in hexadecimal.
+// RevokeTokenByName is like [Client.RevokeAccessToken], but identifies the token by a text. The argument name can be the name of the
+// token, the result of [kv.TokenID.String], or the complete ID in hexadecimal.
 func (c *Client) RevokeTokenByName(ctx context.Context, name string) (RevokedToken, error) {
 	if name == "" {
 		return RevokedToken{}, kv.Errorf(kv.InvalidArgument, "the name of the access token is empty")

@@ -32,8 +32,8 @@ type hostName struct {
 	ended  time.Time // when that lookup has ended; zero while it runs
 }
 
-// lookup is one DNS lookup of a hostName. It outlives the attempt that has started it, because a dead name server delays
-// each lookup by seconds.
+// lookup is one DNS lookup of a hostName. The lookup continues after the connection attempt that started it has ended, because an
+// unreachable name server delays each lookup by seconds.
 type lookup struct {
 	done chan struct{}
 	err  error
@@ -48,7 +48,8 @@ func (c *Client) add(e *endpoint) {
 	c.all.Store(&all)
 }
 
-// configure adds the missing addresses, and makes the other configured endpoints obsolete. The caller holds listMu.
+// configure creates an endpoint for each of the addresses that has none yet. It marks a configured endpoint as obsolete if its address
+// is not in the list. The caller holds listMu.
 func (c *Client) configure(addresses []string) error {
 	for _, address := range addresses {
 		if slices.ContainsFunc(c.endpoints(), func(e *endpoint) bool { return e.address == address && !e.obsolete.Load() }) {
@@ -172,7 +173,8 @@ func (n *hostName) assign(ips []string) error {
 
 var errSlowLookup = errors.New("the lookup of the name has not finished")
 
-// wait returns the error of a recent lookup, or errSlowLookup after lookupGrace.
+// wait waits for a DNS lookup of the name, and returns the error of that lookup. It reuses a running or recent lookup. It returns
+// errSlowLookup if lookupGrace passes or ctx ends first.
 func (n *hostName) wait(ctx context.Context) error {
 	n.client.listMu.Lock()
 	l := n.start()

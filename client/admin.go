@@ -85,7 +85,8 @@ func (c *Client) ChangeAutopilot(ctx context.Context, change AutopilotChange) (k
 		Enabled: change.Enabled, Voters: change.Voters, DeadAfterMillis: wire.OptionalMillis(change.DeadAfter),
 		RemoveAfterMillis: wire.OptionalMillis(change.RemoveAfter), LeaderZone: change.LeaderZone,
 	})
-	// A member with an older program ignores the fields of feature level 3. Its response has no time for removals.
+	// A member that runs an older version of Concord ignores the fields of feature level 3. The client detects such a member by the
+	// missing RemoveAfterMillis in the response.
 	setsLeaderZone := change.LeaderZone != nil && *change.LeaderZone != ""
 	needsLevel3 := change.RemoveAfter != nil || setsLeaderZone
 	ignored := needsLevel3 && a.RemoveAfterMillis == 0

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Alarms returns the active alarms of all members. It is a linearizable read. Alarms of the type
-// [kv.AlarmDataMismatch] have the type [kv.AlarmCorrupt], as in etcd.
+// Alarms returns the active alarms of all members. It is a linearizable read. An alarm of the type [kv.AlarmDataMismatch] is reported
+// with the type [kv.AlarmCorrupt], as in etcd.
 func (c *Client) Alarms(ctx context.Context) ([]kv.Alarm, error) {
 	return c.alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 }
@@ -23,7 +23,7 @@ func (c *Client) ClearAlarm(ctx context.Context, a kv.Alarm) (cleared bool, err 
 	return len(alarms) > 0, err
 }
 
-// alarm sends req. All requests are idempotent.
+// alarm sends req. It can always retry, because all alarm requests are idempotent.
 func (c *Client) alarm(ctx context.Context, req *pb.AlarmRequest) ([]kv.Alarm, error) {
 	resp, err := call(ctx, c, alwaysRetry, unary(pb.NewMaintenanceClient, pb.MaintenanceClient.Alarm, req))
 	if err != nil {

@@ -15,10 +15,9 @@ import (
 // backupFormat requests Concord's backup format instead of etcd's; see api/extensions.md.
 const backupFormat = 1
 
-// Backup writes a backup of the current member to w, or of another one if that member is unavailable
-// before it has sent data. The member continues to serve requests.
-// If Backup returns an error, the written data is not a complete backup. [Config.Timeout]
-// does not apply. If the server is etcd, Backup returns [kv.ErrUnsupported].
+// Backup requests a backup from the member at the current endpoint, and writes it to w. If that member fails before it has sent any
+// data, Backup tries the next endpoint. The member continues to serve requests. If Backup returns an error, the written data is not a
+// complete backup. [Config.Timeout] does not apply. If the server is etcd, Backup returns [kv.ErrUnsupported].
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

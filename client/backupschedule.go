@@ -15,7 +15,8 @@ type (
 	BackupMember = wire.BackupMember
 )
 
-// BackupSchedule returns the stored backup schedule, and the test of its destination by each member.
+// BackupSchedule returns the stored backup schedule. For each member, the result also reports whether that member can use the backup
+// destination.
 func (c *Client) BackupSchedule(ctx context.Context) (BackupSchedule, error) {
 	return withScheduleSupport(send(ctx, c, &wire.GetBackupSchedule, wire.None{}))
 }

@@ -24,9 +24,11 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is like alwaysRetry for requests whose late execution does no harm, so that the error of a retry is final.
+	// harmless is like alwaysRetry, for requests that do no harm if the server executes them late. The caller therefore receives the
+	// error of the last attempt, even if the outcome of an earlier attempt is unknown.
 	harmless
-	// readOnly is like harmless, but errors do not mention the outcome of a change.
+	// readOnly is like harmless, for requests that change nothing. Their error messages therefore do not say whether a change was
+	// made.
 	readOnly
 )
 
@@ -52,7 +54,7 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	return retry.InTurn(ctx, func(ctx context.Context) (R, error) { return callNow(ctx, c, again, f) })
 }
 
-// callNow is like call, but never waits behind other calls at a rate limit.
+// callNow is like call, but sends the request at once. It does not queue behind other calls that wait because of a rate limit.
 func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
@@ -101,7 +103,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				}
 				continue
 			}
-			// A full disk affects only one member, unlike the memory limit. Each other endpoint is therefore tried once.
+			// A full disk affects only one member, whereas the memory limit affects all members. After a full disk, the client
+			// therefore tries each other endpoint once.
 			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
 			if diskFull && rounds == 0 {
 				continue
@@ -135,7 +138,8 @@ func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backof
 	return pause.Wait(ctx)
 }
 
-// paced waits for a rate limit as call does, for a function that selects its endpoint itself.
+// paced calls f, and repeats it after a pause if a rate limit rejects the request and ctx is from [retry.Paced]. It is for requests
+// that do not use the function call, because f selects the endpoint itself.
 func (c *Client) paced(ctx context.Context, f func(context.Context) error) error {
 	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
 		ctx, cancel := c.withTimeout(ctx)
@@ -264,11 +268,10 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	}
 }
 
-// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server
-// may have executed an earlier attempt, the parameter unknown is the error of that attempt. The
-// returned error then reports an unknown outcome, and does not wrap err. No error of a retry settles
-// the earlier attempt: that attempt can still wait in a member that is cut off, and the store does
-// not retain errors for a request ID.
+// keepUnknownOutcome returns the error of a call whose last attempt failed with err. If the server may have executed an earlier
+// attempt, the parameter unknown is the error of that attempt. The returned error then reports an unknown outcome, and does not wrap
+// err. A failed retry does not prove that the earlier attempt has failed too, because that attempt can still be pending in a
+// partitioned member, and because the store does not retain errors for a request ID.
 func keepUnknownOutcome(err, unknown error, again retryPolicy) error {
 	if unknown == nil || again == harmless || errors.Is(err, kv.ErrUnavailable) {
 		return err

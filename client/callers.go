@@ -51,8 +51,8 @@ type LeaseDetails struct {
 	Creator   string
 }
 
-// DescribeLeases is like [Client.Leases], but also returns the times and creators. It needs a Concord server. It reads
-// the leases in pages, so the result can lack leases that were granted during the call.
+// DescribeLeases is like [Client.Leases], but also returns the TTL, the remaining time, the number of keys and the creator of each
+// lease. It needs a Concord server. It reads the leases in pages, so the result can lack leases that were granted during the call.
 func (c *Client) DescribeLeases(ctx context.Context) (all []LeaseDetails, _ error) {
 	query := url.Values{}
 	for {

@@ -22,7 +22,7 @@ type childList struct {
 	Revision kv.Revision
 }
 
-// Children is like [kv.Children], but a Concord server lists the level in one request. [kv.Child.KV] and the
+// Children is like [kv.Children], but a Concord server lists the direct children of the prefix in one request. [kv.Child.KV] and the
 // cluster time can be missing in the result.
 func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
 	query := url.Values{
@@ -35,7 +35,8 @@ func (c *Client) Children(ctx context.Context, r kv.ChildrenRequest) (kv.Childre
 		return kv.ChildrenResult{}, err
 	}
 	if err != nil {
-		// The server is etcd, or a proxy has rejected the request. For any other error, gRPC returns more details.
+		// Fall back to gRPC. The HTTP request can have failed because the server is etcd, or because a proxy has rejected it. If the
+		// cause is different, the gRPC call fails too, and its error has more details.
 		return kv.Children(ctx, c, r)
 	}
 	res := kv.ChildrenResult{Header: kv.Header{Revision: cmp.Or(r.Revision, list.Revision)}, More: list.More}

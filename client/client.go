@@ -25,13 +25,13 @@ type Config struct {
 	// Endpoints are the client addresses of the members, as host:port or as URL with
 	// the scheme http, https or unix. The client tries them in this order. Each address of a host name counts as an endpoint.
 	Endpoints []string
-	// Profile is the path of a profile, which [LoadProfile] sets. The client reads it again after a failure. It adopts
-	// changes of the endpoints and of the token, unless these fields differed from the profile at the start.
+	// Profile is the path of a profile, which [LoadProfile] sets. The client reads it again after a failure. It then uses the
+	// endpoints and the token that the profile now contains. If Endpoints or Token already differed from the profile when [New] was
+	// called, the client ignores changes of that setting.
 	Profile string
-	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints
-	// fail. It reads their addresses in the background, and uses an address only after the right member
-	// has responded there to a request without credentials. It learns nothing through a proxy, a port
-	// mapping or a Unix socket.
+	// LearnMembers makes the client also use the other members of a Concord cluster if the endpoints fail. The client reads the member
+	// list in the background. Before it uses an address, it checks with a request without credentials that the expected member
+	// responds there. It adds no addresses if it is connected through a proxy, a port mapping or a Unix socket.
 	LearnMembers bool
 	// TLS is the configuration for all endpoints. If it is nil, only endpoints with the
 	// scheme https use TLS, with the default configuration.
@@ -47,10 +47,10 @@ type Config struct {
 	// ConnectTimeout is the time limit of a call while no endpoint accepts a connection. The
 	// default is the value of Timeout. The client tries each endpoint at least once.
 	ConnectTimeout time.Duration
-	// Stall is the time without any response from an endpoint after which the client
-	// checks the health of the endpoint; default 1 s. If the endpoint does not respond
-	// within twice this time, the client closes the connection. A call with a near deadline checks
-	// earlier, and continues at another endpoint if only that one has a connection or a quorum.
+	// Stall is the time without any response from an endpoint after which the client checks the health of the endpoint; default 1 s.
+	// If the endpoint does not respond within twice this time, the client closes the connection. If the deadline of a call is near,
+	// the client checks earlier. The call then moves to another endpoint if the current endpoint lacks a connection or a quorum and
+	// the other endpoint has it.
 	Stall time.Duration
 	// Backoff is the pause after all endpoints have failed. It doubles after each further failure
 	// of all endpoints, up to MaxBackoff. Half of each pause is random. The defaults are 20 ms and
@@ -68,8 +68,8 @@ type Config struct {
 	// JWTSource makes the client log in with the identity that its platform gives it, and renew the login in the background:
 	// "file:PATH" for Kubernetes, "env:VARIABLE" for GitLab CI, or "github:AUDIENCE" for GitHub Actions.
 	JWTSource string
-	// Author is the name that the history shows, as unverified, for the changes of this client; for example
-	// "deploy@build-1". [kv.WithAuthor] sets a name and a message for the calls with one context.
+	// Author is the name that the history shows for the changes of this client, for example "deploy@build-1". The history marks the
+	// name as unverified. To set a name and a message only for some calls, pass them a context from [kv.WithAuthor].
 	Author string
 	// ClusterID, if not 0, is verified on each new connection before the connection carries a call. An
 	// endpoint of another cluster counts as unreachable. A restore from a backup changes the cluster ID.
@@ -173,7 +173,7 @@ type Client struct {
 	ids     requestIDs
 	running sync.WaitGroup
 
-	// listMu guards the replacement of all, and the following fields.
+	// listMu must be held to replace the endpoint list in the field all. It also guards the following fields.
 	listMu        sync.Mutex
 	refreshed     time.Time
 	loadEndpoints func() []string // nil without a profile
@@ -221,7 +221,8 @@ func New(cfg Config) (_ *Client, err error) {
 
 // Close ends all calls and watches and closes the connections.
 func (c *Client) Close() error {
-	// With the mutex, no lookup of a name can add an endpoint after the stop. Nothing would close that endpoint.
+	// Hold listMu while the client stops. Otherwise a running DNS lookup could add an endpoint afterwards, and nothing would close
+	// that endpoint.
 	c.listMu.Lock()
 	c.stop()
 	c.listMu.Unlock()

@@ -20,7 +20,8 @@ func (c *Client) Status(ctx context.Context, endpoint string) (kv.Status, error)
 	endpoint = cmp.Or(endpoint, c.current.Load().address)
 	var status kv.Status
 	var err error = kv.Errorf(kv.InvalidArgument, "endpoint %q is not configured for this client", endpoint)
-	// tried starts empty. Its type cannot be written here, because the parameter endpoint hides the name.
+	// Create an empty slice of endpoints. The type []*endpoint cannot be written here, because the parameter endpoint shadows the type
+	// name.
 	tried := c.endpoints()[:0:0]
 	for e := c.current.Load(); e != nil; e = c.untried(tried) { // a name can have several addresses
 		tried = append(tried, e)

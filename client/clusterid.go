@@ -21,15 +21,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// clusterCheck implements [Config.ClusterID] for one endpoint. gRPC reconnects without notice, but it calls
-// the credentials of a call after it has chosen the connection and before it sends anything. The check
-// therefore has the form of such credentials.
+// clusterCheck implements [Config.ClusterID] for one endpoint. gRPC can reconnect at any time without telling the client, so the check
+// must run between the choice of a connection and the sending of a request. gRPC calls [credentials.PerRPCCredentials] at exactly that
+// point, so clusterCheck implements this interface.
 type clusterCheck struct {
 	endpoint *endpoint
 	want     kv.ClusterID
 }
 
-// checkedConn is the state of the check for one connection.
+// checkedConn records whether the cluster ID was verified on one gRPC connection.
 type checkedConn struct {
 	credentials.AuthInfo
 	verified atomic.Bool
@@ -49,7 +49,8 @@ func (t checkedTransport) Clone() credentials.TransportCredentials { return t }
 
 func (clusterCheck) RequireTransportSecurity() bool { return false }
 
-// checkingKey marks the context of the calls that the check makes itself.
+// checkingKey is the context key that marks the calls with which the client requests the cluster ID. Such calls skip the check of the
+// cluster ID.
 type checkingKey struct{}
 
 // GetRequestMetadata returns an error unless the connection of a call leads to the expected cluster.
@@ -69,8 +70,8 @@ func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	return nil, nil
 }
 
-// needsNoClusterCheck reports whether a call may use a connection that is not verified yet. These are the calls of the
-// check itself, the login that the check can need, and the health check.
+// needsNoClusterCheck reports whether a call may use a connection whose cluster ID is not verified yet. Three calls may: the request
+// for the cluster ID, the login that this request can need, and the health check.
 func needsNoClusterCheck(ctx context.Context, method string) bool {
 	if ctx.Value(checkingKey{}) != nil {
 		return true
@@ -78,7 +79,8 @@ func needsNoClusterCheck(ctx context.Context, method string) bool {
 	return method == pb.Auth_Authenticate_FullMethodName || method == healthpb.Health_Check_FullMethodName
 }
 
-// verify requests the cluster ID, and marks the connection that has responded. It returns a gRPC status.
+// verify requests the cluster ID and compares it with c.want. If the IDs are equal, it marks the connection that carried the request
+// as verified. The error is a gRPC status.
 func (c clusterCheck) verify(ctx context.Context) error {
 	ctx = context.WithValue(ctx, checkingKey{}, true)
 	var from peer.Peer
@@ -129,8 +131,9 @@ func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id 
 	return kv.ClusterID(response.GetHeader().GetClusterId()), err == nil
 }
 
-// checkHTTP makes a transport verify the cluster ID after it has opened a connection. If another process takes
-// the address before the check, the opened connection is closed and receives no request.
+// checkHTTP makes the transport t verify the cluster ID each time it has opened a connection. The check uses a separate gRPC
+// connection, but that is safe: if the server at the address is replaced between the two steps, the HTTP connection to the old server
+// is closed and carries no request.
 func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	checked := func(dial dialFunc) dialFunc {
 		return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -154,7 +157,8 @@ func (c clusterCheck) checkHTTP(t *http.Transport, timeout time.Duration) {
 	t.DialTLSContext = checked(t.DialTLSContext)
 }
 
-// RespondingCluster returns the cluster at the current endpoint, or 0 if it does not respond. It needs no valid credentials.
+// RespondingCluster returns the ID of the cluster at the current endpoint, or 0 if the endpoint does not respond. The call needs no
+// valid credentials.
 func (c *Client) RespondingCluster(ctx context.Context) kv.ClusterID {
 	id, _ := anonymousClusterID(context.WithValue(ctx, checkingKey{}, true), c.current.Load().conn.Load())
 	return id

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// proxyStreamBytes limits the data of a stream through a proxy. For a proxy, a stream is one request, and nginx
-	// ends a request after 1 MiB by default.
+	// proxyStreamBytes is the maximum number of bytes that the client sends on one stream through a proxy. The limit is necessary
+	// because a proxy treats the whole stream as one request, and nginx ends a request after 1 MiB by default.
 	proxyStreamBytes = 1_000_000
 	// callOverheadBytes is an upper bound for the framing of a call and its cancellation.
 	callOverheadBytes = 128
@@ -44,11 +44,12 @@ type combinedStream struct {
 
 	// unused contains values of the type *combinedCall.
 	unused sync.Pool
-	// spent is true if the stream has ended or has no room for a call. It changes only under mu.
+	// spent is true if the stream has ended, or if a call would have exceeded the limit proxyStreamBytes. It changes only under mu.
 	spent atomic.Bool
 
 	mu sync.Mutex
-	// calls contains each call until its result arrives, also a canceled call.
+	// calls contains the calls whose result has not arrived yet, by call number. A canceled call also stays here until its result
+	// arrives.
 	calls map[uint64]*combinedCall
 	// lastCall is the number of the newest call. The server may have received the calls up to lastSent.
 	lastCall, lastSent uint64
@@ -56,7 +57,7 @@ type combinedStream struct {
 	room int64
 	// queue contains the unsent messages.
 	queue []queuedBatch
-	// sending is true while a goroutine is responsible for the queue.
+	// sending is true while a goroutine sends the queued messages, or has been woken to send them.
 	sending bool
 	// retired is true if the stream accepts no further calls.
 	retired bool
@@ -69,8 +70,8 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// done receives true when the result has arrived or the stream has failed. Only then may the caller read kind, data
-	// and err. It receives false from timer, which implements the deadline of a timeoutContext.
+	// done receives true when the result has arrived or the stream has failed. Only then may the caller read kind, data and err. The
+	// field timer sends false to done when the deadline of a timeoutContext passes.
 	done  chan bool
 	timer *time.Timer
 	kind  extension.ItemKind // whether data is a response or an error status
@@ -166,7 +167,8 @@ func (s *combinedStream) call(ctx context.Context, kind extension.ItemKind, enco
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	// An expired timer sends a value to c.done. The next call that used c would take that value for its own timeout.
+	// Do not reuse c if its timer has expired. The timer sends a value to c.done, and the next call would mistake that value for its
+	// own timeout.
 	reusable := !expired && c.err == nil && cap(c.data) <= extension.MaxBatchBytes
 	if reusable {
 		defer s.unused.Put(c)
@@ -209,7 +211,8 @@ func (s *combinedStream) start(c *combinedCall, item extension.Item) uint64 {
 	s.calls[item.Call] = c
 	s.enqueue(item)
 	if len(s.calls) == 1 && !s.sending {
-		// The server has answered all other calls, so flow control cannot block this message.
+		// Send the message directly from this goroutine. The server has answered all other calls, so HTTP/2 flow control cannot block
+		// the send.
 		s.sending = true
 		s.sendFirst()
 		s.sending = false
@@ -238,7 +241,7 @@ func (s *combinedStream) enqueue(item extension.Item) {
 	last.lastCall = s.lastCall
 }
 
-// wakeSender makes sendAll responsible for the queue if no goroutine is. The caller holds s.mu.
+// wakeSender wakes the goroutine sendAll if messages are queued and no goroutine is sending them. The caller holds s.mu.
 func (s *combinedStream) wakeSender() {
 	if len(s.queue) > 0 && !s.sending {
 		s.sending = true
@@ -328,7 +331,8 @@ func (s *combinedStream) closeIfUnused() {
 	}
 }
 
-// end ends the calls that have no result. Only the status "server stopped" means that none of them was executed.
+// end closes the stream, and fails all calls that still wait for their result. The outcome of the calls that were already sent is
+// unknown, unless cause is the status "server stopped", which means that the server has executed none of them.
 func (s *combinedStream) end(cause error) {
 	s.close()
 	if !errors.Is(fromStatus(cause), kv.ErrClosed) {

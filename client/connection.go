@@ -20,25 +20,26 @@ const (
 	// streamPeriod is how often the client replaces its stream for combined calls, because proxies can close
 	// streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
-	// The client opens that stream only after minCallsForStream calls within one streamPeriod.
+	// The client opens a stream for combined calls only after it has made minCallsForStream calls within one streamPeriod.
 	minCallsForStream = 16
 	// A range request that can return more than maxCombinedKeys keys is sent as a unary call.
 	maxCombinedKeys = 16
 )
 
-// connection is a gRPC connection that combines frequent calls of the service KV on one stream. A call never waits
-// for that stream: without it, the call is a unary call. With a server or proxy that lacks the method, all calls are
-// unary calls.
+// connection is a gRPC connection that sends frequent calls of the service KV together on one [combinedStream]. A call never waits for
+// this stream to open: while there is no stream, the call is sent as a unary call. If the server or a proxy does not support the
+// method Combined, all calls are unary calls.
 type connection struct {
 	*grpc.ClientConn
 	session *session
 	running sync.WaitGroup
 
-	// stream accepts new calls. It is nil while calls are rare.
+	// stream is the stream on which new combined calls are sent. It is nil while calls are rare.
 	stream atomic.Pointer[combinedStream]
-	// calls is the number of calls in this period that could be combined.
+	// calls counts the calls in the current streamPeriod that are suitable for a combined stream.
 	calls atomic.Int64
-	// largeRead is true if the last read returned a large value. Unary calls copy such values less often.
+	// largeRead is true if the last read returned a large value. The next read is then sent as a unary call, because a combined call
+	// would copy a large value more often.
 	largeRead atomic.Bool
 
 	// mu guards the following fields, and the replacement of stream.
@@ -47,8 +48,8 @@ type connection struct {
 	closed bool
 }
 
-// Invoke implements [grpc.ClientConnInterface]. It combines deletions and transactions. Puts and reads have their own
-// encoding, so their senders call combine.
+// Invoke implements [grpc.ClientConnInterface]. It sends deletions and transactions on the combined stream if possible. Puts and reads
+// are not combined here: they have a hand-written encoding, and the functions that send them call combine directly.
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
@@ -122,7 +123,8 @@ func (c *connection) currentStream() *combinedStream {
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// Without a stream, only two calls of a period need the mutex: the first starts the period, and a later one opens the stream.
+	// While there is no stream, only two calls in each streamPeriod need the mutex: the first call starts the timer of the period, and
+	// call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}
@@ -143,7 +145,8 @@ func (c *connection) currentStream() *combinedStream {
 	return nil
 }
 
-// endPeriod replaces the stream if calls are still frequent, and otherwise closes it.
+// endPeriod runs at the end of each streamPeriod. It replaces the stream by a new one if calls are still frequent, and otherwise
+// closes the stream.
 func (c *connection) endPeriod() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

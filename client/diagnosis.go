@@ -27,7 +27,8 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	return d, sinceVersion(err, "0.4.0")
 }
 
-// bestInformed returns the endpoint of a working leader, or else the one that reaches the most members, or nil.
+// bestInformed returns the best endpoint for a diagnosis: the leader if the cluster serves requests, or else the member that reaches
+// the most other members. It returns nil if the client has only one endpoint, or if no endpoint responds.
 func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

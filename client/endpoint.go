@@ -36,20 +36,23 @@ type endpoint struct {
 	dial    func() (*connection, error)
 	http    httpEndpoint // for Concord's HTTP API
 
-	// Set before the first connection of a learned endpoint; zero for a configured one.
+	// learned contains the cluster ID and the member ID of an endpoint that [Config.LearnMembers] has found. It is set before the
+	// first connection. It is zero for a configured endpoint.
 	learned identity
 	verify  func(context.Context) error
 
 	// name is nil unless the address has a host name. ip is then set once, by the first successful lookup.
 	name *hostName
 	ip   atomic.Pointer[string]
-	// obsolete means that the name or the profile no longer has this address. The endpoint is removed at its next failure.
+	// obsolete is true if the host name no longer resolves to this address, or if the profile no longer lists it. The client removes
+	// the endpoint when a call next fails there.
 	obsolete atomic.Bool
 
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
-	// The state of these counters at the last check. Only watchStalls uses these fields.
+	// wasWaiting and seenAnswers record callsInProgress > 0 and answeredCalls at the previous check of watchStalls. Only watchStalls
+	// uses these fields.
 	wasWaiting  bool
 	seenAnswers uint64
 
@@ -112,7 +115,7 @@ func newEndpoint(address string, cfg *Config, session *session) (*endpoint, erro
 		if session != nil {
 			opts = append(opts, grpc.WithPerRPCCredentials(session))
 		}
-		// The zone of an IPv6 address contains %, and this is a URL.
+		// Escape %, because gRPC parses the target as a URL, and an IPv6 address with a zone contains this character.
 		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(target, "%", "%25"), opts...)
 		if err != nil {
 			return nil, err
@@ -195,8 +198,9 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, c
 
 func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
 
-// notSent returns and records the error of a call that has found no connection to e. It prefers the errors of the last
-// dial and handshake to err, the less specific error of gRPC.
+// notSent returns the error for a call that was not sent because there was no connection to e, and stores it in e.notSentReason. err
+// is the error from gRPC. If the last dial or TLS handshake has failed, notSent reports that failure instead, because it is more
+// specific.
 func (e *endpoint) notSent(err error) error {
 	why := strings.TrimPrefix(err.Error(), connectionLost)
 	reason := classify(err)

@@ -13,9 +13,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// round is the failover policy of all calls and streams. It yields each endpoint once, and prefers the current one.
-// If the caller continues its loop, the yielded endpoint counts as failed. The client then selects the next endpoint, and
-// looks for new addresses.
+// round yields each endpoint once, starting with the current endpoint. All calls and streams use it for failover. If the caller
+// continues its loop, the yielded endpoint counts as failed: the client makes the next endpoint the current one, and looks for new
+// addresses.
 func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	return func(yield func(*endpoint) bool) {
 		var tried []*endpoint
@@ -30,7 +30,8 @@ func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	}
 }
 
-// leave makes the endpoint after failed the current endpoint, unless another call has already changed the current endpoint.
+// leave is called after a call has failed at the endpoint failed. It makes the next endpoint in the list the current endpoint, unless
+// another call has already changed the current endpoint.
 func (c *Client) leave(failed *endpoint) {
 	c.refresh()
 	all := c.endpoints()
@@ -39,8 +40,8 @@ func (c *Client) leave(failed *endpoint) {
 	c.remove(func(e *endpoint) bool { return e == failed && e.obsolete.Load() })
 }
 
-// untried returns the first endpoint that is not in tried, starting at the current endpoint, or nil. Each call has its own
-// list, because other calls also change the current endpoint, and a call would otherwise skip endpoints.
+// untried returns the first endpoint that is not in tried, starting at the current endpoint, or nil. Each call keeps its own list of
+// tried endpoints, because other calls also change the current endpoint, and a call would otherwise skip endpoints.
 func (c *Client) untried(tried []*endpoint) *endpoint {
 	all := c.endpoints()
 	start := max(0, slices.Index(all, c.current.Load()))
@@ -52,7 +53,8 @@ func (c *Client) untried(tried []*endpoint) *endpoint {
 	return nil
 }
 
-// awaitAddress waits for the first lookup of a name, but only briefly if another endpoint has an address.
+// awaitAddress waits until the first DNS lookup for the host name of e has ended. If another endpoint already has an IP address, it
+// waits only for lookupGrace.
 func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	for e.unresolved() {
 		err := e.name.wait(ctx)
@@ -67,7 +69,8 @@ func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	}
 }
 
-// patience returns how long a call waits for a silent endpoint: [Config.Stall], or less if the deadline is near.
+// patience returns how long a call waits for a response before it considers other endpoints: [Config.Stall], but at most a quarter of
+// the time until the deadline of ctx.
 func (c *Client) patience(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(c.cfg.Stall, time.Until(deadline)/4)
@@ -91,7 +94,8 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 			return
 		}
 		c.current.CompareAndSwap(e, other)
-		// A request that may have been sent and cannot be repeated keeps waiting. Its outcome would otherwise be unknown.
+		// Abandon the request only if it was not sent yet, or if it may be repeated. Any other request keeps waiting for its response,
+		// because its outcome would otherwise be unknown.
 		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
 		if waitsToSend || c.mayRepeat(limited, again) {
 			abandon(errAbandoned)
@@ -114,8 +118,9 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 
 func (e *endpoint) isConnecting() bool { return e.conn.Load().GetState() == connectivity.Connecting }
 
-// betterThan returns the first other endpoint that has what e lacks: a connection, or else a quorum. The result is nil if
-// there is none, or if e is only slow.
+// betterThan looks for an endpoint that works while e does not. If e is still connecting, it returns the first other endpoint that has
+// a connection. If e has no quorum, it returns the first other endpoint that has a quorum. The result is nil if there is no such
+// endpoint, or if e is only slow.
 func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -149,7 +154,8 @@ func (c *Client) betterThan(ctx context.Context, e *endpoint) *endpoint {
 	return nil
 }
 
-// hasQuorum sends a linearizable read that needs no login. A rejection of the credentials counts as a response.
+// hasQuorum reports whether the member at e can reach a quorum. It tests this with a linearizable read that needs no login. It also
+// returns true if the member rejects the credentials.
 func hasQuorum(ctx context.Context, e *endpoint) bool {
 	_, err := pb.NewAuthClient(e.conn.Load()).AuthStatus(ctx, new(pb.AuthStatusRequest))
 	if err == nil {

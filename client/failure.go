@@ -90,7 +90,8 @@ func classify(err error) error {
 	return nil
 }
 
-// classifyHandshake is like classify for the reasons why this side ends a TLS handshake. err can be nil.
+// classifyHandshake is like classify, but recognizes only the errors with which the client itself aborts a TLS handshake, such as an
+// untrusted server certificate. err can be nil.
 func classifyHandshake(err error) error {
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	switch {
@@ -106,7 +107,7 @@ func classifyHandshake(err error) error {
 	return nil
 }
 
-// unavailable returns an error that wraps the causes that are not nil.
+// unavailable returns an error with the code [kv.Unavailable] and the given message. The error wraps all causes that are not nil.
 func unavailable(message string, causes ...error) *kv.Error {
 	return &kv.Error{Code: kv.Unavailable, Message: message, Err: errors.Join(causes...)}
 }

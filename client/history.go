@@ -18,8 +18,8 @@ import (
 
 var _ kv.History = (*Client)(nil)
 
-// Records implements [kv.History]. The URL of the request limits q.Revisions to about 1,000 revisions. A member of
-// version 0.2.0 hides nothing with q.HideRoutine, and rejects q.OnlyDeletions.
+// Records implements [kv.History]. q.Revisions can contain only about 1,000 revisions, because they are sent in the URL. A member of
+// version 0.2.0 ignores q.HideRoutine, and rejects q.OnlyDeletions.
 func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage, error) {
 	revisions := make([]string, len(q.Revisions))
 	for i, rev := range q.Revisions {
@@ -52,8 +52,8 @@ func (c *Client) Records(ctx context.Context, q kv.HistoryQuery) (kv.HistoryPage
 // onlyEndpoint is the key of the context value with which [Client.EachJournal] selects an endpoint.
 type onlyEndpoint struct{ client *Client }
 
-// EachJournal yields a context for each configured or learned endpoint. With this context, the methods of [kv.History] use only
-// that endpoint. The journals of members can have different gaps.
+// EachJournal yields a context for each configured or learned endpoint. With this context, the methods of [kv.History] use only that
+// endpoint. This is useful because one member can have records that are missing in the journal of another member.
 func (c *Client) EachJournal(ctx context.Context) iter.Seq[context.Context] {
 	return func(yield func(context.Context) bool) {
 		c.LearnedEndpoints(ctx) // waits for the first search
@@ -100,13 +100,14 @@ func (c *Client) Purge(ctx context.Context, key, end []byte) (kv.PurgeResult, er
 	return wire.ToPurged(&purged), err
 }
 
-// RequestLimits returns the limits for requests of the first endpoint that responds.
+// RequestLimits returns the limits that a member applies to requests. It asks the first endpoint that responds.
 func (c *Client) RequestLimits(ctx context.Context) (kv.Limits, error) {
 	limits, err := sendHistory(ctx, c, &wire.GetLimits, nil, wire.None{})
 	return kv.Limits(limits), err
 }
 
-// sendHistory calls an endpoint that older members do not have.
+// sendHistory is like sendTo for the HTTP routes of the history. If the member is too old to have the route, the error has the code
+// [kv.Unsupported].
 func sendHistory[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], query url.Values, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", query, request)
 	if kv.CodeOf(err) == kv.NotFound && !errors.Is(err, kv.ErrKeyNotFound) { // the route does not exist

@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxHTTPResponse returns the maximum size of the response for a path. A record of the history can contain two
-// values of the maximum size, which JSON makes up to six times as long.
+// maxHTTPResponse returns the maximum size in bytes of the response for a URL path. The limit for the history is higher, because one
+// record can contain two values of the maximum size, and JSON encoding can make a value six times as long.
 func maxHTTPResponse(path string) int64 {
 	if strings.HasPrefix(path, wire.GetHistory.Path) {
 		return 1 << 30
@@ -97,12 +97,12 @@ func decodeHTTPResponse(address, method, path string, text []byte, answer any) e
 	return nil
 }
 
-// send calls an endpoint that has no wildcard and needs no parameters.
+// send calls the HTTP route e, which must have no wildcard in its path and need no query parameters.
 func send[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], request Q) (A, error) {
 	return sendTo(ctx, c, e, "", nil, request)
 }
 
-// sendTo calls an endpoint with a value for its wildcard, and with query parameters.
+// sendTo calls the HTTP route e. name replaces the wildcard in the path of the route, and query contains the query parameters.
 func sendTo[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], name string, query url.Values, request Q) (A, error) {
 	var body any
 	if _, none := any(request).(wire.None); !none {
@@ -240,7 +240,8 @@ func responseTooLarge(address, method, path string) error {
 	return kv.WithNextStep(err, "request less data at a time")
 }
 
-// sinceVersion explains the error of a route that older members lack, and that otherwise never returns [kv.NotFound].
+// sinceVersion converts a [kv.NotFound] error to an error that says that the member is older than the given version of Concord. Use it
+// only for HTTP routes that return kv.NotFound for no other reason than that the member lacks the route.
 func sinceVersion(err error, version string) error {
 	if err != nil && kv.CodeOf(err) == kv.NotFound {
 		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")

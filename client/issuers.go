@@ -23,7 +23,8 @@ type (
 	ExternalLogin  = wire.ExternalLogin
 )
 
-// Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change them return the same.
+// Issuers returns the trusted OpenID Connect issuers and their rules. The methods that change issuers or rules return the same list,
+// after the change.
 func (c *Client) Issuers(ctx context.Context) (Issuers, error) {
 	all, err := send(ctx, c, &wire.ListIssuers, wire.None{})
 	return all, sinceVersion(err, "0.4.0")
@@ -35,17 +36,18 @@ func (c *Client) SetIssuer(ctx context.Context, name string, s IssuerSettings) (
 	return all, sinceVersion(err, "0.4.0")
 }
 
-// DeleteIssuer deletes an issuer with its rules, and ends their logins. It needs the role root.
+// DeleteIssuer deletes an issuer and its rules, and ends all logins that these rules have granted. It needs the role root.
 func (c *Client) DeleteIssuer(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuer, name, nil, wire.None{})
 }
 
-// SetIssuerRule adds or replaces a rule. Other conditions or a shorter TTL end its logins.
+// SetIssuerRule adds or replaces a rule. If the new rule has different conditions or a shorter TTL, the logins that the old rule has
+// granted end.
 func (c *Client) SetIssuerRule(ctx context.Context, name string, s RuleSettings) (Issuers, error) {
 	return sendTo(ctx, c, &wire.SetIssuerRule, name, nil, s)
 }
 
-// DeleteIssuerRule deletes a rule, and ends its logins.
+// DeleteIssuerRule deletes a rule, and ends the logins that the rule has granted.
 func (c *Client) DeleteIssuerRule(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuerRule, name, nil, wire.None{})
 }
@@ -61,8 +63,8 @@ func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, er
 	return all, sinceVersion(err, "0.5.0")
 }
 
-// EndIssuerLogin ends the login with this ID or this token. It sends only the ID. A caller can always end its own login.
-// The error for an unknown login wraps [kv.ErrTokenNotFound].
+// EndIssuerLogin ends a login. idOrToken is the ID or the token of the login; a token is converted to the ID, and is not sent. A
+// caller can always end its own login. The error for an unknown login wraps [kv.ErrTokenNotFound].
 func (c *Client) EndIssuerLogin(ctx context.Context, idOrToken string) (IssuerLogin, error) {
 	if id, isToken := trust.LoginID(idOrToken); isToken {
 		idOrToken = id.String()
@@ -80,8 +82,9 @@ func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTRe
 	return result, sinceVersion(err, "0.4.0")
 }
 
-// BrowserLogin returns a token for a person. An empty issuer selects the only one. visit must send a browser to the address, and
-// return the query with which it arrives at redirectURI. That query has the parameter state.
+// BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one
+// issuer. The function visit must open address in a browser, wait until the browser is redirected to redirectURI, and return the query
+// string of that redirect. The parameter state in this query string has the value of the argument state.
 func (c *Client) BrowserLogin(
 	ctx context.Context, issuer, redirectURI string, visit func(address, state string) (query string, err error),
 ) (ExternalLogin, error) {

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// jwtLogin is the part of a session for [Config.JWTSource].
+// jwtLogin contains the state that a session needs to log in with the JWT from [Config.JWTSource].
 type jwtLogin struct {
 	ctx     context.Context // of the client
 	source  jwtsource.Source
@@ -27,11 +27,12 @@ type jwtLogin struct {
 	jwt    string
 	err    error
 	readAt time.Time
-	// ttls receives the TTL of a new login.
+	// ttls passes the TTL of each new or extended login token to the goroutine renewLogin.
 	ttls chan time.Duration
 }
 
-// read returns the current JWT. It tries again for some seconds, because another endpoint would not help.
+// read returns the current JWT. If the JWT source fails, read retries for up to 15 seconds. It retries here because a failover to
+// another endpoint would not repair the source.
 func (j *jwtLogin) read(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
@@ -59,9 +60,10 @@ func (j *jwtLogin) readOnce() (any, error) {
 	return j.jwt, j.err
 }
 
-// exchange sends the current JWT to e, and extends or replaces the token in the metadata old. An error is permanent only if the
-// cluster rejects the JWT, or if the first login finds a member that is too old. All other errors are temporary, so that no
-// caller takes an outage for the loss of its access.
+// exchange logs in at e with the current JWT. old is the gRPC metadata with the previous login token, or nil. If extend is true,
+// exchange asks the cluster to extend that token; otherwise it requests a new one. An error is permanent only if the cluster rejects
+// the JWT, or if the first login reaches a member that does not support JWTs. All other errors are temporary, so that callers do not
+// mistake an outage for the loss of their access.
 func (s *session) exchange(ctx context.Context, e *endpoint, old *map[string]string, extend bool) error {
 	request := wire.JWTLogin{AwaitsJWT: old != nil && s.jwt.kind == "file"}
 	var login wire.ExternalLogin

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RotateKeys makes one step of the replacement of the cluster's keys. The caller needs the role root. Repeat the
-// call until the step is [kv.KeysInTransition] or [kv.KeysChecked], with Start only until it has made a step.
+// RotateKeys performs the next step of the rotation of the cluster's keys. The caller needs the role root. Repeat the call until the
+// step in the result is [kv.KeysInTransition] or [kv.KeysChecked]. Set r.Start only until a call has performed a step.
 func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotationResult, error) {
 	result, err := send(ctx, c, &wire.RotateKeys, wire.KeyRotation(r))
 	return kv.KeyRotationResult(result), err
@@ -20,8 +20,9 @@ func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotati
 // authoritiesInterval is the time between two calls of learnAuthorities.
 const authoritiesInterval = 5 * time.Minute
 
-// learnAuthorities makes a TLS handshake, in which a profile adopts a new authority. The connections of a client
-// can last longer than a transition period.
+// learnAuthorities opens and closes a TLS connection, because the TLS configuration of a profile adopts a new certificate authority
+// only during a handshake. Without it, a client whose connections outlast the transition period of a key rotation would miss the new
+// authority.
 func (c *Client) learnAuthorities(ctx context.Context) {
 	cfg := c.cfg.tls()
 	if cfg == nil || cfg.ServerName != certs.MemberName {

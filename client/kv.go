@@ -50,7 +50,7 @@ func (c *Client) sendRange(ctx context.Context, conn *connection, r *kv.Range, o
 	return keysResponse{RangeResult: toRange(r, resp, c.header(resp.Header)), cluster: resp.Header.GetClusterId()}, nil
 }
 
-// combineKeys is [connection.combine] for a put or a read.
+// combineKeys sends a put or a read on the combined stream; see [connection.combine].
 func (c *Client) combineKeys(
 	ctx context.Context, conn *connection, kind extension.ItemKind, encode func([]byte) []byte, keysOnly bool, opts []grpc.CallOption,
 ) (resp keysResponse, err error) {

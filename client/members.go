@@ -54,13 +54,14 @@ type memberFinder struct {
 	changed chan struct{} // cluster has changed
 	started atomic.Bool   // the first call of refresh has ended
 
-	// Owned by run. origin is a configured endpoint that leads directly to a member of the cluster, or nil.
+	// Only the goroutine of the method run uses the following fields. origin is a configured endpoint that is connected directly to a
+	// member of the cluster, without a proxy. It is nil if no such endpoint is known.
 	origin         *endpoint
 	originIdentity identity
 	originIsLocal  bool
 }
 
-// observe receives the cluster ID of each response. f can be nil.
+// observe is called with the cluster ID of each response. If the ID has changed, it starts a new search for members. f can be nil.
 func (f *memberFinder) observe(cluster uint64) {
 	if f == nil || cluster == 0 || f.cluster.Load() == cluster {
 		return
@@ -69,7 +70,8 @@ func (f *memberFinder) observe(cluster uint64) {
 	f.wake()
 }
 
-// observeHTTP starts the first search after a response without a cluster ID. f can be nil.
+// observeHTTP is called after an HTTP response, which contains no cluster ID. It starts the first search for members, unless that has
+// already happened. f can be nil.
 func (f *memberFinder) observeHTTP() {
 	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
 		f.wake()
@@ -83,7 +85,8 @@ func (f *memberFinder) wake() {
 	}
 }
 
-// run starts after the first response, so that it neither connects nor logs in before the caller does.
+// run updates the learned endpoints periodically until ctx ends. It waits for the first response that the client receives, so that it
+// does not connect or log in before the program has made its first call.
 func (f *memberFinder) run(ctx context.Context) {
 	var next <-chan time.Time
 	pause := membersRetry
@@ -111,7 +114,8 @@ func (f *memberFinder) run(ctx context.Context) {
 	}
 }
 
-// refresh updates the learned endpoints. It returns false if an early repetition can find more of them.
+// refresh reads the member list and updates the learned endpoints. It returns false if it could not read the list or reach a member,
+// so that the caller tries again soon.
 func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 	c := f.client
 	cluster := f.cluster.Load()
@@ -176,8 +180,9 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin makes e the origin if its connection ends at an address of the member that has sent the list. Otherwise it returns
-// false: the connection then passes a proxy or a NAT, which the client must not bypass.
+// setOrigin stores e in f.origin if the client is connected directly to the member that has sent the member list. That is the case if
+// remote, the peer address of the connection, is a client address of that member. Otherwise setOrigin returns false, because the
+// connection passes through a proxy or a NAT, which the client must not bypass.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
@@ -195,8 +200,8 @@ func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Ad
 	return false
 }
 
-// isAddress reports whether remote is the address that a member advertises. The same port on this machine counts too,
-// because a member that listens on all addresses does not advertise the loopback address.
+// isAddress reports whether remote is the client address that a member advertises. A loopback address with the same port also matches,
+// because a member that listens on all interfaces does not advertise its loopback address.
 func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool {
 	host, port, err := net.SplitHostPort(advertised)
 	_, remotePort, _ := net.SplitHostPort(remote.String())
@@ -210,8 +215,8 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	return slices.ContainsFunc(ips, remote.IP.Equal)
 }
 
-// learn adds the first address at which the member responds. It uses the scheme of the origin, so that a member list
-// cannot disable TLS.
+// learn adds an endpoint for the first of addrs at which the member id responds, and reports whether there was one. The endpoint uses
+// the same URL scheme as f.origin, so that a member list cannot disable TLS.
 func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {
@@ -233,8 +238,9 @@ func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) b
 	return false
 }
 
-// configs returns the configurations to try for a learned address. The second one accepts a certificate for the name of
-// the origin, because members can share a certificate that lacks their IP addresses.
+// configs returns the client configurations to try for a learned address. With TLS, there is a second configuration, which accepts a
+// certificate for the host name of f.origin. It is necessary because members can share one certificate that does not list their IP
+// addresses.
 func (f *memberFinder) configs(scheme string) []*Config {
 	own := &f.client.cfg
 	if scheme != "https" {

@@ -10,19 +10,19 @@ import (
 
 var _ kv.ReaderRegistry = (*Client)(nil)
 
-// ReportReader stores or renews the report of a program. See [kv.ReaderRegistry].
+// ReportReader stores or renews the report in which a program states which configuration it reads. See [kv.ReaderRegistry].
 func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	_, err := sendTo(ctx, c, &wire.ReportReader, "", url.Values{"id": {r.ID}}, r)
 	return sinceVersion(err, "0.4.0")
 }
 
-// RemoveReader removes a report of the caller. See [kv.ReaderRegistry].
+// RemoveReader removes a report that the caller has stored with [Client.ReportReader]. See [kv.ReaderRegistry].
 func (c *Client) RemoveReader(ctx context.Context, id string) error {
 	_, err := sendTo(ctx, c, &wire.RemoveReader, "", url.Values{"id": {id}}, wire.None{})
 	return sinceVersion(err, "0.4.0")
 }
 
-// Readers returns the programs that report on keys with a prefix. See [kv.ReaderRegistry].
+// Readers returns the programs that have reported that they read keys with the prefix. See [kv.ReaderRegistry].
 func (c *Client) Readers(ctx context.Context, prefix string) ([]kv.ConfigReader, error) {
 	res, err := sendTo(ctx, c, &wire.GetReaders, "", queryOf(map[string]string{"prefix": prefix}), wire.None{})
 	return res.Readers, sinceVersion(err, "0.4.0")

@@ -14,10 +14,11 @@ var (
 	_ kv.SchemaAdmin = (*Client)(nil)
 )
 
-// errNotText is necessary because JSON would replace the invalid bytes.
+// errNotText rejects text that is not valid UTF-8. The client must reject it, because the JSON encoder would silently replace the
+// invalid bytes.
 var errNotText = kv.Errorf(kv.InvalidArgument, "quotas and schemas must consist of valid UTF-8")
 
-// sendRule calls an endpoint for quotas or schemas. prefix is a query parameter, and can be empty.
+// sendRule calls an HTTP route for quotas or schemas. prefix is a query parameter, and can be empty.
 func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], prefix string, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
 	ruleNotFound := errors.Is(err, kv.ErrQuotaNotFound) || errors.Is(err, kv.ErrSchemaNotFound)

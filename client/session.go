@@ -21,8 +21,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// session contains the credentials of a client: a configured token, or a password or a JWT source
-// with the login token. It is shared by all endpoints. A nil session has no credentials.
+// session contains the credentials of a client: either a configured token, or a password or JWT source together with the token from
+// the last login. All endpoints share one session. A nil session has no credentials.
 type session struct {
 	// user and password are immutable. user is empty if [Config.Token] is set.
 	user, password string
@@ -32,7 +32,8 @@ type session struct {
 	// metadata contains the token for gRPC. It is nil before the first login, and empty
 	// if authentication is disabled.
 	metadata atomic.Pointer[map[string]string]
-	// loginLock contains a value during a login, and while loadToken runs.
+	// loginLock is a mutex in the form of a channel, so that a wait for it can be canceled. It is held during a login, and while
+	// loadToken runs.
 	loginLock chan struct{}
 }
 
@@ -218,7 +219,8 @@ func authEnabledSinceLogin(err error, old *map[string]string) bool {
 	return sentNoToken && errors.Is(err, kv.ErrUserEmpty)
 }
 
-// CredentialID returns a text that is equal for clients with the same credentials. It is a slow hash, because a password can be weak.
+// CredentialID returns a text that is equal for clients with the same credentials. The text is a hash of the credentials. For a
+// password, the hash is deliberately slow, so that a weak password is hard to guess from it.
 func (c *Client) CredentialID() string {
 	secret := c.cfg.Password
 	salt := "concord " + c.cfg.User

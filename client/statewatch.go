@@ -13,8 +13,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements [FilteredWatch.Initial]. It has two roles for [keymirror.Run]. As the source, it reads and watches
-// only the matching keys. As the copy, it yields the changes, and stores values only for [kv.WatchRequest.PrevKV].
+// stateWatch implements [FilteredWatch.Initial]. [keymirror.Run] keeps a copy of keys up to date from a source, and stateWatch serves
+// as both. As the source, it reads and watches only the matching keys. As the copy, it yields each change to the caller, and stores
+// values only if [kv.WatchRequest.PrevKV] is set.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -23,7 +24,8 @@ type stateWatch struct {
 
 	// known contains the matching keys as they were last yielded to the caller.
 	known map[string]keyVersion
-	// previous contains their values if the caller wants previous values, which a listing lacks. Otherwise it is nil.
+	// previous contains the last yielded value of each known key. It supplies the previous values for events that come from a range
+	// read instead of a watch. It is nil if the caller has not requested previous values.
 	previous map[string]*kv.KeyValue
 }
 
@@ -124,10 +126,12 @@ func (s *stateWatch) record(ev *kv.Event) {
 	}
 }
 
-// Listed yields nothing. The first batch of the following watch is the empty batch that ends the listing.
+// Listed is called after all keys have been read. It yields nothing, because the watch that follows starts with an empty batch, and
+// that batch tells the caller that the initial keys are complete.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched changes the deletes of a listing into puts for the keys that still exist, but no longer match.
+// findUnmatched corrects the events that result from reading all matching keys again. Such a read reports a key as deleted even if the
+// key still exists and only no longer matches. findUnmatched changes these delete events into put events.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// timeoutContext ends with the cause errTimeout at its deadline. It starts a timer only when Done or Err is called,
-// which a successful combined call avoids.
+// timeoutContext is a context that ends with the cause errTimeout at its deadline. It starts its timer only when Done or Err is first
+// called. A successful call on a [combinedStream] calls neither method, and so saves the cost of this timer.
 type timeoutContext struct {
 	parent   context.Context
 	deadline time.Time

@@ -121,8 +121,8 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 		if resumable(err) || f.waitsForRate(ctx, err) {
 			return nil
 		}
-		// A watch can outlive any number of tokens, also without events. maxLogins therefore limits only the logins
-		// after which the watch did not work.
+		// Reset the count of logins if the watch has worked since the last login. A long watch can see any number of tokens expire,
+		// even if it receives no events, so maxLogins must limit only consecutive logins that did not help.
 		advanced := f.next != before
 		tokenExpiredLater := f.accepted && errors.Is(err, kv.ErrInvalidAuthToken)
 		if advanced || tokenExpiredLater {
@@ -147,13 +147,14 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true
 	}
-	// After an outage or a suspension, all watches of a caller reconnect at once, and can exceed its rate. This must not
-	// end a watch that was already running.
+	// After a cluster outage or a suspension, all watches of a caller reconnect at once, and can exceed the caller's rate limit. A
+	// watch that was already running therefore retries instead of ending.
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 
-// resumable reports whether a failed watch can continue later or at another endpoint. Unlike
-// [retry.Temporary], it includes a closed member, because there are others, and leaves limits to the caller.
+// resumable reports whether a failed watch can continue later or at another endpoint. Unlike [retry.Temporary], it returns true if the
+// member has stopped, because the watch can use another member. It returns false if a limit has rejected the watch; the caller handles
+// that case.
 func resumable(err error) bool {
 	return errors.Is(err, io.EOF) || kv.CodeOf(err) == kv.Unavailable || kv.CodeOf(err) == kv.Canceled
 }
@@ -205,8 +206,8 @@ func (f *watch) runStream(ctx context.Context, e *endpoint) error {
 	}
 }
 
-// checkCluster returns an error if a new stream does not continue the revisions of the earlier streams. The cluster ID
-// is not sufficient: a restore can retain it, and etcd derives it from the configuration.
+// checkCluster returns an error if the cluster was restored or created again since the earlier streams of this watch. It compares the
+// revisions as well as the cluster ID, because a restore can retain the ID, and because etcd derives the ID from the configuration.
 func (f *watch) checkCluster(ctx context.Context, h *pb.ResponseHeader) error {
 	id := h.GetClusterId()
 	switch {

@@ -59,7 +59,8 @@ func (e *Election) Campaign(ctx context.Context, value string) (*Lock, error) {
 	return l, nil
 }
 
-// checkElectionValue refuses a value with which other clients could acquire the lock of the leader.
+// checkElectionValue rejects a value that would make the leader's key look like the key of a shared lock or of a lock with slots.
+// Other candidates could otherwise become leaders at the same time.
 func checkElectionValue(value string) error {
 	if limit([]byte(value)) == 1 {
 		return nil

@@ -24,8 +24,8 @@ func checkJobID(id string) error {
 // this option, each key NAME/jobs/X is a job, unless X contains a slash or the key belongs to a lock.
 func OnlyAddedJobs() Option { return func(o *options) { o.onlyAdded = true } }
 
-// isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. The prefix also contains the keys of a
-// queue or lock with a name such as NAME/jobs.
+// isJob reports whether k, a key with the prefix NAME/jobs/, is a job of this queue. Not every such key is a job, because another
+// queue or a lock whose name starts with NAME/jobs has keys with the same prefix.
 func (q *Queue) isJob(ctx context.Context, k *kv.KeyValue) bool {
 	entry := string(k.Key[len(q.name)+len(queuekey.Jobs):])
 	if queuekey.IsEntry(entry) {

@@ -32,16 +32,16 @@ type JobInfo struct {
 	Data  []byte
 	// Attempts is the number of deliveries so far.
 	Attempts int64
-	// Reason is the last failure. It remains until the job is done, but at most for seven days without a further failure. The
-	// reason of a dead letter does not expire.
+	// Reason describes the last failure of the job. It is retained until the job is done, but for at most seven days after that
+	// failure. The reason of a dead letter does not expire.
 	Reason string
 	// Failed is the time of that failure. It is zero if the time is unknown, as after the crash of a worker.
 	Failed time.Time
 	// Since is the time at which a waiting job became available, or a running job was delivered, by the clock of the
 	// producer or worker. It is zero if the time is unknown, and in the other states.
 	Since time.Time
-	// Worker names the host and the process of a running job. It is empty for workers that use HTTP or an older version,
-	// and in a full quota.
+	// Worker names the host and the process of a running job. It is empty if the worker uses the HTTP API or an older version of this
+	// package, or if the quota for the queue's keys was full when the worker claimed the job.
 	Worker string
 	// Delay is the remaining delay of a delayed job.
 	Delay time.Duration
@@ -125,7 +125,8 @@ func (l *jobLister) listJobs(ctx context.Context, claims map[string]kv.KeyValue,
 	return nil
 }
 
-// describe returns what the key of a job and its claim tell about it.
+// describe builds the JobInfo for the job key k. claims contains the claim keys of the queue by entry; they show whether a job is
+// running or delayed.
 func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.KeyValue) JobInfo {
 	j := newJobInfo(entry, k, JobWaiting)
 	withoutResult := k.Version - 1 // each delivery increments the version, and each result replaces the key
@@ -150,7 +151,8 @@ func (l *jobLister) describe(entry string, k kv.KeyValue, claims map[string]kv.K
 	return j
 }
 
-// addFailures reads the last failures of the jobs, unless a later one is already known.
+// addFailures reads the stored reason and time of the last failure of each job. It leaves a job unchanged if describe has already set
+// the reason of a more recent failure.
 func (l *jobLister) addFailures(ctx context.Context, jobs []JobInfo) error {
 	var keys [][]byte
 	var failed []*JobInfo
@@ -195,7 +197,8 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for each key of one kind, until f returns false.
+// each calls f for each key with the prefix NAME+kind, where kind is a constant such as [queuekey.Claims]. It stops when f returns
+// false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {
@@ -212,7 +215,7 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
-// pages yields the keys of one kind.
+// pages yields, page by page, the keys with the prefix NAME+kind, where kind is a constant such as [queuekey.Claims].
 func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
 	return func(yield func([]kv.KeyValue, error) bool) {
 		r := pager.Prefix(l.queue.name + kind)
@@ -236,8 +239,8 @@ func newJobInfo(entry string, k kv.KeyValue, state JobState) JobInfo {
 	return JobInfo{ID: id, State: state, Data: k.Value, Attempts: earlier + k.Version - 1, entry: entry}
 }
 
-// FailedJob returns the delayed job or the dead letter with a [JobInfo.Entry], without its failure and Delay. If there is none, the
-// error is [ErrNotFailed].
+// FailedJob returns the delayed job or the dead letter whose [JobInfo.Entry] is entry. The fields Reason, Failed and Delay of the
+// result are not set. If there is no such job, the error is [ErrNotFailed].
 func (q *Queue) FailedJob(ctx context.Context, entry string) (JobInfo, error) {
 	if !queuekey.IsEntry(entry) {
 		return JobInfo{}, ErrNotFailed

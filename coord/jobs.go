@@ -51,11 +51,13 @@ type Job struct {
 	entry string
 	lock  *Lock
 	lease kv.LeaseID
-	// workerKey stores the entry for a [Proxy]. It is nil for other workers.
+	// workerKey is the key in which a [Proxy] records which job its lease has claimed. It is nil for jobs that were not claimed
+	// through a Proxy.
 	workerKey []byte
 	// abandoned is true if the previous worker has neither finished nor returned the job.
 	abandoned bool
-	// endWork cancels the context of the function of [Queue.Work]. It is nil for other workers.
+	// endWork cancels the context that [Queue.Work] has passed to the function that executes the job. It is nil if the job does not
+	// run in Work.
 	endWork context.CancelFunc
 }
 
@@ -73,9 +75,9 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 // DefaultRemember is the time for which the command line and the HTTP API remember the ID of a job; see [Queue.AddWithID].
 const DefaultRemember = 24 * time.Hour
 
-// AddWithID adds a job with an ID of at most [MaxJobID] bytes. For the time remember, further calls with this ID add
-// nothing and return false, even if the job is already done. A call can therefore be repeated after any error. If remember
-// is 0, the call neither checks nor remembers the ID. A server of etcd supports only this case.
+// AddWithID adds a job with an ID of at most [MaxJobID] bytes. The queue remembers the ID for the duration remember. During this time,
+// further calls with the same ID add nothing and return false, even if the job is already done. A call can therefore be repeated after
+// any error. If remember is 0, the call neither checks nor remembers the ID. With an etcd server, remember must be 0.
 func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember time.Duration) (added bool, err error) {
 	if err := cmp.Or(q.opts.check(q.name), checkJobID(id)); err != nil {
 		return false, err
@@ -100,7 +102,7 @@ func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
 	return n == 0 && err == nil, err
 }
 
-// count counts the jobs until it has found enough.
+// count returns the number of jobs. It stops reading further pages when the number has reached the argument enough.
 func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 	r := pager.Prefix(q.name + queuekey.Jobs)
 	r.KeysOnly = true
@@ -212,7 +214,8 @@ func (q *Queue) waitJob(ctx context.Context) (j *Job, err error) {
 	return j, err
 }
 
-// The pages of a search for a job grow, because many jobs can be delayed.
+// A search for an available job reads claimPage keys at first, and doubles the page size up to maxClaimPage, because it may have to
+// skip many delayed jobs.
 const claimPage, maxClaimPage = 64, 4096
 
 // claim claims an available job. If no job is available, it returns nil and the revision after
@@ -252,8 +255,9 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed returns the entries in a page of jobs that have no claim, and the start of the next page, or "" at the end of the
-// queue. The page of claims starts at the same entry.
+// unclaimed returns the entries (the last parts of the keys) of the jobs that have no claim key. jobs and claims are one page of job
+// keys and one page of claim keys, which start at the same entry. next is the entry at which the next pages start, or "" at the end of
+// the queue.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed, lastClaim := map[string]bool{}, ""
@@ -278,7 +282,8 @@ func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (fr
 	return free, next
 }
 
-// claimGrace is how long a worker that stops waits for the response to its claim. A claim that it abandons counts as a crash.
+// claimGrace is how long a stopping worker still waits for the response to its request to claim a job. It waits because a job that is
+// claimed and then abandoned counts as a failed attempt, as after a crash.
 const claimGrace = time.Second
 
 // tryClaim claims a job. It returns nil if another worker has claimed or finished the job, or if the
@@ -445,8 +450,9 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded finds out who has deleted the job. It returns nil for an earlier attempt of this worker, whose response
-// was lost, and [ErrLost] for another worker. Only this worker deletes the job at the same revision as its own claim.
+// checkEnded is called if a retry of the deletion of the job finds that the job is already deleted. It returns nil if an earlier
+// request of this worker, whose response was lost, has deleted the job, and [ErrLost] if another worker has. It can tell them apart
+// because only this worker deletes the job and this worker's claim key in the same revision.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s, claim := j.queue.store, &j.lock.place
 	var released kv.Revision
@@ -470,7 +476,8 @@ func (j *Job) checkEnded(ctx context.Context) error {
 			return err
 		}
 	}
-	// The revision is compacted, or the watch was rejected. No other worker has received the job if the lease still exists.
+	// The revision is compacted, or the watch was rejected, so check the lease instead. If this worker's lease still exists, no other
+	// worker has received the job.
 	_, err = s.TimeToLive(ctx, j.lease, false)
 	return err
 }

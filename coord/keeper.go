@@ -10,15 +10,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// suspendedTime is a variable for tests.
+// suspendedTime returns the total time for which the machine was suspended. It is a variable so that tests can replace it.
 var suspendedTime = suspend.Total
 
-// leaseNow reads the clock for all times of a [Lease] and a keeper. Unlike Go's monotonic clock, it continues while the
-// machine is suspended, as the TTL in the store does.
+// leaseNow returns the current time for all deadlines of a [Lease] and a keeper. Unlike Go's monotonic clock, this clock also advances
+// while the machine is suspended. That is necessary because the TTL in the store keeps running too.
 func leaseNow() time.Time { return time.Now().Add(suspendedTime()) }
 
-// resumeCheck is the longest timer of a keeper. Timers stop while the machine is suspended, so this is how long a
-// lock can outlast its deadline after the machine resumes.
+// resumeCheck is the maximum duration of a keeper's timer. Go's timers stop while the machine is suspended. After the machine resumes,
+// the keeper therefore needs up to this time to notice that a lease is past its deadline.
 const resumeCheck = 250 * time.Millisecond
 
 // keepers contains, for each store, the keeper that renews its leases. The variable is global
@@ -92,9 +92,9 @@ func (t *keeperTable) borrow(s kv.Leaser, ttl time.Duration, keyOf func(kv.Lease
 	return nil
 }
 
-// CloseIdleLeases revokes the leases that this process keeps in s for its next locks and jobs. Call it before a program
-// exits if its token has a limit of leases; they would otherwise count until they expire. It takes at most two seconds,
-// and also works if ctx has ended.
+// CloseIdleLeases revokes the unused leases that this process keeps in s in order to reuse them for later locks and jobs. Call it
+// before a program exits if its access token may have only a limited number of leases. The unused leases would otherwise count towards
+// this limit until they expire. It takes at most two seconds, and also works if ctx has ended.
 func CloseIdleLeases(ctx context.Context, s kv.Leaser) {
 	if !reflect.ValueOf(s).Comparable() {
 		return
@@ -173,7 +173,7 @@ func (k *keeper) wakeAt(t time.Time) {
 	k.next = t
 }
 
-// run is the function of the timer.
+// run is called when k.timer expires. It renews the leases that are due, and removes the keeper if no lease remains.
 func (k *keeper) run() {
 	if k.renewDue() {
 		return

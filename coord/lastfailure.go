@@ -8,12 +8,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// failureTTL is how long a job without a further attempt keeps the reason of its last failure. The key needs a TTL, because
-// workers of older versions do not delete it with the job. The remaining TTL also gives the time of the failure.
+// failureTTL is the TTL of the key that stores the reason of a job's last failure. The key needs a TTL, because workers of older
+// versions do not delete it with the job. The time of the failure is not stored, but computed from the remaining TTL.
 const failureTTL = 7 * 24 * time.Hour
 
-// crashReason is the last failure of a job whose claim has ended without a result. The version of the job's key shows
-// this case, so it needs no write.
+// crashReason is the failure reason of a job whose worker has lost its claim without finishing or returning the job. No write is
+// necessary to record this case, because the version of the job's key counts the deliveries.
 const crashReason = "a worker has crashed, or could not store the result"
 
 // failureKey returns the key with the last failure of a job, or nil if the job has not been returned to its queue yet.
@@ -24,8 +24,9 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns the operation that stores the last failure under the next entry of the job, if there is one.
-// Without a new reason, as after the stop of a worker, the earlier failure remains the last.
+// keepFailure returns the put that stores the failure reason for a job that moves to the new entry next. It returns nil if there is no
+// reason to store. If the argument reason is empty, for example because the worker has stopped, the job keeps the reason of its
+// previous failure.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

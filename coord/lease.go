@@ -43,7 +43,7 @@ type Lease struct {
 	close    sync.Once
 	closed   error // the result of Close
 
-	// The mutex of the keeper guards the following fields. Their times are those of leaseNow.
+	// The mutex of the keeper guards the following fields. The times in these fields come from leaseNow, not from time.Now.
 
 	ttl time.Duration
 	// expires is the earliest time at which the store can delete the lease. It is the time at which
@@ -143,8 +143,8 @@ func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	}
 }
 
-// retireIfUsedOnce reports whether revoking this shared lease would end only one lock. If so, it keeps new locks
-// from using the lease, so that the caller can revoke it.
+// retireIfUsedOnce reports whether this is a shared lease that exactly one lock uses. If so, it prevents new locks from using the
+// lease, so that the caller can revoke the lease without ending other locks.
 func (l *Lease) retireIfUsedOnce() bool {
 	l.keeper.mu.Lock()
 	defer l.keeper.mu.Unlock()

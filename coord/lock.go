@@ -81,7 +81,7 @@ func acquireOnce(ctx context.Context, s kv.Store, name string, value func(*proce
 		if o.lease != nil || l.place.created != 0 || !errors.Is(err, errRevoked) || tries == maxTried {
 			return nil, err
 		}
-		// The shared lease was already revoked. Retry with another lease.
+		// The shared lease had been revoked before the lock's key was created. Retry with another lease.
 	}
 }
 
@@ -236,7 +236,8 @@ func (l *Lock) Release(ctx context.Context) error {
 	return l.released
 }
 
-// deleteKey deletes the key of the lock, if it still belongs to this acquisition. It retries until the lease expires.
+// deleteKey deletes the key of the lock, unless the key was meanwhile deleted and created again for another Lock. It retries until the
+// lease expires.
 func (l *Lock) deleteKey(ctx context.Context) error {
 	own := l.Held()
 	if l.place.created == 0 { // the outcome of the creation is unknown
@@ -255,15 +256,15 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	})
 }
 
-// deleteIf returns the transaction that deletes the key of the condition own. Without a condition, a deletion could end
-// another acquisition: all workers use the same key for the claim of a job, and a late copy of a request can arrive after this
-// process has acquired the lock again.
+// deleteIf returns a transaction that deletes own.Key only if the condition own is true. An unconditional delete could remove the key
+// of a later holder, for two reasons: all workers use the same key to claim a job, and a delayed duplicate of the request can arrive
+// after this process has acquired the lock again.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
 }
 
-// attachedTo returns the condition that key has the given lease. It identifies an acquisition only if the key
-// stays reserved; see [Lease.free].
+// attachedTo returns the condition that key is attached to the given lease. Because locks share leases, a later lock could meet the
+// same condition. The caller must prevent this by keeping the key reserved; see [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait, and repeats it as [KeepWaiting] describes. A store that is full from the start is an error.
+// throughOutages calls wait. With the option [KeepWaiting], it calls wait again after an outage or the loss of the lease. If the first
+// call fails because the store is out of space, throughOutages returns that error; in later calls, it retries.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {

@@ -150,8 +150,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client of keys[i] allows only n holders. Wait until keys[i] or one of n-1 other keys
-		// is deleted.
+		// The client that owns keys[i] allows at most n holders, and at least n keys precede this client. Wait until keys[i] or one of
+		// n-1 other keys is deleted.
 		if i < n {
 			return keys[:n]
 		}
@@ -185,8 +185,8 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
-// waitLoss is like waitDelete for this client's key, and also reads the key once the watch exists. If the cluster was
-// restored or created again before that, the watch would never report a deletion.
+// waitLoss is like waitDelete for this client's key, but also reads the key after the watch has started. The read is necessary because
+// the watch would never report a deletion if the cluster was restored or created again before the watch started.
 func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	var checked bool
 	var lost error
@@ -201,7 +201,8 @@ func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	return cmp.Or(err, lost)
 }
 
-// pollInterval is the time between the reads of a client that may not open another watch.
+// pollInterval is the time between two reads of the keys if the client must poll, because a limit on watches or streams has rejected
+// its watch.
 const pollInterval = time.Second
 
 // waitEvent waits for the first event of a watch. It also returns nil after a compaction, and after pollInterval if

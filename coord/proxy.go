@@ -21,7 +21,8 @@ type Proxy struct {
 	Wait time.Duration
 }
 
-// Key returns the key that exists while the lease holds a lock or waits for it.
+// Key returns the name of the key that represents p.Lease in the lock with the given name. The key exists while the lease holds the
+// lock or waits for it.
 func (p Proxy) Key(ctx context.Context, name string) (string, error) {
 	own, err := p.find(ctx, name)
 	return string(own.key), err
@@ -78,7 +79,8 @@ func (p Proxy) Proclaim(ctx context.Context, name string, token kv.Revision, val
 	return err
 }
 
-// find returns the place of the lease in a lock. Its field created is 0 if the lease has no place.
+// find returns the [place] of p.Lease in the wait queue of the named lock. The field created of the result is 0 if the lease neither
+// holds the lock nor waits for it.
 func (p Proxy) find(ctx context.Context, name string) (*place, error) {
 	own := &place{store: p.Store, name: name, key: []byte(lockKey(name, p.Lease))}
 	decimal := fmt.Appendf(nil, "%s/%d", name, int64(p.Lease)) // as some clients of etcd write it
@@ -121,7 +123,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	return Holder{}, err
 }
 
-// enter creates the key of the lease. Unlike [place.enter], it writes only once, so that one request ID is sufficient.
+// enter creates the lock key for p.Lease. Unlike [place.enter], it sends at most one write, so that the whole call needs only one
+// request ID.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {
@@ -134,8 +137,9 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	return own.put(ctx, p.Lease, value)
 }
 
-// leave deletes the key of the lease and returns [ErrHeld]. If a blocking key is gone, it does nothing and returns nil,
-// because a concurrent copy of the call may have reported that the lease holds the lock.
+// leave removes p.Lease from the wait queue of the lock, and returns [ErrHeld]. If one of the blocking keys has been deleted
+// meanwhile, leave changes nothing and returns nil. The lease may hold the lock in that case, and a concurrent duplicate of the
+// request may already have reported this to the client.
 func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}}}
 	for _, k := range blocking {

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Claim claims a job of the queue with the given name and options, or returns nil if no job becomes available. A lease receives
-// only one job of a queue: further calls return the same job, and [ErrLost] after its end.
+// Claim claims a job of the queue with the given name and options, or returns nil if no job becomes available. A lease receives only
+// one job of a queue: further calls return the same job, or [ErrLost] once that job has been finished or returned.
 //
 // The context of the job's lock does not end when the lease expires, and the lock has no [Lock.Lease].
 func (p Proxy) Claim(ctx context.Context, name string, opts ...Option) (*Job, error) {
@@ -40,8 +40,8 @@ func (p Proxy) Job(ctx context.Context, name string, opts ...Option) (*Job, erro
 	return j, err
 }
 
-// StopClaims makes the lease receive no job of the queue from now on, also through a call of [Proxy.Claim] that is still running.
-// A job that it has already received is not affected.
+// StopClaims prevents the lease from receiving a job of the queue from now on, even through a call of [Proxy.Claim] that is still
+// running. A job that the lease has already received is not affected.
 func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	q := NewQueue(p.Store, name)
 	if err := q.opts.check(name); err != nil {
@@ -54,7 +54,8 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	return err
 }
 
-// workerKey does not end with the plain lease ID, because it would then be the key of a lock.
+// workerKey returns the key that records which job of q the lease has claimed. The lease ID has the prefix "lease-", because a key
+// that ends with a slash and the ID of its lease would count as the key of a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }
@@ -76,7 +77,8 @@ func (p Proxy) tryClaim(ctx context.Context, q *Queue, entry string) (*Job, erro
 	return j.unlessExhausted(ctx)
 }
 
-// resume returns the job that an earlier call has claimed, if it has an attempt left.
+// resume returns the job that an earlier call has claimed for this lease, or nil if there is none. If that job has used all its
+// attempts, it becomes a dead letter, and the result is nil.
 func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	j, err := p.claimed(ctx, q)
 	if j == nil {
@@ -85,7 +87,7 @@ func (p Proxy) resume(ctx context.Context, q *Queue) (*Job, error) {
 	return j.unlessExhausted(ctx)
 }
 
-// claimed returns nil without an error if the lease has not received a job yet.
+// claimed returns the job of q that the lease has claimed. It returns nil without an error if the lease has not received a job yet.
 func (p Proxy) claimed(ctx context.Context, q *Queue) (*Job, error) {
 	if err := q.opts.check(q.name); err != nil {
 		return nil, err

@@ -47,8 +47,8 @@ func ListQueues(ctx context.Context, s kv.KV, prefix string) ([]QueueInfo, error
 	return slices.SortedFunc(maps.Values(c.queues), func(a, b QueueInfo) int { return cmp.Compare(a.Name, b.Name) }), nil
 }
 
-// jobCounter needs the keys in ascending order, in which each claim precedes its job, older entries precede newer ones,
-// and the idle workers are last.
+// jobCounter counts the jobs of each queue from a list of keys. It must receive the keys in ascending order, because it relies on
+// three consequences: a claim key precedes its job key, older jobs precede newer ones, and the keys of idle workers come last.
 type jobCounter struct {
 	queues map[string]QueueInfo
 	claims map[string]kv.LeaseID // by key

@@ -61,7 +61,8 @@ func (r record) encode(p *process) []byte {
 	return value
 }
 
-// claimRecord is the JSON value of the claim of a running job. A claim is empty in a full quota, and for older versions.
+// claimRecord is the JSON value of the key with which a worker claims a job. The value is empty instead if the quota for the queue's
+// keys was full, or if the worker uses an older version of this package.
 type claimRecord struct {
 	Started time.Time `json:"started"`
 	Host    string    `json:"host,omitempty"`

@@ -21,8 +21,8 @@ type retryPolicy struct {
 // The delays of [Queue.Work] without the option [RetryDelay].
 const defaultFirstDelay, defaultMaxDelay = 100 * time.Millisecond, time.Minute
 
-// RetryDelay makes a failed job wait before a worker receives it again. The delay is first after the first attempt, and
-// doubles with each further attempt up to limit. Other jobs do not wait. If first is 0, there is no delay.
+// RetryDelay makes a failed job wait before a worker receives it again. The argument first is the delay after the first attempt. The
+// delay doubles with each further attempt, up to limit. Other jobs do not wait. If first is 0, there is no delay.
 //
 // Without this option, the delays of [Queue.Work] grow from 100 ms to one minute, and [Job.Return] has no delay. A server of
 // etcd does not support delays.
@@ -77,8 +77,8 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
-// fail ends a job for which the function of [Queue.Work] has returned the error cause. It returns an error if the worker
-// should pause. stopped is true if the context of Work has ended.
+// fail puts a failed job back into the queue, or makes it a dead letter. cause is the error that the function passed to [Queue.Work]
+// has returned. It returns an error if the worker should pause. stopped is true if the context of Work has ended.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	switch {
@@ -104,8 +104,9 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	return nil
 }
 
-// requeue replaces the job with a new entry. During the delay, the entry has a claim with a TTL instead of a lease. The delay
-// therefore depends on no worker's clock, and workers of the first release also wait.
+// requeue moves the job to a new key at the end of the queue. To delay the job, it also creates a claim key that has a TTL instead of
+// a lease. The store ends the delay by deleting this key. The delay therefore does not depend on the clock of any worker, and workers
+// of the first release, which know only claims, also respect it.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
 	name, entry := j.queue.name, queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
 	if entry == j.entry { // the clock is coarse
@@ -137,8 +138,9 @@ func delayClaim(key []byte, delay time.Duration, reason string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: key, Value: shortReason(reason), TTL: max(delay, time.Millisecond)}
 }
 
-// beginMove ends the contexts of the job, because another worker can receive it before this worker has the response to
-// the move. It returns the context for the move, since ctx may be one of those that have ended.
+// beginMove cancels the contexts of the job before the job is moved to another key. This must happen first, because another worker can
+// receive the moved job before this worker has the response. beginMove returns a context for the request that moves the job, because
+// ctx can be one of the canceled contexts.
 func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.workerKey == nil { // the worker of a Proxy has its contexts in another process
 		j.lock.cancel(ErrReleased)
@@ -149,11 +151,12 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 	return forCleanup(ctx)
 }
 
-// fullDelay is the shortest delay of a job that cannot move for lack of space.
+// fullDelay is the minimum delay of a failed job that cannot be moved to another key because the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the lock of a job after a move with the result moved. If there was no space for the move, the job is
-// delayed in its place. It would otherwise remain the first job, and block the jobs whose end frees the space.
+// endMove releases the lock of a job after an attempt to move the job to another key. moved is the error of that attempt. If the store
+// was out of space, endMove delays the job under its old key. The job would otherwise be delivered again at once, and block the later
+// jobs, whose completion would free space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if l := j.lock; errors.Is(moved, kv.ErrNoSpace) {
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}

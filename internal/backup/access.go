@@ -14,10 +14,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Access is the part of a state that decides who can use the cluster. It remains valid after [State.Close].
+// Access contains the data of a [State] that decides who can use the cluster, such as its users, roles and tokens. It remains valid
+// after [State.Close].
 type Access struct {
-	// Restored is true if this access belongs to a later cluster, which a restore has created. The backups do not record to
-	// which time that cluster was restored.
+	// Restored is true if this Access comes from a later cluster that was itself created by a restore. The backups do not record the
+	// point in time to which that cluster was restored.
 	Restored bool
 
 	tables  *auth.Tables
@@ -32,7 +33,7 @@ type Access struct {
 	revision kv.Revision
 }
 
-// Access returns the credentials and the retired keys of the state.
+// Access returns the credentials of the state, and the fingerprints of the cluster keys that a key rotation has replaced.
 func (s *State) Access() (Access, error) {
 	a := Access{tables: s.machine.DatedAuthTables(), retired: s.machine.RetiredKeys(), secrets: s.machine.SecretKeys()}
 	a.backups = s.machine.BackupSchedule().BackupSchedule
@@ -50,11 +51,11 @@ func (s *State) Access() (Access, error) {
 	return a, err
 }
 
-// OnlyKeys returns only the retired keys of a.
+// OnlyKeys returns an Access that contains only the fingerprints of the cluster keys that a key rotation has replaced.
 func (a Access) OnlyKeys() Access { return Access{retired: a.retired} }
 
-// WithoutCredentials returns a without its users, roles, tokens, issuers and rules. As an element of [Ending].Later, the result
-// ends no credential.
+// WithoutCredentials returns a copy of the Access without its users, roles, tokens, issuers and rules. If the copy is used in
+// [Ending].Later, it causes no credential to be removed.
 func (a Access) WithoutCredentials() Access {
 	a.tables = nil
 	return a
@@ -73,9 +74,9 @@ func (a Access) WithUnseen(former, selected, first Access) (_ Access, added []st
 	return a, added
 }
 
-// Continues reports whether the cluster of a was restored from the cluster of earlier. A backup does not record this, so two
-// signs are required: both clusters know the same credential, and a has a revision that a restore has taken from the clock.
-// The credential alone proves nothing, because a new cluster can have the same root token.
+// Continues reports whether the cluster of a was restored from the cluster of earlier. A backup does not record this, so Continues
+// requires two indications: both clusters know the same credential, and the revision of a is so high that a restore must have derived
+// it from the clock (see [Plan].Now). The credential alone proves nothing, because a new cluster can have the same root token.
 func (a Access) Continues(earlier Access) bool {
 	hasRevoked := func(token kv.AccessToken) bool { return slices.Contains(a.revoked, revokedkey.Of(token.ID)) }
 	knowsCredential := a.tables.SharesCredential(earlier.tables) || slices.ContainsFunc(earlier.tables.AccessTokens(), hasRevoked)
@@ -93,7 +94,8 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks returns one line of text for each part of the access in newest that the state does not grant.
+// Lacks returns one line of text for each credential or role that grants more in newest than in the state. It omits the tokens of
+// machines, and tokens that have expired at the time now.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -107,14 +109,17 @@ func (s *State) HasToken(secret string) bool {
 	return err == nil && slices.ContainsFunc(s.machine.AuthTables().AccessTokens(), func(t kv.AccessToken) bool { return t.ID == id })
 }
 
-// Ending selects the access that a restore does not bring back, in addition to the tokens that have expired at Now.
+// Ending selects the credentials and permissions that [State.EndAccess] removes from a restored state. Tokens that have expired by the
+// time Now are always removed.
 type Ending struct {
 	Now time.Time
-	// Later contains the access of later states of the same cluster.
+	// Later contains the [Access] of newer states of the same cluster. Access that was withdrawn in one of these states is also
+	// removed from the restored state.
 	Later []Access
-	// KeepCredentials retains the credentials that the states in Later have ended. Their retired keys still apply.
+	// If KeepCredentials is true, credentials are retained even if they were deleted or revoked in the states in Later. Cluster keys
+	// that a key rotation has replaced in these states still count as replaced.
 	KeepCredentials bool
-	// Machines ends the tokens of the former machines.
+	// If Machines is true, the root tokens of the former machines and the join tokens are removed.
 	Machines bool
 	// Encrypted is true if the source of the restore has encrypted backups.
 	Encrypted bool
@@ -122,7 +127,7 @@ type Ending struct {
 	Recipients uint32
 }
 
-// EndAccess removes access from the state. Afterwards, no log entry can be applied.
+// EndAccess removes the credentials and permissions that e selects from the state. Afterwards, no log entry can be applied.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
@@ -138,7 +143,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 		if e.KeepCredentials && later.tables != nil {
 			step.Later = nil
 			later.revoked = nil
-			// After a later key rotation, the replaced tokens of machines still end, because they could fetch the new keys.
+			// If the cluster's keys were rotated after the restored state, revoke the machines' old tokens despite KeepCredentials.
+			// These tokens could otherwise be used to fetch the new keys.
 			step.Machines = len(later.retired) > ownRetired
 			step.Except = later.tables
 		}
@@ -183,7 +189,7 @@ func (s *State) AddRootToken(id kv.TokenID) error {
 	return s.machine.ApplyOffline(machine.EncodeCreateAccessToken(nil, &token))
 }
 
-// Retired reports whether the cluster has recorded the replacement of one of the keys.
+// Retired reports whether a key rotation has replaced one of the cluster keys with the given fingerprints.
 func (s *State) Retired(keys []machine.Fingerprint) bool {
 	return slices.ContainsFunc(s.machine.RetiredKeys(), func(key machine.Fingerprint) bool { return slices.Contains(keys, key) })
 }

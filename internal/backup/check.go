@@ -43,7 +43,7 @@ type SnapshotReport struct {
 // DamageError describes damage in a data directory and what the operator can do.
 type DamageError struct {
 	Err error
-	// Next is the next step, as a sentence.
+	// Next is a sentence that tells the operator what to do about the damage.
 	Next string
 }
 
@@ -97,8 +97,8 @@ func Check(dir string) (r Report, err error) {
 	return r, nil
 }
 
-// lock locks dir, or returns an error if the member is running. A directory without a lock file is
-// not in use. In such a directory, it creates the lock file only if the argument create is true.
+// lock locks dir, or returns an error if the member is running. If dir has no lock file, no member uses it. lock then creates and
+// locks the file only if the argument create is true.
 func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -117,14 +117,14 @@ func lock(fsys vfs.FS, dir string, create bool) (func() error, error) {
 	return l.Close, nil
 }
 
-// checker checks one data directory. All changes go to the overlay.
+// checker checks one data directory. It writes only to an [overlay] in memory, so the directory does not change.
 type checker struct {
 	fs     *overlay
 	dir    string
 	report *Report
 }
 
-// damage adds damage to the report. next is the next step for the operator.
+// damage adds err to the report as damage. next tells the operator what to do about it.
 func (c *checker) damage(err error, next string) {
 	if next == nextRejoin { // the member cannot start, so an earlier nextSnapshot is no longer true
 		for _, earlier := range c.report.Damage {
@@ -201,7 +201,7 @@ func (c *checker) log(snaps *snapshot.Store) (err error) {
 	return log.Close()
 }
 
-// replay restores m as a start would.
+// replay loads a snapshot into m and applies the committed log entries, as the member would when it starts.
 func (c *checker) replay(snaps *snapshot.Store, log *wal.Log, m *machine.Machine) {
 	r := c.report
 	data := stored{fs: c.fs, dir: c.dir, member: r.Member, snapshots: snaps, log: log}

@@ -11,8 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// inspectIdentity returns the state that a start finds before it reads the log and the snapshots. It calls damage for each
-// damaged or missing file and for lost entries; the caller reports a missing log. member is zero unless member.json is valid.
+// inspectIdentity reads the member file in dir, and classifies the directory as a starting member would before it reads the log and
+// the snapshots. It calls damage for each damaged or missing file, and if the member file records that log entries were lost. It does
+// not report a missing log; the caller does that. member is zero unless member.json is valid.
 func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member memberfile.File, state start.State, err error) {
 	facts, identityErr, err := start.Inspect(fsys, dir)
 	if _, newer := errors.AsType[*memberfile.FormatError](err); newer {
@@ -37,7 +38,7 @@ func inspectIdentity(fsys vfs.FS, dir string, damage func(error)) (member member
 	_, branchesErr := memberfile.LoadBranches(fsys, dir)
 	for _, err := range []error{identityErr, branchesErr} {
 		if corrupt, ok := errors.AsType[*memberfile.CorruptError](err); ok {
-			// The text of corrupt ends with a next step. It is omitted, because the caller adds its own.
+			// Do not use corrupt.Error(), because that text ends with advice for the operator, and the caller adds its own advice.
 			damage(fmt.Errorf("%s is damaged: %s", corrupt.File, corrupt.Reason))
 		}
 	}

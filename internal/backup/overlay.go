@@ -86,7 +86,7 @@ func (o *overlay) find(name string) (*overlayFile, error) {
 	return n, nil
 }
 
-// MkdirAll implements vfs.FS. The parent of a new directory does not list it.
+// MkdirAll implements vfs.FS. ReadDir of the parent directory does not list the new directory.
 func (o *overlay) MkdirAll(dir string) error {
 	_, err := o.base.ReadDir(dir)
 	if !errors.Is(err, fs.ErrNotExist) {

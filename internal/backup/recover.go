@@ -28,7 +28,7 @@ type Recovered struct {
 	// Uncommitted is the number of log entries that were not known to be committed before the
 	// recovery. The recovery commits them.
 	Uncommitted uint64
-	// Credentials are the credentials of the recovered cluster. The lost entries can have revoked some of them.
+	// Credentials are the credentials of the recovered cluster. Some of them may have been revoked by log entries that are now lost.
 	Credentials
 	// Status is the state of the new cluster.
 	Status kv.Status
@@ -124,7 +124,7 @@ type recovery struct {
 	log  *wal.Log
 	now  time.Time
 	done *Recovered
-	// history is the journal of the member. The replay adds the records that a crash has prevented it from writing.
+	// history is the journal of the member. The replay of the log adds any records that the member did not write because it crashed.
 	history *journal.Journal
 }
 
@@ -192,7 +192,8 @@ func (r *recovery) run() (err error) {
 	return r.log.Append(replica.ResetBatch(r.log.State(), at))
 }
 
-// saveBranch records the start of a new history, if the cluster has other members.
+// saveBranch records the recovery in branches.json, so that this member and the removed members can detect that their logs have
+// diverged. It does nothing if the cluster has no other members.
 func (r *recovery) saveBranch(m *machine.Machine) error {
 	next := memberfile.Recovery{ID: randomID(), Member: r.done.Member.ID}
 	for _, other := range m.Members() {
@@ -211,8 +212,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter returns the branches in dir with the additional recovery next. self and m are the member ID and the state
-// before that recovery. A damaged file counts as empty.
+// branchesAfter reads the list of recoveries from branches.json in dir, and returns it with the recovery next appended. self and m are
+// the member ID and the state before that recovery. A damaged file counts as empty.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {
@@ -243,8 +244,9 @@ func (r *recovery) replay(m *machine.Machine) (replica.Choice, error) {
 		return choice, fmt.Errorf("cannot update the history; to recover without it, delete the directory %s: %w", journal.DirName, err)
 	}
 	r.history.Sync()
-	// The remaining entries are not known to be committed. Their records wait in the feed until the recovery has taken effect,
-	// because a leader of the old cluster can still replace these entries if the recovery fails.
+	// Apply the remaining entries, which are not known to be committed. Their history records are not written to the journal yet, but
+	// stay in the [machine.Feed] until the recovery has taken effect. The reason is that a leader of the old cluster can still replace
+	// these entries if the recovery fails.
 	return choice, state.replay(r.log, choice.Last, func() {})
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// replayBytes is the size of the log entries that are read at once.
+// replayBytes limits the total size of the log entries that replay reads in one batch.
 const replayBytes = 4 << 20
 
 // stored is the open data of a stopped member.

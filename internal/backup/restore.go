@@ -40,18 +40,18 @@ type Plan struct {
 	// clients start again. If Bump is 0, the cluster continues at the revision of the backup and
 	// retains the history. Use 0 only if nothing was written after the backup.
 	Bump kv.Revision
-	// Now replaces Bump unless it is zero. The cluster then starts at the number of microseconds from 1970
-	// to Now. This revision is higher than all revisions of a cluster that was restored earlier, if that
-	// cluster had less than one million revisions per second on average. It is below 2^53, and so exact
-	// in a JSON number, until the year 2255. All members of one cluster need the same value.
+	// If Now is not zero, Bump is ignored, and the first revision of the new cluster is the number of microseconds from 1970 to Now.
+	// This revision is higher than all revisions of a cluster that was restored earlier, if that cluster had less than one million
+	// revisions per second on average. It is below 2^53, and so exact in a JSON number, until the year 2255. All members of one
+	// cluster need the same value.
 	Now time.Time
 }
 
 const (
-	// fallbackBump is the increase of the revision if the clock is wrong. The etcd documentation
-	// recommends this value. It equals more than eleven days at 1,000 writes per second.
+	// fallbackBump is added to the revision of the backup if [Plan].Now is too early or too late to be used as the revision. The etcd
+	// documentation recommends this value. It equals more than eleven days at 1,000 writes per second.
 	fallbackBump kv.Revision = 1_000_000_000
-	// A clock is wrong if its microseconds are outside of this range, from the year 2005 to 2255.
+	// minClock and maxClock bound the plausible values of [Plan].Now, in microseconds since 1970. They are in the years 2005 and 2255.
 	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
 )
 
@@ -183,7 +183,8 @@ func randomID() uint64 {
 	return max(binary.LittleEndian.Uint64(b[:]), 1)
 }
 
-// checkEmpty returns an error unless dir is missing, or contains only auxiliary files.
+// checkEmpty returns an error if dir contains data. A missing directory counts as empty, and so does one with only files that
+// [datadir.Contents] ignores, such as the lock file.
 func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.ReadDir(dir)
 	switch {

@@ -21,7 +21,7 @@ type Salvaged struct {
 	Member memberfile.File
 	// Others are the other members of the damaged member's cluster.
 	Others []kv.Member
-	// Credentials are the credentials of the recovered state. The lost entries can have revoked some of them.
+	// Credentials are the credentials of the recovered state. Some of them may have been revoked by log entries that are now lost.
 	Credentials
 	// Damage contains all damage, in the order in which it was found.
 	Damage []error
@@ -162,7 +162,8 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	if logDamage == nil && !hasGap {
 		return state.replay(log, choice.Last, func() {})
 	}
-	// The files can still contain intact entries after the damage, or before the start of the log.
+	// Read the log files directly, because they can still contain intact entries that the opened log omits: entries after the damage,
+	// or before the first index of the log.
 	entries, err := wal.EntriesAfter(s.fs, dir, wal.Position{Index: choice.Snapshot.Index, Term: choice.Snapshot.Term})
 	if err != nil {
 		return err
@@ -180,7 +181,7 @@ func (s *salvage) replace() (err error) {
 	if err != nil {
 		return err
 	}
-	// The recovery is also recorded without other members, because the lost entries can have added some.
+	// Record the recovery even if the recovered state has no other members, because the lost log entries may have added members.
 	next := memberfile.Recovery{ID: randomID(), Member: uint64(s.done.Plan.Members[0].ID), OldCluster: uint64(s.m.Cluster())}
 	for _, other := range s.done.Others {
 		next.Addrs = append(next.Addrs, other.PeerAddrs...)

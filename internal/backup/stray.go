@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray returns the data that a new member in the directory own would ignore by mistake: a data
-// directory that contains own, or a restored backup that no member has used. It searches base and
-// the two levels below it, and skips the directories that it cannot read.
+// FindStray finds existing data that a new member with the data directory own would probably ignore by mistake. It returns two kinds
+// of data directories: those that have own as a subdirectory, and those that a restore has created and in which no member has started
+// yet. It searches base and two levels of its subdirectories, and skips the directories that it cannot read.
 func FindStray(base, own string) []FoundMember {
 	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }

@@ -19,11 +19,12 @@ var errRecordTooLarge = errors.New("a revision is larger than its share of the j
 type builder struct {
 	j    *Journal
 	file vfs.File
-	// written describes the blocks in the file. Its extent is not set.
+	// written describes the blocks that are already in the file. Its embedded extent is not maintained; the method snapshot computes
+	// it.
 	written segment
-	// maxSize is the size of the file in bytes above which a record fails with errRecordTooLarge.
+	// maxSize is the maximum size of the file in bytes. A record that would exceed it fails with errRecordTooLarge.
 	maxSize int64
-	// skipCompression is set while many records wait in the feed.
+	// skipCompression is set while the journal lags far behind the state machine, so that it catches up faster.
 	skipCompression bool
 	err             error
 	// firstTime is the cluster time of the first record.
@@ -38,14 +39,15 @@ type builder struct {
 	compressors     [2]compressor // indexed by recordsPart and valuesPart
 	out             []byte        // buffer for the encoded block
 
-	// The open record.
+	// The record that is being added.
 	event       *machine.Event
 	total       int  // number of its changes
 	changes     int  // number of the changes that were already added
 	headWritten bool // the open block contains the head of the record
 }
 
-// newBuilder creates a segment whose first record follows prev.
+// newBuilder creates a new segment file, and returns its builder. prev identifies the record that precedes the first record of the
+// segment.
 func (j *Journal) newBuilder(id uint64, series machine.Series, prev machine.Mark) (*builder, error) {
 	if err := j.fs.MkdirAll(j.dir); err != nil {
 		return nil, err
@@ -71,7 +73,7 @@ func (b *builder) startBlock(prev machine.Mark) {
 	b.headWritten = false
 }
 
-// last returns the mark of the last complete record.
+// last returns the number, the revision and the times of the last complete record.
 func (b *builder) last() machine.Mark { return b.header.last }
 
 // full reports whether the next record must start another segment.
@@ -84,7 +86,7 @@ func (b *builder) full(size int64) bool {
 // has reports whether the complete records of b include the record seq.
 func (b *builder) has(seq uint64) bool { return b.prev().Seq < seq && seq <= b.last().Seq }
 
-// blockFull reports whether the open block has reached the size at which it is written.
+// blockFull reports whether the block that is being built in memory is large enough to be written to the file.
 func (b *builder) blockFull() bool { return len(b.records)+len(b.values) >= blockBytes }
 
 // addAdmin appends a record of the series Admin.
@@ -95,7 +97,8 @@ func (b *builder) addAdmin(e *machine.Event) {
 	b.endRecord(nil)
 }
 
-// begin starts a record. The caller must then call addChange total times. e must not change until then.
+// begin starts a record for the event e, which has total changes of keys. The caller must then call addChange once for each change,
+// and must not modify e before the last of these calls.
 func (b *builder) begin(e *machine.Event, total int) {
 	if len(b.written.headers) == 0 && len(b.records) == 0 {
 		b.firstTime = e.Mark.Time
@@ -106,7 +109,7 @@ func (b *builder) begin(e *machine.Event, total int) {
 	b.headWritten = false
 }
 
-// writeHead adds the head of the open record to the open block.
+// writeHead appends the head of the current record (its revision, times and author) to the block that is being built.
 func (b *builder) writeHead() {
 	e, h := b.event, &b.header
 	if len(b.records) == 0 {
@@ -125,7 +128,8 @@ func (b *builder) writeHead() {
 	b.headWritten = true
 }
 
-// addChange adds the next change of the open record. If omitted is not 0, it stores that reason instead of the values.
+// addChange adds the next change of a key to the current record. If omitted is not 0, the values are not stored; omitted is stored
+// instead, as the reason why they are missing.
 func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omission) {
 	if b.err != nil {
 		return
@@ -163,7 +167,8 @@ func (b *builder) addChange(key []byte, prev, now *kv.KeyValue, omitted kv.Omiss
 	}
 }
 
-// dropRecord ends the segment before the open record, which is too large.
+// dropRecord abandons the current record because it is too large. It writes the current block, and sets b.err so that the builder
+// accepts no further records.
 func (b *builder) dropRecord() {
 	b.closeRecord()
 	b.writeBlock(nil)
@@ -178,7 +183,7 @@ func (b *builder) closeRecord() {
 	}
 }
 
-// indexKey adds a key to the bounds of the open block, and to the index of the segment.
+// indexKey extends the key range in the header of the current block to include key, and adds key to the index of the segment.
 func (b *builder) indexKey(key []byte) {
 	h := &b.header
 	bound := boundOf(key)
@@ -209,7 +214,8 @@ func (b *builder) endRecord(large [][]byte) {
 	}
 }
 
-// writeBlock writes the open block, if it has records. large contains values that follow b.values.
+// writeBlock writes the current block to the file, if the block has records. large contains big values that were not copied into
+// b.values; they are written directly after b.values.
 func (b *builder) writeBlock(large [][]byte) {
 	if b.err != nil || len(b.records) == 0 {
 		return
@@ -246,8 +252,8 @@ func (b *builder) sync() {
 	}
 }
 
-// snapshot returns an immutable description of the segment, or nil if the segment has no block. If withTail is true, it
-// includes a copy of the open block.
+// snapshot returns an immutable description of the segment, or nil if the segment has no block. If withTail is true, the description
+// includes a copy of the block that is still being built in memory.
 func (b *builder) snapshot(withTail bool) *segment {
 	s := b.written
 	if s.index != nil {
@@ -271,7 +277,7 @@ func (b *builder) snapshot(withTail bool) *segment {
 func (b *builder) finish() (*segment, error) {
 	b.writeBlock(nil)
 	w := &b.written
-	// Blocks at the end in which no record ends contain only the start of an incomplete record. They are removed.
+	// Remove the last blocks of the file if no record ends in them. They contain only the start of a record that was never completed.
 	for n := len(w.headers); n > 0 && w.headers[n-1].prev == w.headers[n-1].last; n-- {
 		w.size = w.headers[n-1].offset
 		w.headers = w.headers[:n-1]
@@ -280,7 +286,8 @@ func (b *builder) finish() (*segment, error) {
 	if s == nil {
 		return nil, errors.Join(b.err, b.file.Close(), b.j.fs.Remove(b.j.path(w.name)))
 	}
-	// The blocks must be durable before the footer, because a sealed segment is not verified at the start.
+	// Sync the blocks before the footer is written. When the member starts, it trusts a segment with a footer without verifying its
+	// blocks.
 	err := errors.Join(b.file.Truncate(w.size), b.file.Sync(), b.j.fs.SyncDir(b.j.dir))
 	if err == nil {
 		err = b.writeFooter(s)
@@ -318,7 +325,7 @@ func (b *builder) writeFooter(s *segment) error {
 	return nil
 }
 
-// prev returns the mark before the first record.
+// prev identifies the record that precedes the first record of the segment.
 func (b *builder) prev() machine.Mark {
 	if len(b.written.headers) > 0 {
 		return b.written.headers[0].prev

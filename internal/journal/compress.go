@@ -10,26 +10,27 @@ import (
 )
 
 const (
-	// A part with less than minCompressed bytes is not compressed, because that would save too little.
+	// minCompressed is the minimum size in bytes at which the records or the values of a block are compressed. Smaller data would
+	// shrink too little.
 	minCompressed = 128
-	// A part with more than maxCompressed bytes is not compressed, so that it can be written from the memory of the key
-	// space without a buffer.
+	// maxCompressed is the maximum size in bytes at which the records or the values of a block are compressed. Larger data stays
+	// uncompressed, so that it can be written directly from the memory of the key-value store, without a buffer.
 	maxCompressed = 4 << 20
-	// skippedParts is the number of parts that stay uncompressed after a part that has compressed poorly.
+	// After the data of one block has compressed poorly, a compressor does not try to compress the next skippedParts blocks.
 	skippedParts = 16
 )
 
-// deflaters and inflaters contain the state of package flate, which needs up to 1 MiB.
+// deflaters and inflaters are pools of flate writers and readers. They are reused because each needs up to 1 MiB of memory.
 var deflaters, inflaters sync.Pool
 
-// compressor compresses one of the two parts of consecutive blocks.
+// compressor compresses either the records or the values of successive blocks. A builder has one compressor for each of the two.
 type compressor struct {
 	out  bytes.Buffer
 	skip int // number of the next parts that stay uncompressed
 }
 
-// pack encodes the part that consists of pieces. It returns the pieces to write, which are valid until the next call, and
-// the description of the part.
+// pack compresses the concatenation of pieces, which is the records or the values of one block, if that is worthwhile. It returns the
+// byte slices to write, which are valid until the next call, and their sizes and checksum for the block header.
 func (c *compressor) pack(pieces [][]byte, skipCompression bool) ([][]byte, part) {
 	size := 0
 	for _, piece := range pieces {

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// disablesName is the file that records each command that has disabled the history and thereby deleted it, oldest first.
-	// These records belong to no series and are not copied. Only the members that have applied such a command have its record.
+	// disablesName is the name of the file that lists, oldest first, each command that has disabled and thereby deleted the history.
+	// The list is separate from the segment files, and members do not copy it from each other. A member therefore lists only the
+	// commands that it has applied itself.
 	disablesName = "disabled.json"
 	maxDisables  = 1000
 )
@@ -30,7 +31,8 @@ func (j *Journal) loadDisables() {
 	}
 }
 
-// addDisable logs and stores the deletion of the history, unless a replay repeats it.
+// addDisable logs that a command has disabled and deleted the history, and adds the command to the file disablesName. It does nothing
+// if the command is already listed, as it can be during a replay of the Raft log.
 func (j *Journal) addDisable(d machine.Disable) {
 	if slices.Contains(j.disables, d) {
 		return
@@ -47,8 +49,8 @@ func (j *Journal) addDisable(d machine.Disable) {
 	}
 }
 
-// addDisables adds the deletions of earlier histories to an audit. They come last, because they are older than all other
-// records. It returns the start of the next page, or the zero value.
+// addDisables adds a record to the result of an audit query for each command that has disabled an earlier history. These records come
+// last, because they are older than all other records. It returns the cursor of the next page, or the zero value if there is none.
 //
 // The cursor of such a page has the start revision of the history. The journal has no change of keys with that revision, so
 // the field position is free to count the deletions.

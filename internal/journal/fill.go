@@ -38,9 +38,9 @@ type ListRequest struct {
 type Listing struct {
 	// Files is sorted, newest first.
 	Files []File `json:"files"`
-	// Purged is the number of purges whose values were removed from the files.
+	// Purged is the number of purge commands that the member has completed, by removing the purged values from its files.
 	Purged uint64 `json:"purged"`
-	// Expired is the number of the newest record that the limits for age and size have removed.
+	// Expired is the sequence number of the newest record that the member has deleted because of the limits for age and size.
 	Expired uint64 `json:"expired"`
 }
 
@@ -88,8 +88,8 @@ func (j *Journal) ReadFile(_ context.Context, name string, offset int64) ([]byte
 	return data[:n], err
 }
 
-// Fill copies missing records from peers, newest first, and reports whether it has copied any. It returns after
-// a few files, so that the caller can apply the limits in between. It must not be called during a replay.
+// Fill copies missing records from peers, newest first, and reports whether it has copied any. It copies only a few files per call, so
+// that the caller can enforce the limits for age and size between calls. It must not be called during a replay of the Raft log.
 func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -109,7 +109,8 @@ func (j *Journal) Fill(ctx context.Context, peers []Peer) (copied bool) {
 	return copied
 }
 
-// Missing returns the ranges of records that [Journal.Fill] still has to copy for the history id. It omits the busy series.
+// Missing returns the ranges of records that [Journal.Fill] still has to copy for the history id. It omits the records that belong to
+// [kv.SeriesBusy].
 func (j *Journal) Missing(id uint64) (missing []ListRequest, err error) {
 	s, err := j.snapshot()
 	if err != nil {
@@ -140,14 +141,15 @@ func Intersect(a, b []ListRequest) (both []ListRequest) {
 	return both
 }
 
-// fillGap copies records of the gap g from one file of one peer. If the records have expired on a peer, and certainly no
-// peer has them, it marks the gap as expired.
+// fillGap copies missing records of the gap g from one file of one peer. It marks the gap as expired instead if one peer reports that
+// the records have expired, and all peers confirm that they have none of them.
 func (j *Journal) fillGap(ctx context.Context, h *machine.History, g gap, peers []Peer) (copied bool) {
 	expiredOnPeer := false
 	mayExist := false // a peer has some of the records, or its answer is unusable
 	for _, p := range peers {
 		l, err := p.List(ctx, ListRequest{ID: h.ID, Series: g.series, After: g.prev.Seq, Last: g.last.Seq})
-		// The copy must omit the values of the purges that the peer has not executed, so all these purges must be known.
+		// If the peer has not completed some purges yet, this member must remove their values while it copies. Skip the peer if this
+		// member no longer knows the key ranges of all these purges.
 		_, purgesKnown := h.PurgesAfter(l.Purged)
 		if err != nil || !purgesKnown {
 			mayExist = true
@@ -201,8 +203,8 @@ func (j *Journal) markExpired(id uint64, g gap) {
 	j.publishStats()
 }
 
-// copyFile adds the records of the gap g that the file f contains, and returns their number. purged is the number of purges
-// that the peer has executed.
+// copyFile downloads the segment file f from the peer p, and adds those of its records that are in the gap g. It returns the number of
+// added records. purged is the number of purges that the peer has completed.
 func (j *Journal) copyFile(ctx context.Context, p Peer, f File, purged uint64, g gap) (records uint64, err error) {
 	series, id, _, ok := parseSegmentName(f.Name)
 	if !ok || series != g.series {

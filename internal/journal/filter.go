@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// filter selects records by the properties that the headers of blocks summarize. All bounds are inclusive.
+// filter selects records by revision, time and key. The block headers contain the ranges of these properties, so a scan can skip whole
+// blocks. The bounds for revisions and times are inclusive.
 type filter struct {
 	minRevision, maxRevision kv.Revision
 	// revisions is sorted. It is nil if all revisions are selected.

@@ -10,8 +10,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// AheadError means that the journal has a record of an entry that the log lacks. A member applies only entries that are
-// committed and durable in its own log, so it has lost acknowledged entries.
+// AheadError means that the journal contains the record of a change whose entry is missing in the Raft log. A member applies only
+// entries that are committed and durable in its own log, so this error proves that the member has lost acknowledged entries.
 type AheadError struct {
 	// File is the path of the segment with the record.
 	File     string
@@ -30,7 +30,8 @@ func (e *AheadError) Error() string {
 // not detect lost entries within the last millisecond of the log, or lost entries of a history that started after the
 // snapshot. The journal removes their records later, when the state machine announces other records with the same numbers.
 func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
-	// An unreadable file is no evidence, and must not prevent a start: its records become a gap.
+	// Ignore files that cannot be read. They do not prove that the log has lost entries, and must not prevent the member from
+	// starting. Their records become a gap in the history.
 	names, _ := fsys.ReadDir(dir)
 	j := &Journal{fs: fsys, dir: dir}
 	var newest *segment
@@ -53,14 +54,16 @@ func CheckFit(fsys vfs.FS, dir string, id uint64, logEnd kv.Time) error {
 	return &AheadError{File: j.path(newest.name), Revision: newest.last.Revision}
 }
 
-// contradicts reports whether the journal has another record with the number of m. That record belongs to entries that the
-// log has lost, or to a copy of the cluster. A query must not show it, because an undo would write its values.
+// contradicts reports whether the journal stores a record that has the same sequence number as m, but a different revision or time.
+// Such a record comes from entries that the Raft log has lost, or from a copy of the cluster. Queries must not return it, because an
+// undo would write its values to the store.
 func (j *Journal) contradicts(series machine.Series, m machine.Mark) bool {
 	stored, found := j.storedMark(series, m.Seq)
 	return found && stored != m
 }
 
-// storedMark returns the mark of a record, or false if the record is missing or unreadable.
+// storedMark returns the [machine.Mark] (revision and times) of the stored record with the sequence number seq. It returns false if
+// the record is missing or unreadable.
 func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, bool) {
 	s := &j.series[series]
 	if !s.has(seq) {
@@ -79,7 +82,8 @@ func (j *Journal) storedMark(series machine.Series, seq uint64) (machine.Mark, b
 	return s.marks[seq-s.marks[0].Seq], true
 }
 
-// readMarks returns the marks of the block in which a record ends. It ignores errors, because queries and Verify report them.
+// readMarks finds the block in which the record seq ends, and returns the [machine.Mark] of each record in that block. After an error
+// it returns nil without a report, because queries and Verify report such errors.
 func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	i := slices.IndexFunc(segments, func(seg *segment) bool { return seg.endsRecord(seq) })
 	if i < 0 {
@@ -105,8 +109,9 @@ func (j *Journal) readMarks(segments []*segment, seq uint64) []machine.Mark {
 	return marks
 }
 
-// dropContradicted removes the records whose number is higher than kept. If that fails, the journal no longer reads the
-// segments of the series, and their records become a gap.
+// dropContradicted is called if stored records differ from those of the state machine. It removes the records of the series whose
+// sequence number is higher than kept. If that fails, the journal stops reading the segments of the series, and their records become a
+// gap.
 func (j *Journal) dropContradicted(series machine.Series, kept uint64) {
 	j.report("removing records of the journal", fmt.Errorf("the series %v differs from the log after record %d", series, kept))
 	if err := j.dropAfter(series, kept); err != nil {
@@ -122,7 +127,8 @@ func (j *Journal) dropAfter(series machine.Series, kept uint64) error {
 	if s.active != nil && s.active.last().Seq > kept {
 		j.seal(series)
 	}
-	// The new files must omit the values of pending purges, because a Purge that is already running does not examine them.
+	// Apply the unfinished purges while the segments are rewritten. A call of Purge that is already running does not examine the new
+	// files, so they must not contain purged values.
 	purges, _ := j.position.History.PurgesAfter(j.progress.Purged)
 	for _, seg := range s.segments {
 		if seg.last.Seq <= kept {

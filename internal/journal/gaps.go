@@ -18,14 +18,14 @@ type gap struct {
 
 func (g *gap) records() int64 { return int64(g.last.Seq - g.prev.Seq) }
 
-// gaps returns the gaps of a series up to the current position, oldest first.
+// gaps returns the ranges of missing records in a series, oldest first, up to the last record that the state machine has announced.
 func (j *Journal) gaps(series machine.Series) (gaps []gap) {
 	s := &j.series[series]
 	expired := j.progress.Expired[series]
 	end := j.position.Last[series]
 	covered := machine.Mark{Revision: j.position.History.Start} // the records up to this one are stored, or in a listed gap
 
-	// visit adds the gaps before the stored records from prev.Seq+1 to last.Seq.
+	// visit is called for each range of stored records, from prev.Seq+1 to last.Seq. It appends the gaps that precede this range.
 	visit := func(prev, last machine.Mark) {
 		if prev.Seq > end.Seq { // during a replay, the journal can be ahead of the state machine
 			prev = end
@@ -83,7 +83,8 @@ func (g *gap) public() kv.HistoryGap {
 	return p
 }
 
-// snapshot is the content of the journal at one moment. The files of its segments can disappear.
+// snapshot describes the segments and gaps of the journal at one moment. It does not keep the segment files open, so they can be
+// deleted or replaced while the snapshot is in use.
 type snapshot struct {
 	j *Journal
 	machine.FeedPosition
@@ -94,7 +95,7 @@ type snapshot struct {
 	disables []machine.Disable
 }
 
-// snapshot writes the waiting records and returns the content of the journal.
+// snapshot writes the records that are queued in j.feed, and then returns the current segments and gaps of the journal.
 func (j *Journal) snapshot() (*snapshot, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -128,26 +129,29 @@ func (s *series) all(withTail bool) []*segment {
 	return s.segments
 }
 
-// Scope reports whether a query concerns a key with the prefix. Nil means all keys.
+// Scope describes the keys that a query reads. It reports whether the query can read a key with the given prefix. A nil Scope means
+// all keys.
 type Scope func(prefix string) bool
 
 func rangeScope(key, end []byte) Scope {
 	return func(prefix string) bool { return kv.OverlapsPrefix(key, end, prefix) }
 }
 
-// affects reports whether g can hide changes of keys in the scope, other than reserved ones.
+// affects reports whether the missing records of g can contain changes of keys in the scope. It ignores keys with [kv.ReservedPrefix].
 func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// A series of quotas contains only the keys of the quotas that existed during the gap.
+	// The series QuotaMain and QuotaBusy contain only keys that are under a quota. The gap therefore matters only if the scope
+	// overlaps the prefix of a quota that existed during the gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)
 	})
 }
 
-// publicGaps returns the gaps in the scope that keep selects, newest first.
+// publicGaps returns the gaps that affect the keys in the scope as [kv.HistoryGap] values, newest first. It omits the gaps for which
+// keep returns false.
 func (s *snapshot) publicGaps(scope Scope, keep func(*kv.HistoryGap) bool) (gaps []kv.HistoryGap) {
 	for i := range s.gaps {
 		g := s.gaps[i].public()

@@ -22,7 +22,7 @@ import (
 const (
 	blockMagic = "CJB1"
 	headerSize = 4 + 4 + 2*32 + 3*8 + 2*12 + 2*keyBoundSize + 4
-	// blockBytes is the size before compression at which a block is written.
+	// blockBytes is the uncompressed size at which a builder ends the current block and writes it to the file.
 	blockBytes   = 64 << 10
 	keyBoundSize = 32
 )
@@ -33,8 +33,8 @@ func checksum(id uint64, data []byte) uint32 {
 	return crc32.Update(uint32(id^id>>32), castagnoli, data)
 }
 
-// keyBound is the start of a key, padded with zeros. Bounds have the same order as their keys, but different keys can have
-// the same bound.
+// keyBound contains the first keyBoundSize bytes of a key, padded with zeros. Bounds sort in the same order as their keys, but
+// different keys can have the same bound.
 type keyBound [keyBoundSize]byte
 
 func boundOf(key []byte) (b keyBound) {
@@ -49,7 +49,8 @@ type extent struct {
 	// prev is the record before the first one, and last is the last complete record. If no record ends in
 	// a block, they are equal.
 	prev, last machine.Mark
-	// top is the highest revision. It is above last.Revision if a record continues in the next block.
+	// top is the highest revision in the block or segment. It is higher than last.Revision if the final record continues in the next
+	// block.
 	top              kv.Revision
 	minWall, maxWall int64    // range of the wall-clock times, in milliseconds
 	low, high        keyBound // range of the keys
@@ -85,7 +86,8 @@ type part struct {
 // header describes a block.
 type header struct {
 	extent
-	// before is the number of changes of the first record that earlier blocks contain.
+	// before is not 0 if the first record of this block has started in an earlier block. It is the number of changes of that record
+	// that the earlier blocks contain.
 	before          uint32
 	records, values part
 	// offset is the position of the header in its file. It is not stored.

@@ -10,15 +10,16 @@ import (
 const (
 	indexBuckets = 64
 	blockBits    = 12
-	// A segment ends at the next record if it has maxBlocks blocks or maxEntries entries. If a single record needs
-	// more than 4,096 blocks or four times these entries, the segment has no index.
+	// If a segment has reached maxBlocks blocks or maxEntries index entries, the next record starts a new segment. If one large record
+	// takes the segment beyond 4,096 blocks or 4*maxEntries entries, the segment has no index.
 	maxBlocks  = 3500
 	maxEntries = 200_000
-	// directorySize is the size of the end position and the checksum of all buckets.
+	// directorySize is the size in bytes of the index's directory, which contains the end offset and the checksum of each bucket.
 	directorySize = 8 * indexBuckets
 )
 
-// index contains the encoded entries of each bucket. It only grows, so a copy is a consistent snapshot.
+// index contains the encoded entries of each bucket. Entries are only appended, so a shallow copy of the struct is a consistent
+// snapshot.
 type index struct {
 	buckets [indexBuckets][]byte
 	entries int
@@ -43,7 +44,8 @@ func (x *index) add(key []byte, block int) bool {
 	return true
 }
 
-// append appends the buckets and then their directory.
+// append appends the encoded index to dst: first the buckets, and then a directory with the end offset and the checksum of each
+// bucket.
 func (x *index) append(dst []byte) []byte {
 	directory, end := make([]byte, 0, directorySize), 0
 	for _, bucket := range x.buckets {
@@ -55,7 +57,8 @@ func (x *index) append(dst []byte) []byte {
 	return append(dst, directory...)
 }
 
-// findBlocks returns the numbers of the blocks whose entries have these high bits.
+// findBlocks returns the numbers of the blocks that can contain a key. bucket is the key's bucket of the index, and high contains the
+// highest 20 bits of the key's hash; see hashKey.
 func findBlocks(bucket []byte, high uint32) map[int]bool {
 	blocks := map[int]bool{}
 	for ; len(bucket) >= 4; bucket = bucket[4:] {

@@ -38,13 +38,13 @@ type Journal struct {
 	progress progress
 	series   [machine.SeriesCount]series
 	space    Space
-	// failed stops the writer after an error, until the next call of Flush.
+	// failed is set after a write error. While it is true, the journal drops new records. The next Flush or Sync resets it.
 	failed bool
 	// unusedRemoved is true if removeUnused has succeeded since the current history was loaded.
 	unusedRemoved bool
 	// disables is the content of the file disablesName. Its elements are not modified.
 	disables []machine.Disable
-	// reportReset is the cluster time at which lastReport was cleared.
+	// reportReset is the cluster time at which Expire has last cleared lastReport, so that the same warning can be logged again.
 	reportReset kv.Time
 
 	lastNumber     atomic.Uint64 // highest number in the name of a segment file
@@ -57,14 +57,15 @@ type Journal struct {
 type series struct {
 	// segments is sorted and has no overlaps. Queries share the slice, so it is replaced instead of modified.
 	segments []*segment
-	// active receives new records; it can be nil. During a replay, it can be older than other segments.
+	// active is the builder of the segment that receives new records, or nil. During a replay of the Raft log, its records can be
+	// older than those of other segments.
 	active *builder
-	// marks contains the marks of the block that storedMark has read last.
+	// marks caches the [machine.Mark] of each record in the block that storedMark has read last.
 	marks []machine.Mark
 }
 
-// New returns the journal in dir. It reads the files when it first receives events or a query. The state
-// machine of the feed must have been restored by then.
+// New returns the journal in dir. It reads the files when it first receives events or a query. By then, the state machine that writes
+// to feed must have been restored from its snapshot.
 func New(fsys vfs.FS, dir string, feed *machine.Feed, log *slog.Logger) *Journal {
 	j := &Journal{fs: fsys, dir: dir, feed: feed, log: log, space: Unlimited}
 	j.stats.Store(new(kv.JournalStats))
@@ -77,7 +78,7 @@ func (j *Journal) report(message string, err error) {
 	j.warn(message, "dir", j.dir, "error", err)
 }
 
-// repeatWarning is the interval at which [Journal.Expire] permits the same warning again.
+// repeatWarning is the time after which the same warning is logged again. [Journal.Expire] checks whether this time has passed.
 const repeatWarning = time.Minute
 
 // warn logs a message, unless it repeats the previous one within [repeatWarning].
@@ -126,7 +127,7 @@ func (s *series) bytes() (n int64) {
 	return n
 }
 
-// Close makes the waiting records durable and closes the files. The state machine must still be open.
+// Close writes and syncs the records that are still queued in the feed, and closes the files. The state machine must still be open.
 func (j *Journal) Close() {
 	j.Sync()
 	j.mu.Lock()

@@ -75,8 +75,8 @@ func (j *Journal) load(id uint64) {
 	}
 }
 
-// adopt adds the segments that load has found. Segments overlap if a crash has interrupted a rewrite. The
-// original is then kept.
+// adopt adds the segments that load has found on disk to a series. Two segments can contain the same records if a crash has
+// interrupted a rewrite. adopt then keeps the original segment, and deletes the copy.
 func (j *Journal) adopt(series machine.Series, list []*segment) {
 	slices.SortFunc(list, func(a, b *segment) int {
 		return cmp.Or(cmp.Compare(a.prev.Seq, b.prev.Seq), cmp.Compare(b.last.Seq, a.last.Seq), cmp.Compare(a.name, b.name))
@@ -99,7 +99,8 @@ func (j *Journal) adopt(series machine.Series, list []*segment) {
 		if err == nil {
 			continue
 		}
-		// After a power failure, an unsynced file can have holes. The replay of the Raft log fills them.
+		// The segment cannot be continued, for example because a power failure has left holes in the unsynced file. Copy its readable
+		// records to new files. The replay of the Raft log adds the missing ones.
 		parts, err := j.rewrite(seg, 0, math.MaxUint64, nil)
 		if err != nil {
 			j.report("cannot repair a file of the journal", err)
@@ -168,7 +169,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 		}
 		h, ok := parseHeader(data, r.id, offset)
 		complete := ok && h.end() <= r.size
-		// A damaged footer can contain valid copies of the headers. The order excludes them, because they repeat earlier records.
+		// A damaged footer can still contain valid copies of the block headers, which must not be taken for further blocks. They fail
+		// this check of the order, because they describe records that the scan has already passed.
 		inOrder := headers == nil || h.after(&headers[len(headers)-1])
 		if complete && inOrder {
 			headers = append(headers, h)
@@ -207,7 +209,7 @@ func fitsNeighbours(headers []header, i int) bool {
 	return h.follows(&headers[i-1])
 }
 
-// resume verifies a segment without a footer, and returns a builder that continues it.
+// resume verifies a segment that has no footer, and returns a builder that appends further records to its file.
 func (j *Journal) resume(s *segment) (*builder, error) {
 	f, err := j.fs.OpenFile(j.path(s.name), os.O_RDWR)
 	if err != nil {

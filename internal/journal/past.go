@@ -12,20 +12,20 @@ import (
 
 // pastKey is what is known about a key at the revision of a [kv.PastRange].
 type pastKey struct {
-	// state is the version that the first known change after the revision has replaced. Without such a change, it is the
-	// version in memory.
+	// state is the version that the key had before its first known change after the requested revision. If there is no such change, it
+	// is the version that the store has in memory.
 	state version
-	// changed is the revision of that change, or 0.
+	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the change has created a key of the series Busy.
+	// mayBeBusy is true if the key, as written by the change at the revision changed, can belong to the series [machine.Busy].
 	mayBeBusy bool
-	// segment and block contain the value, if changed is not 0.
+	// segment and block are the location of the value of state in the journal. They are set only if changed is not 0.
 	segment *segment
 	block   int
 }
 
-// pastRange collects one page.
+// pastRange collects one page of the result of [Journal.RangeAt].
 type pastRange struct {
 	*kv.PastRange
 	journal *snapshot // nil if the revision is in memory
@@ -33,15 +33,15 @@ type pastRange struct {
 	// base is the revision that is read from memory.
 	base kv.Revision
 	keys map[string]*pastKey
-	// next is the first key that the page cannot contain, or nil.
+	// next is the key at which the next page of the result starts, or nil if there is no further page.
 	next []byte
 
 	result kv.PastRangeResult
 	memory reservation
 }
 
-// RangeAt implements [kv.History.RangeAt]. It reads the oldest revision of the view, and reverts the changes
-// between the requested revision and that one.
+// RangeAt implements [kv.History.RangeAt]. If the requested revision is compacted, RangeAt reads the oldest revision that view still
+// has. It then uses the journal to undo the changes that were made after the requested revision.
 func (j *Journal) RangeAt(ctx context.Context, view machine.View, r *kv.PastRange) (kv.PastRangeResult, error) {
 	if err := view.AuthorizeRange(r.Key, r.End); err != nil {
 		return kv.PastRangeResult{}, err
@@ -88,8 +88,8 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether g can contain changes of keys that must be reverted: those after the requested revision,
-// up to p.base.
+// mayHideChanges reports whether the gap g can contain changes of keys that RangeAt must undo. These are the changes after the
+// requested revision, up to p.base.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false
@@ -97,7 +97,7 @@ func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	return g.Series != kv.SeriesAdmin && g.To > p.Revision && g.From <= p.base
 }
 
-// prune removes all keys except the first limit ones, and returns these in order.
+// prune reduces p.keys to the first limit keys in key order, and returns the remaining keys, sorted.
 func (p *pastRange) prune(limit int) []string {
 	keys := slices.Sorted(maps.Keys(p.keys))
 	if len(keys) <= limit {
@@ -163,7 +163,8 @@ func (p *pastRange) findChanges(ctx context.Context, series machine.Series, limi
 func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	switch {
 	case k.state.Version == 0:
-		// The key was created later. It can still have existed at the revision, if a gap hides its deletion.
+		// According to the journal, the key was created after the requested revision. But it may have existed at that revision too, if
+		// its deletion is in a gap of the journal.
 		for _, g := range p.result.Gaps {
 			mayContainKey := g.Series != kv.SeriesBusy || k.mayBeBusy
 			if g.From < k.changed && mayContainKey {
@@ -181,8 +182,9 @@ func (p *pastRange) unknown(k *pastKey) kv.Omission {
 	return k.omitted
 }
 
-// maybeSkipped reports whether a recovery, a restore or an import may have skipped the revision. A key can then have had
-// a value that this cluster has never seen. This is also assumed for revisions before the start of the history.
+// maybeSkipped reports whether the requested revision may be in a range of revisions that a recovery, a restore or an import has
+// skipped. At such a revision, a key can have had a value that this cluster has never seen. It also returns true for revisions before
+// the start of the history.
 func (p *pastRange) maybeSkipped() bool {
 	return slices.ContainsFunc(p.result.Gaps, func(g kv.HistoryGap) bool { return g.Series == 0 && g.From <= p.Revision })
 }

@@ -10,12 +10,13 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// progress is the content of the file stateName. If the file is lost, the journal repeats some work.
+// progress records how far the journal has come with purges and with the expiry of old records. It is stored in the file stateName. If
+// that file is lost, the journal only repeats some of this work.
 type progress struct {
 	ID uint64 `json:"id,string"`
-	// Purged is the number of purges whose values were removed from all segments.
+	// Purged is the number of purge commands that this member has completed, by removing the purged values from all segments.
 	Purged uint64 `json:"purged"`
-	// Expired contains the newest records that the limits for age and size have removed.
+	// Expired identifies, for each series, the newest record that was deleted because of the limits for age and size.
 	Expired machine.Marks `json:"expired"`
 }
 

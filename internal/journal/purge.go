@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Purged returns the number of purges whose values were removed from the files of the history id.
+// Purged returns the number of purge commands that this member has completed in the files of the history with the given ID.
 func (j *Journal) Purged(id uint64) uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -21,7 +21,8 @@ func (j *Journal) Purged(id uint64) uint64 {
 	return j.progress.Purged
 }
 
-// Purge removes the values of all pending purges from the files. It must not be called during a replay.
+// Purge executes all unfinished purge commands: it removes the purged values from the segment files. It must not be called during a
+// replay of the Raft log.
 func (j *Journal) Purge(ctx context.Context) {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()
@@ -67,7 +68,8 @@ func (j *Journal) finishPurge(h *machine.History) error {
 	return j.saveProgress()
 }
 
-// purge rewrites the segments that contain values of the purges after the first done ones.
+// purge rewrites each segment that still contains purged values, without these values. done is the number of purge commands that are
+// already complete; purge executes the later ones.
 func (s *snapshot) purge(ctx context.Context, done uint64) error {
 	j := s.j
 	purges, complete := s.History.PurgesAfter(done)
@@ -75,7 +77,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// If the keys of some purges are no longer known, every segment that they can have affected is removed completely.
+		// The state machine can have forgotten the key ranges of old purges. If so, delete every segment that is old enough to contain
+		// values of these purges.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {
@@ -122,7 +125,8 @@ func (s *snapshot) hasValues(ctx context.Context, seg *segment, purges []machine
 			}
 		}
 		scan.close()
-		// The segment can end with the start of a record that could not be completed. A rewrite drops it.
+		// A segment can end with the start of a record that was never completed. The scan skips that record, although it may contain
+		// purged values. Report such a segment too, because a rewrite drops the incomplete record.
 		found = found || seg.top > seg.last.Revision
 	}
 	return found, err

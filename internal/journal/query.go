@@ -13,15 +13,18 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// pageBlocks is the number of blocks after which a page ends. Reading them takes about half a second.
+// pageBlocks limits the number of blocks that a query reads for one page of results. Reading this many blocks takes about half a
+// second.
 const pageBlocks = 2048
 
-// cursor is the position at which a page starts. It is valid on all members.
+// cursor is the position in the history at which a page of query results starts. A cursor from one member is also valid on all other
+// members.
 type cursor struct {
 	revision kv.Revision
-	// admin is the number of a record of the series Admin, or 0 for the change of keys in the revision.
+	// admin is the sequence number of an administrative record (series Admin). It is 0 if the cursor points to the record with the key
+	// changes of the revision.
 	admin uint64
-	// position is the number of the first change.
+	// position is the index, within the record, of the first change that the page contains.
 	position int
 }
 
@@ -46,20 +49,21 @@ func cursorOf(r *record) cursor {
 	return cursor{revision: r.Mark.Revision}
 }
 
-// compare orders records by their age. Administrative changes follow the change of keys in their revision.
+// compare orders cursors from old to new. Within one revision, the record with the key changes comes before the administrative
+// records.
 func (c cursor) compare(other cursor) int {
 	return cmp.Or(cmp.Compare(c.revision, other.revision), cmp.Compare(c.admin, other.admin))
 }
 
-// query collects one page.
+// query collects one page of the result of [Journal.Records].
 type query struct {
 	*kv.HistoryQuery
 	*snapshot
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is set for a query of the caller's own records. Up to this record, the name of the caller has belonged to
-	// another user or token.
+	// nameFreed is set only if the caller queries its own records. It identifies the last record at which the caller's name still
+	// belonged to an earlier user or token. That record and older ones are not the caller's own.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage
@@ -125,8 +129,8 @@ func filterFor(q *kv.HistoryQuery, start cursor) *filter {
 	return f
 }
 
-// seriesFor returns the series that q reads. Administrative changes appear only in an audit, or if callers explicitly
-// request their own ones.
+// seriesFor returns the series that q reads. The series of administrative changes is included only in an audit query, or if q selects
+// the caller's own records and explicitly requests this series.
 func seriesFor(q *kv.HistoryQuery) kv.Series {
 	series := cmp.Or(q.Series, kv.SeriesMain|kv.SeriesBusy|kv.SeriesAdmin)
 	requestsOwnAdmin := q.Own && q.Series&kv.SeriesAdmin != 0
@@ -138,7 +142,8 @@ func seriesFor(q *kv.HistoryQuery) kv.Series {
 	return series
 }
 
-// reached reports whether the page, which ends at the revision end, could contain a record of the gap g.
+// reached reports whether the missing records of the gap g could have been on the current page of results. end is the revision at
+// which the page ends.
 func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	f := q.filter
 	from := max(g.From, end)
@@ -160,7 +165,8 @@ func (q *query) reached(g *kv.HistoryGap, end kv.Revision) bool {
 	if f.revisions == nil || g.Series == kv.SeriesAdmin {
 		return true
 	}
-	// The changes of a revision are in one series. If the page contains them, they are not in this gap.
+	// All changes of one revision are in the same record. If the page contains the record of a requested revision, that revision is
+	// therefore not missing, even if it is within the range of the gap.
 	found := map[kv.Revision]bool{}
 	for i := range q.page.Records {
 		if r := &q.page.Records[i]; r.Admin == nil {
@@ -192,7 +198,8 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 		at := cursorOf(s.record)
 		order := at.compare(start)
 		if order <= 0 && q.filter.hasRecord(&s.record.Mark) {
-			// The limit for the blocks does not apply at the start of the page. Otherwise, the next page could start there again.
+			// Do not end the page because of pageBlocks while the scan is still at the start cursor. Otherwise the next page would
+			// have the same cursor, and the query would never advance.
 			readTooMuch := blocks > pageBlocks && order < 0
 			if len(q.page.Records) >= pageLimit(q.Limit) || q.pageFull() || readTooMuch {
 				return at, nil
@@ -211,7 +218,8 @@ func (q *query) collect(ctx context.Context, start cursor) (end cursor, err erro
 	}
 }
 
-// newest returns the scanner with the newest record, or nil, and the number of blocks that all have read.
+// newest returns the scanner whose current record is the newest, or nil if all scanners have ended. blocks is the total number of
+// blocks that the scanners have read.
 func newest(scanners []*scanner) (best *scanner, blocks int) {
 	for _, s := range scanners {
 		blocks += s.blocksRead
@@ -366,7 +374,8 @@ type reservation struct {
 	reserved int64                   // argument of the last call of reserve
 }
 
-// add counts one item. It calls reserve only after the total has grown by a step, and not for every item.
+// add accounts for the memory of one result item with payload bytes of data. It does not call r.reserve for every item, but only after
+// the total has grown by more than 16 KiB and more than one eighth since the last call.
 func (r *reservation) add(payload int) error {
 	const perItem, step = 256, 16 << 10
 	r.payload += int64(payload)

@@ -95,7 +95,7 @@ func appendChange(dst []byte, rev kv.Revision, key []byte, prev, now *kv.KeyValu
 type decoder struct {
 	data   []byte
 	failed bool
-	// values is the position of the next value, and limit the size of all values.
+	// values is the offset of the next value within the values of the block. limit is the total size of these values.
 	values, limit int
 }
 
@@ -191,7 +191,7 @@ func (b *block) decode(series machine.Series, data []byte) (ok bool) {
 	if d.failed || len(b.records) == 0 {
 		return false
 	}
-	// The header names the last complete record.
+	// Check the decoded records against the header, whose field last identifies the last record that ends in this block.
 	if h.open() {
 		return e.Prev == h.last
 	}

@@ -9,13 +9,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// ageSteps is the number of segments into which the maximum age is divided. Only whole segments expire, so a record can exceed
-// the maximum age by one step.
+// ageSteps determines how much time one segment can span: the maximum age of the history divided by ageSteps. Only whole segments
+// expire, so a record can exceed the maximum age by this time.
 const ageSteps = 16
 
-// Expire removes the records that exceed the maximum age or size at the cluster time now, and the files of
-// other histories. It must not be called during a replay, which passes through earlier settings. It returns
-// false if history is disabled and no files remain.
+// Expire removes the records that exceed the maximum age or size at the cluster time now, and the files of other histories. It must
+// not be called during a replay of the Raft log, because the state machine can then have outdated limits. It returns false if history
+// is disabled and no files remain.
 func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -84,7 +84,8 @@ func (j *Journal) expireSeries(series machine.Series, now kv.Time) {
 	}
 }
 
-// removeUnused removes the files of other histories, and of interrupted work. The caller must hold both locks.
+// removeUnused removes the segment files that belong to another history ID, and leftover temporary files. The caller must hold
+// j.rewriting and j.mu.
 func (j *Journal) removeUnused() error {
 	names, err := j.fs.ReadDir(j.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -103,9 +104,10 @@ func (j *Journal) removeUnused() error {
 	return nil
 }
 
-// Shrink removes the oldest segments of the series in which until the journal has at most size bytes. It reports whether the
-// journal has reached that size. The removed records count as missing, so that [Journal.Fill] copies them when the disk has
-// space again. The series of quotas are always removed first, because they must not displace other records.
+// Shrink removes the oldest segments until the journal has at most size bytes, and reports whether it has reached that size. The
+// argument which selects the series that may lose segments. The series for keys under a quota always lose their segments first,
+// because they must not displace other records. The removed records count as missing, so that [Journal.Fill] copies them from other
+// members when the disk has space again.
 func (j *Journal) Shrink(size int64, which kv.Series) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -162,8 +164,8 @@ func (s *series) oldestTime() kv.Time {
 	return s.active.last().Time
 }
 
-// DropUnapplied removes the records that the state machine has not announced. A recovery calls it after the
-// replay of a log that may have lost entries, because later records will reuse their numbers.
+// DropUnapplied removes the stored records that are newer than the last change that the state machine has applied. A recovery calls it
+// after it has replayed a Raft log that may have lost entries, because new records will reuse the sequence numbers of these records.
 func (j *Journal) DropUnapplied() error {
 	j.rewriting.Lock()
 	defer j.rewriting.Unlock()

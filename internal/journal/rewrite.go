@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/internal/state/machine"
 )
 
-// rewrite copies the records from after+1 to last of the segment s to new files. It omits the values that the given purges
-// remove, and skips damaged blocks. Each result contains consecutive records, so damage can cause several results.
+// rewrite copies the records from after+1 to last of the segment s to new files. It omits the values that the given purges remove, and
+// skips damaged blocks. It returns several segments if it has skipped damage, because each segment must contain consecutive records.
 func (j *Journal) rewrite(s *segment, after, last uint64, purges []machine.Purge) ([]*segment, error) {
 	r, err := j.openReader(s)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether [kv.HistoryQuery.HideRoutine] omits a change of the current record of s, and counts it. The arguments
-// are those that [scanner.changes] yields.
+// hide reports whether the query omits the change c as a routine change; see [kv.HistoryQuery.HideRoutine]. If so, it increments
+// q.page.Hidden. c belongs to the current record of s, and the arguments from b on are those that [scanner.changes] yields.
 func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil
@@ -36,7 +36,8 @@ func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine 
 	return routine, err
 }
 
-// sameValue reports whether the update c is known to keep the value.
+// sameValue reports whether the key has the same value before and after the change c. It returns false if the values are not
+// available.
 func (q *query) sameValue(s *scanner, b *block, c *change) (bool, error) {
 	if c.prev.size != c.now.size || omission(q.purges, s.record.Mark.Revision, c) != 0 {
 		return false, nil
@@ -66,8 +67,8 @@ func (q *query) renews(s *scanner, b *block, c *change) (bool, error) {
 }
 
 const (
-	// timesAhead is the number of older revisions whose times timeOf also reads. A query runs from new to old, so it will
-	// probably need them next.
+	// When timeOf looks up the time of a revision, it also caches the times of the timesAhead preceding revisions. A query runs from
+	// new to old, so it will probably need these next.
 	timesAhead = 1000
 	// maxTimes is the number of cached times above which timeOf clears the cache.
 	maxTimes = 32_000

@@ -17,11 +17,12 @@ type scanner struct {
 	filter *filter
 	// segments contains the segments that were not opened yet, oldest first.
 	segments []*segment
-	// below is higher than the number of every record that next can still return.
+	// below is an exclusive upper bound for the sequence numbers of the records that next can still return.
 	below uint64
 
 	reader *reader
-	// indexed contains the blocks that can have the key of the filter, or is nil.
+	// indexed contains the numbers of the blocks that can contain the filter's key, according to the index of the current segment. It
+	// is nil if the filter does not select a single key, or if the segment has no index.
 	indexed map[int]bool
 	block   block
 	// at is the number of the current block in its segment.
@@ -165,8 +166,8 @@ func (s *scanner) changes(from int, yield func(b *block, i, position int, c *cha
 	return nil
 }
 
-// keyAt returns the key of a change of the current record, or nil if there is none. The change must be in b, which is the
-// block i, or in a block next to it.
+// keyAt returns the key of the change with the index position in the current record, or nil if there is no such change. b is the
+// already decoded block number i. The change must be in b, or in the block directly before or after b.
 func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 	table, seq := s.reader.table, s.record.Mark.Seq
 	r := &b.records[seq-table[i].prev.Seq-1]
@@ -194,7 +195,8 @@ func (s *scanner) keyAt(b *block, i, position int) ([]byte, error) {
 // maxRepairs limits how often a query starts again because a file was damaged or replaced.
 const maxRepairs = 256
 
-// read calls f with the content of the journal. If f finds a damaged file, read repairs it and calls f again.
+// read calls f with a snapshot of the journal. If f fails because a file is damaged, read repairs the file and calls f again with a
+// new snapshot.
 func read[T any](j *Journal, f func(*snapshot) (T, error)) (result T, err error) {
 	for range maxRepairs {
 		var s *snapshot

@@ -38,8 +38,8 @@ type segment struct {
 	indexSize int64 // in bytes; 0 if there is no index
 	blocks    int
 
-	// A segment that is not sealed has its headers and its index in memory. index is nil if there is none. If tail is not
-	// nil, it contains the two parts of the last block, which is not written yet.
+	// A segment whose file has no footer yet keeps its block headers and its index in memory. index is nil if the segment has no
+	// index. If tail is not nil, it contains the records and the values of the last block, which is not written to the file yet.
 	headers []header
 	index   *index
 	tail    *[2][]byte
@@ -78,12 +78,13 @@ type reader struct {
 	table []header
 }
 
-// block is a decoded block. Its memory is reused for the next one.
+// block is a decoded block of a segment file. Readers reuse the struct and its buffers for the next block that they read.
 type block struct {
 	header  *header
 	records []record
 	changes []change
-	// buffers contains the stored and the decompressed records, and then the same for the values.
+	// buffers contains four reusable buffers, in this order: the records as stored in the file, the decompressed records, the values
+	// as stored, and the decompressed values.
 	buffers [4][]byte
 	values  []byte
 }
@@ -226,7 +227,8 @@ func (r *reader) loadValues(b *block) (err error) {
 
 func (b *block) value(v *version) []byte { return b.values[v.at : v.at+v.size] }
 
-// verifyPart compares the checksum of a part in small steps. It returns the buffer for the next call.
+// verifyPart verifies the checksum of the records or the values of a block, which start at offset. It reads them in small pieces into
+// buf, and returns the buffer so that the next call can reuse it.
 func (r *reader) verifyPart(buf []byte, offset int64, p part) (_ []byte, err error) {
 	sum := uint32(0)
 	for end := offset + int64(p.stored); offset < end; offset += int64(len(buf)) {

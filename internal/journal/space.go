@@ -8,17 +8,19 @@ import (
 
 // Space limits the size of the journal on one member.
 type Space struct {
-	// Limit replaces the setting MaxBytes if it is lower.
+	// Limit is this member's own maximum size of the journal in bytes. It applies instead of the cluster's setting MaxBytes if it is
+	// lower.
 	Limit int64
 	// Budget is the size in bytes that the journal may have with the current free space of the disk. If it is not positive,
 	// new records are dropped.
 	Budget int64
 }
 
-// Unlimited is the Space of a journal that only its settings limit.
+// Unlimited is a Space without limits of its own, so that only the cluster's history settings limit the journal.
 var Unlimited = Space{Limit: math.MaxInt64, Budget: math.MaxInt64}
 
-// SetSpace sets the limits for new records. [Journal.Expire] and [Journal.Shrink] remove existing ones.
+// SetSpace sets the limits that apply when new records are written. It removes no existing records; [Journal.Expire] and
+// [Journal.Shrink] do that.
 func (j *Journal) SetSpace(s Space) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -28,8 +30,8 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns the part of the limit that a series may use, in bytes. If quotas exist, their series take their part from
-// the series Busy.
+// share returns the number of bytes that the series s may use, as a fixed fraction of the journal's size limit. If the cluster has
+// quotas, the shares of QuotaMain and QuotaBusy are subtracted from the share of Busy.
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {
@@ -38,5 +40,6 @@ func (j *Journal) share(s machine.Series) int64 {
 	return j.limit() / 16 * sixteenths[s]
 }
 
-// segmentSize returns the size at which the segments of a series with this share end.
+// segmentSize returns the file size at which a series starts a new segment. share is the number of bytes that the whole series may
+// use.
 func segmentSize(share int64) int64 { return min(share/16, 8<<20) }

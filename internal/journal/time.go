@@ -50,10 +50,10 @@ func (j *Journal) RevisionAtTime(ctx context.Context, t time.Time, scope Scope) 
 	})
 }
 
-// GapError reports that a time is in a gap. It wraps [kv.ErrHistoryGap].
+// GapError reports that the requested time falls into a period whose records are missing in the journal. It wraps [kv.ErrHistoryGap].
 type GapError struct {
 	Gap kv.HistoryGap
-	// Before is the newest revision that is known not to be after this time.
+	// Before is the newest revision that is known to have been written at or before the requested time.
 	Before kv.Revision
 }
 
@@ -94,7 +94,8 @@ func (s *snapshot) checkNext(ctx context.Context, rev kv.Revision, scope Scope) 
 	return nil
 }
 
-// newestRevision returns the newest change of keys that f selects, or 0. It raises the lower bound of f.
+// newestRevision returns the revision of the newest key change that f selects, or 0 if there is none. As a side effect, it raises
+// f.minRevision to that revision.
 func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revision, _ error) {
 	for _, series := range machine.KeySeries() {
 		m, err := s.newest(ctx, series, f)

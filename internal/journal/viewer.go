@@ -19,7 +19,8 @@ type Viewer struct {
 	Created kv.Time
 	// MayRead reports whether the caller may read a key. It is nil if the caller may read all selected keys.
 	MayRead func(key []byte) bool
-	// Scope contains the keys of a query without a range.
+	// Scope describes the keys that a query covers if the query itself specifies no key range. It determines which gaps the result
+	// reports.
 	Scope Scope
 	// Addresses is true if the caller may read the addresses of authors.
 	Addresses bool
@@ -58,7 +59,8 @@ func (v *Viewer) is(a *kv.Author) bool {
 	return true
 }
 
-// predecessor returns the last record up to which the name of the caller belonged to another user or token, or the zero value.
+// predecessor returns the newest administrative record that has deleted a user or created a token with the caller's name. Up to that
+// record, the name belonged to someone else. The result is zero if there is no such record.
 func (s *snapshot) predecessor(ctx context.Context, v *Viewer) (machine.Mark, error) {
 	scan := s.scan(ctx, machine.Admin, newFilter(nil, nil))
 	defer scan.close()

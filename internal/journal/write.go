@@ -19,8 +19,8 @@ func (j *Journal) drain() {
 	if j.closed {
 		return
 	}
-	// The loop takes only the batches that wait now, so it ends even if the state machine continues to add batches. It runs
-	// at least once, because the position can change without a batch.
+	// Take only as many batches as are queued now, so that the loop ends even if the state machine keeps adding batches. Run at least
+	// once, because the position of the feed can change without a batch.
 	for left, _ := j.feed.Waiting(); ; left-- {
 		batch, position := j.feed.Take()
 		if batch != nil {
@@ -40,8 +40,8 @@ func (j *Journal) drain() {
 	j.publishStats()
 }
 
-// moveTo sets the position of the journal in the feed. It loads the files if the position belongs to another history, and
-// removes the records that contradict the position.
+// moveTo sets j.position, which records how far the journal has processed the output of the state machine. If p belongs to another
+// history ID, moveTo loads the files of that history. It also removes stored records that differ from the last records according to p.
 func (j *Journal) moveTo(p machine.FeedPosition) {
 	if j.position.History == nil {
 		j.loadDisables()
@@ -52,7 +52,8 @@ func (j *Journal) moveTo(p machine.FeedPosition) {
 	before := j.position
 	j.position = p
 	for series := range machine.SeriesCount {
-		// After a snapshot or dropped events, it is unknown where a difference starts, so all records of the series are removed.
+		// The position can skip records, after the state machine has loaded a snapshot or the feed has dropped events. If the stored
+		// record at the new position differs, the first differing record is unknown, so remove all records of the series.
 		if p.Last[series] != before.Last[series] && j.contradicts(series, p.Last[series]) {
 			j.dropContradicted(series, 0)
 		}
@@ -70,8 +71,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A replay can write a record that was missing when a later purge ran. The purge must then run again, or the purged
-	// values would stay on the disk.
+	// A replay of the Raft log can write a record that was missing when a later purge command was executed. Mark that purge as
+	// unfinished, so that it runs again. Otherwise the purged values would stay on the disk.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {
@@ -80,8 +81,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 		}
 	}
 	tooLarge := j.appendRecord(batch, e, skipCompression, 0)
-	// A record that exceeds the limit of the cluster is stored without its values. If it exceeds only the lower limit of this
-	// member, it remains a gap, because other members have its values.
+	// If a record is too large for the cluster's size limit of the history, store it without its values. If it is too large only for
+	// this member's lower limit, do not store it at all, because other members have it with its values.
 	if tooLarge && j.limit() == h.MaxBytes {
 		j.appendRecord(batch, e, skipCompression, kv.ValueTooLarge)
 	}
@@ -131,13 +132,14 @@ func (j *Journal) appendRecord(batch *machine.Batch, e *machine.Event, skipCompr
 	return errors.Is(b.err, errRecordTooLarge)
 }
 
-// fail reports a failed write, and stops the writer until the next flush. A record that is too large does not stop the writer.
+// fail logs a write error, and makes the journal drop new records until the next flush. If the error only means that one record was
+// too large, the journal continues to write.
 func (j *Journal) fail(err error) {
 	j.failed = !errors.Is(err, errRecordTooLarge)
 	j.report("cannot write the journal; the history of this member has a gap", err)
 }
 
-// seal ends the active segment of a series.
+// seal writes the footer of the segment that receives the new records of a series, and closes its file.
 func (j *Journal) seal(series machine.Series) {
 	s := &j.series[series]
 	if s.active == nil {
@@ -153,7 +155,8 @@ func (j *Journal) seal(series machine.Series) {
 	}
 }
 
-// Flush writes the waiting records to the files, so that they survive the end of the process.
+// Flush writes the queued and buffered records to the files, without a sync. They then survive a crash of the process, but not a power
+// failure.
 func (j *Journal) Flush() { j.flush(func(b *builder) { b.writeBlock(nil) }) }
 
 // Sync makes the waiting records durable.

@@ -51,7 +51,7 @@ func (r Recipients) Texts() (keys []string) {
 // Identities are private keys.
 type Identities []age.Identity
 
-// ParseRecipients parses public keys. Errors do not contain the text, which could be a private key.
+// ParseRecipients parses public keys. Its errors do not quote the input, because a user may have passed a private key by mistake.
 func ParseRecipients(keys []string) (all Recipients, err error) {
 	for _, key := range keys {
 		if strings.Contains(strings.ToUpper(key), "AGE-SECRET-KEY-") {

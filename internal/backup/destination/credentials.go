@@ -23,14 +23,17 @@ import (
 const (
 	// credentialsAge is the time after which credentials are read again, so that a file can be replaced.
 	credentialsAge = time.Minute
-	// roleTimeout limits a request for the credentials of a role. Outside of a cloud, it gets no response.
+	// roleTimeout limits a request for the credentials of the machine's IAM role. The limit is necessary because such a request
+	// receives no response on a machine outside of a cloud.
 	roleTimeout = 5 * time.Second
-	// maxSecrets is the number of values that redact removes: those of the last two credentials.
+	// maxSecrets is the maximum number of secret strings that redact removes from error messages. It is enough for the last two sets
+	// of credentials, each with three values in plain and in URL-encoded form.
 	maxSecrets = 12
 )
 
-// credentialSource finds credentials in the order of the AWS tools: variables, the shared file, and the role
-// of the pod, container or instance. credentials.Chain would hide all errors and send anonymous requests.
+// credentialSource looks for S3 credentials in the same order as the AWS tools: in environment variables, in the shared credentials
+// file, and from the IAM role of the pod, container or instance. It does not use credentials.Chain, because that would hide all errors
+// and send anonymous requests.
 type credentialSource struct {
 	file, region string
 	transport    *http.Transport
@@ -63,7 +66,8 @@ func (c *credentialSource) RetrieveWithCredContext(cc *credentials.CredContext) 
 	}
 	for _, secret := range []string{v.SessionToken, v.SecretAccessKey, v.AccessKeyID} {
 		for _, form := range []string{secret, url.QueryEscape(secret)} {
-			// A shorter value is no secret, and its removal would make messages unreadable.
+			// Do not redact values with fewer than 8 characters. They are too short to be real secrets, and replacing them would make
+			// error messages unreadable.
 			if len(form) >= 8 && !slices.Contains(c.secrets, form) {
 				c.secrets = append(c.secrets, form)
 			}
@@ -111,8 +115,8 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 	return v, nil
 }
 
-// hasDefaultProfile reports whether the files of the AWS tools are meant to provide credentials, even if they are invalid.
-// A profile with only a region is usual on a machine with a role.
+// hasDefaultProfile reports whether the default profile in the AWS configuration files contains settings for credentials, even invalid
+// ones. A profile with only a region does not count, because that is common on a machine that uses an IAM role.
 func hasDefaultProfile() bool {
 	inHome := func(name string) string {
 		if home, err := os.UserHomeDir(); err == nil {

@@ -71,7 +71,8 @@ func Open(location string, o Options) (Store, error) {
 	return openBucket(path, o)
 }
 
-// checkLocal rejects a new relative directory whose name is probably meant for another place, such as HOST:/PATH.
+// checkLocal rejects a relative path that does not exist and that looks like a remote location or an unexpanded home directory, such
+// as HOST:/PATH or ~/backups.
 func checkLocal(location string) error {
 	foreign, _ := regexp.MatchString(`^(~|[^/\\]{2,}:|\\\\|(?i:s3|gs|https?);?//)`, location)
 	if !foreign || filepath.IsAbs(location) {

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// directory stores each object in a file that only the owner can read. If the root is meant for a group, that group
-// also has access, so that members with different user IDs can share it.
+// directory is a [Store] that keeps each object in a file that only the owner can read. If the root directory has the mode groupDir,
+// its group can also read the files, so that members with different user IDs can share the directory.
 type directory struct {
 	root       string
 	checkSpace func(dir string) error
@@ -48,7 +48,7 @@ func (d *directory) Put(ctx context.Context, name string, write func(io.Writer) 
 // groupDir is the mode of a directory that a group shares. New files in it belong to this group.
 const groupDir = fs.ModeSetgid | 0o770
 
-// makeDirs creates the directories of an object, and returns the access of its file.
+// makeDirs creates the parent directories for the object name, and returns the permissions that the object's file must have.
 func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) {
 	isShared := func(dir string) bool {
 		info, err := os.Stat(dir)
@@ -67,15 +67,16 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 			return access, err
 		}
 		if err := os.Chmod(dir, groupDir); err != nil {
-			// Continue without the group. A member that then lacks access reports this in its test of the destination.
+			// Continue without permissions for the group. If another member then cannot access the directory, its periodic test of the
+			// destination reports that.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}
 	return atomicfile.Access{Mode: new(fs.FileMode(0o640))}, nil
 }
 
-// syncBytes is the size after which a file is synced and the free space is checked. One large sync at the
-// end would delay the syncs of a Raft log on the same disk.
+// syncBytes is the number of bytes after which the writer syncs the file and checks the free space. It syncs in small steps because
+// one large sync at the end would delay the syncs of a Raft log on the same disk.
 const syncBytes = 4 << 20
 
 type fileWriter struct {
@@ -162,7 +163,8 @@ func IsPrivate(dir string) bool {
 	return isPrivate(dir, string(mounts))
 }
 
-// isPrivate reads the root and the mount point of each mount; see proc_pid_mountinfo(5).
+// isPrivate implements [IsPrivate]. mounts is the content of /proc/self/mountinfo; see proc_pid_mountinfo(5). The mount with the
+// longest mount point that contains dir decides the result.
 func isPrivate(dir, mounts string) (private bool) {
 	longest := 0
 	for line := range strings.Lines(mounts) {

@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	// partSize is the memory of an upload. With S3's limit of 10,000 parts, an object can have 78 GiB.
+	// partSize is the size of each part of a multipart upload, and thus of the upload's buffer. With S3's limit of 10,000 parts, an
+	// object can have 78 GiB.
 	partSize = 8 << 20
-	// smallObject is the size up to which an upload does not allocate a whole part.
+	// smallObject is the object size up to which an upload uses a small buffer, instead of allocating partSize bytes.
 	smallObject = 256 << 10
 	// abortTimeout limits the removal of the parts of a failed upload.
 	abortTimeout = 2 * time.Second
@@ -36,8 +37,8 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	return err
 }
 
-// upload sends a small object with one request, and a large one in parts. Each request is repeated
-// separately. minio.Client.PutObject needs three requests and a whole part for each object of unknown size.
+// upload sends a small object with one request, and a large one in parts. A failed request is retried on its own. The type does not
+// use minio.Client.PutObject, because that needs three requests and a buffer for a whole part for each object of unknown size.
 type upload struct {
 	ctx    context.Context
 	bucket *bucket

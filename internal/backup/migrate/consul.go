@@ -28,8 +28,9 @@ type ConsulRequest struct {
 	Transport     http.RoundTripper
 }
 
-// ConsulURL parses the address of an agent. secure selects HTTPS for an address without a scheme. The default port is
-// that of an agent, except after https://, which usually leads to a proxy.
+// ConsulURL parses the address of a Consul agent. secure selects HTTPS for an address without a scheme. The default port is the
+// agent's port 8500. An address that starts with https:// keeps the default port of HTTPS instead, because such an address usually
+// leads to a proxy.
 func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	if ip, err := netip.ParseAddr(address); err == nil && ip.Is6() {
 		address = "[" + address + "]"
@@ -58,7 +59,8 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 
 // Consul is a [Source] with the keys of Consul at one index, in memory.
 type Consul struct {
-	// Flagged contains the keys that have flags, and Locked the keys that a session holds. Only their values are copied.
+	// Flagged lists the keys that have Consul flags, and Locked lists the keys that a Consul session has locked. The values of these
+	// keys are copied, but the flags and the locks are not.
 	Flagged, Locked []string
 	// Reserved contains the keys that the source omits, because they start with [kv.ReservedPrefix].
 	Reserved []string
@@ -83,7 +85,7 @@ func ReadConsul(ctx context.Context, r ConsulRequest) (*Consul, error) {
 	if r.Token != "" {
 		request.Header.Set("X-Consul-Token", r.Token)
 	}
-	// A redirect would send the token to another server.
+	// Do not follow redirects, because they could send the Consul token to another server.
 	client := http.Client{Transport: r.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	response, err := client.Do(request)
 	if err != nil {

@@ -119,9 +119,10 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 
 // mergePass selects the work of one call of merge.
 type mergePass struct {
-	// extraKeys selects the keys that exist only in the target.
+	// If extraKeys is true, the pass handles the keys that exist only in the target.
 	extraKeys bool
-	// sourceKeys selects all keys of the source. Without it, merge copies only the keys without a lease whose value shrinks.
+	// If sourceKeys is true, the pass copies all keys of the source. Otherwise it copies only the keys that free space in the target:
+	// those that have no lease, and a shorter value in the source than in the target.
 	sourceKeys bool
 }
 

@@ -30,7 +30,8 @@ type leases struct {
 	known   map[kv.LeaseID]kv.LeaseResult // leases of the source
 	inUse   map[kv.LeaseID]copied         // leases that exist in the target
 	granted int64
-	// renewing contains the leases that must not expire in the target. Follow removes those that end in the source.
+	// renewing contains the leases that the Copier keeps alive in the target. During Follow, a lease is removed from the map when it
+	// expires or is revoked in the source.
 	renewing map[kv.LeaseID]renewal
 }
 
@@ -98,7 +99,8 @@ func (l *leases) grantAll(ctx context.Context) error {
 	return group.Wait()
 }
 
-// expiryPause lets the target delete an expired lease.
+// expiryPause is how long ensure waits for the target to delete an expired lease, before it tries again to create a lease with the
+// same ID.
 const expiryPause = 50 * time.Millisecond
 
 // ensure creates the lease in the target store if it does not exist there, and returns its ID. If
@@ -159,8 +161,8 @@ func (l *leases) forget(id kv.LeaseID) {
 	delete(l.inUse, id)
 }
 
-// wasGranted reports whether this Copier has created the lease in the target. A key that had the same lease ID there
-// has then expired, even if an earlier read returned it.
+// wasGranted reports whether this Copier has created the lease in the target. If so, an older lease with the same ID may have expired
+// there during the copy. Its keys are then missing, even if an earlier read of the target returned them.
 func (l *leases) wasGranted(id kv.LeaseID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

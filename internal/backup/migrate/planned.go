@@ -12,7 +12,7 @@ import (
 type step struct {
 	// source reads the source at the revision that is being copied.
 	source Source
-	// deletes reports whether the step deletes a key of the target that is not in source.
+	// deletes reports whether the Copier deletes the given key of the target, which does not exist in source, as part of these writes.
 	deletes func(*kv.KeyValue) bool
 }
 
@@ -22,7 +22,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys reports whether the target has a key in a range after the current step. The range is one key or a prefix.
+// leavesKeys reports whether the target will contain a key in the range from key to end after the Copier has completed the writes that
+// c.step describes. The range is one key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

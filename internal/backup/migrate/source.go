@@ -92,7 +92,8 @@ func (f fileSource) bounds(key, end []byte) (from, to int) {
 	return bounds(f.Search, f.Len(), key, end)
 }
 
-// bounds returns the positions of a range in n sorted keys. search returns the position of the first key that is not smaller.
+// bounds returns the indexes [from, to) of the key range from key to end in a sorted list of n keys. The function search must return
+// the index of the first key that is not less than its argument.
 func bounds(search func(key []byte) int, n int, key, end []byte) (from, to int) {
 	from = search(key)
 	to = n

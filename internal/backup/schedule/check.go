@@ -15,14 +15,15 @@ import (
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000
-	// idleChecks is the factor by which an idle cluster checks less often.
+	// idleChecks multiplies the time between two checks of the destination while the cluster has no new log entries.
 	idleChecks = 3
-	// comparedObjects is the number of recent uploads whose last entries are compared with the log. One is not
-	// sufficient, because the first entries of two terms with the same number are equal.
+	// comparedObjects is the number of recent uploads that diverges compares with the local Raft log, by the checksum of their last
+	// entry. One upload is not sufficient, because two diverged logs can both have a term with the same number, and the first entries
+	// of these terms are equal.
 	comparedObjects = 8
 )
 
-// checkState describes the checks that the destination can restore the current state.
+// checkState is the state of the leader's periodic checks that the objects in the destination can restore the current state.
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
@@ -32,8 +33,8 @@ type checkState struct {
 	pause           time.Duration
 }
 
-// list reads the destination at the start of a term. It finds the object after which the uploads continue, or requests a
-// full backup if there is none.
+// list lists the objects in the destination when this member has become the leader. It finds the last object from which the uploads of
+// log entries can continue, or requests a full backup if there is no such object.
 func (t *term) list(ctx context.Context) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err != nil {
@@ -96,8 +97,8 @@ func (t *term) check(ctx context.Context) error {
 	t.checks.last = began
 	s := branches.Get(t.branch)
 	latest := branches.Latest()
-	// A later branch belongs to a copy of this cluster. While that copy runs, this cluster stays on its own branch. Otherwise,
-	// the two would start new branches forever.
+	// A higher branch number means that a copy of this cluster also writes to the destination; see [series.Branches]. While that copy
+	// runs, this cluster keeps its branch number. Otherwise the two clusters would take turns at starting new branches forever.
 	hasCopy := latest.Branch > t.branch
 	copyStopped := hasCopy && time.Since(latest.Newest().To).Abs() > t.maxSilence()
 	if t.diverges(s, now.Index) || copyStopped {
@@ -117,8 +118,8 @@ func (t *term) check(ctx context.Context) error {
 	return nil
 }
 
-// diverges reports whether s contains entries that differ from the log. The caller must read the index committed after it
-// has listed s. An object with a higher index then cannot come from this log.
+// diverges reports whether the backups in s contain entries that differ from the local Raft log. committed is the current commit
+// index. The caller must read it after it has listed s, so that an object with a higher index cannot come from this log.
 func (t *term) diverges(s *series.Series, committed uint64) bool {
 	recent := slices.Concat(s.Fulls[max(0, len(s.Fulls)-1):], s.Logs[max(0, len(s.Logs)-comparedObjects):])
 	return slices.ContainsFunc(recent, func(o series.Object) bool {
@@ -130,8 +131,8 @@ func (t *term) diverges(s *series.Series, committed uint64) bool {
 	})
 }
 
-// defect returns the reason why s cannot restore the last upload with the current recipients. If there is none, it records
-// the sizes of the objects for the next call, and returns nil.
+// defect returns an error if the objects in s cannot restore the state of the last upload, or if they are not encrypted for the
+// current recipients. Otherwise it records the sizes of the objects, so that the next call can detect a change, and returns nil.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -168,8 +169,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull records that the destination cannot restore the current state. It removes the times from the status, and
-// requests a full backup.
+// requestFull records that the destination cannot restore the current state. It clears the times of the last backup and upload in the
+// member's status, and requests a full backup.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

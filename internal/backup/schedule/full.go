@@ -35,7 +35,8 @@ func (t *term) fullDue() bool {
 	return hasGap || intervalPassed || uploadsTooLarge
 }
 
-// startFull creates a full backup on another goroutine. It repeats the failed backup if that is still recent enough.
+// startFull creates a full backup on another goroutine. If the previous attempt has failed and its snapshot is still recent enough,
+// startFull reuses that snapshot.
 func (t *term) startFull(ctx context.Context) {
 	o := t.full.failed
 	if o.Last < t.needed || time.Since(o.To).Abs() > t.snapshotAge() {
@@ -64,7 +65,7 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 		t.verified = o
 		t.logBytes -= logBytes
 		t.checks.sizes[o.Name()] = o.Size
-		// A check and an inspection are due at once.
+		// Reset both times, so that the next check of the destination and the next deletion of expired objects are due at once.
 		t.checks.last = time.Time{}
 		t.inspection.next = time.Time{}
 		t.Logger.Info("stored and verified a full backup", "destination", t.Store.String(), "object", o.Name(), "bytes", o.Size)
@@ -75,8 +76,9 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 	t.result(ctx, fullBackup, err)
 }
 
-// createFull stores the backup o and its checksum file. It takes a new snapshot if o has only a branch. After an
-// error, the result is the backup for the next attempt.
+// createFull stores the full backup o and its checksum file. If o.Full is false, only o.Branch is set, and createFull first takes a
+// new snapshot. After an error, the returned object is the backup that the next attempt can repeat, or zero if that attempt needs a
+// new snapshot.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)

@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// guardedStore is the destination of one version of the schedule. It rejects changes as soon as the member has applied
-// another version, which can have other recipients. It also rejects a directory without the marker of the schedule.
+// guardedStore wraps the destination of one version of the backup schedule. It rejects writes and deletions as soon as the member has
+// applied another version, because that version can have other encryption recipients. It also rejects them if the directory lacks the
+// schedule's marker file, which identifies the storage; see markerText.
 type guardedStore struct {
 	destination.Store
 	host   Host
@@ -51,7 +52,8 @@ func (g *guardedStore) Delete(ctx context.Context, name string) error {
 	return g.Store.Delete(ctx, name)
 }
 
-// List also fails without the marker. Otherwise, the leader would conclude from an unmounted directory that its backups are lost.
+// List fails if the marker file is missing, as Put and Delete do. Otherwise, the leader would see an unmounted directory as empty, and
+// conclude that its backups are lost.
 func (g *guardedStore) List(ctx context.Context, dir, after string) ([]destination.Object, error) {
 	if err := g.check(ctx); err != nil {
 		return nil, err

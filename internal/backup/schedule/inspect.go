@@ -12,11 +12,13 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
-// inspectionState describes the inspection: the slow work of reading an inherited backup and deleting expired objects.
+// inspectionState is the state of the inspection, a slow background task of the leader. The inspection verifies the full backup that
+// an earlier leader has stored, and deletes expired objects.
 type inspectionState struct {
 	running bool
 	next    time.Time
-	// inherited is the full backup of an earlier leader, until its checksum is compared.
+	// inherited is the full backup that an earlier leader has stored. It is reset to zero after this leader has verified the backup's
+	// checksum.
 	inherited series.Object
 }
 
@@ -26,8 +28,8 @@ type damagedError struct {
 	object series.Object
 }
 
-// revokeChecksum deletes the checksum of a full backup if cause reports its damage. With its checksum, the backup counts as
-// verified, and the retention would keep it instead of an intact one.
+// revokeChecksum deletes the checksum file of a full backup if the error cause reports that the backup is damaged. Otherwise the
+// backup would still count as verified, and the retention policy could keep it and delete an intact one.
 func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	damaged, ok := errors.AsType[*damagedError](cause)
 	if !ok || !damaged.object.Full {
@@ -38,7 +40,8 @@ func (t *term) revokeChecksum(ctx context.Context, cause error) {
 	}
 }
 
-// startInspection compares the checksum of an inherited backup, and deletes expired objects.
+// startInspection starts a goroutine that verifies the checksum of the full backup from an earlier leader, if there is one, and then
+// deletes expired objects.
 func (t *term) startInspection(ctx context.Context) {
 	t.inspection.running = true
 	t.inspection.next = time.Now().Add(t.inspectAfter())
@@ -92,8 +95,8 @@ func (t *term) compareChecksum(ctx context.Context, o series.Object) error {
 	return err
 }
 
-// deleteExpired deletes the expired objects of one branch. Other branches stay, because this cluster can be a copy, and they
-// can belong to the original.
+// deleteExpired deletes the expired objects of one branch; see [series.Branches]. It never deletes from other branches, because this
+// cluster may be a copy of another cluster that still needs them.
 func (t *term) deleteExpired(ctx context.Context, branch int, retention series.Retention) error {
 	branches, err := series.List(ctx, t.Store, t.cluster)
 	if err != nil {

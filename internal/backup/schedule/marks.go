@@ -9,14 +9,15 @@ import (
 	"github.com/concord-kv/concord/internal/backup/series"
 )
 
-// markList contains the recent states of a member with their times, in the order of their indexes. Followers
-// record them too, so that a new leader knows the times of the entries that its predecessor could not upload.
+// markList contains the recent marks of a member, sorted by log index. A [series.Mark] records which log index and state hash the
+// cluster had at a certain time. Followers record marks too, so that a new leader knows the times of the entries that its predecessor
+// could not upload.
 type markList struct {
 	mu    sync.Mutex
 	marks []series.Mark
 }
 
-// record adds the current state, and returns it.
+// record adds a mark with the member's current log index, state hash and time, and returns the newest mark.
 func (l *markList) record(ctx context.Context, member Member) (m series.Mark, err error) {
 	m.Index, m.Hash, err = member.StateHash(ctx)
 	if err != nil {
@@ -26,11 +27,12 @@ func (l *markList) record(ctx context.Context, member Member) (m series.Mark, er
 	return l.add(m), nil
 }
 
-// maxClockStep limits the backward steps of the clock that marks hide. After a smaller step, the times of the marks continue to
-// increase. After a larger step, they follow the clock.
+// maxClockStep is the largest backward jump of the system clock that markList compensates for. After a smaller jump, it adjusts the
+// times of new marks so that they still increase. After a larger jump, new marks have the time of the clock.
 const maxClockStep = time.Minute
 
-// add adds m unless a concurrent call has added a later state, and returns the last mark.
+// add appends the mark m, unless a concurrent call has already added a mark with a higher log index. It returns the last mark of the
+// list.
 func (l *markList) add(m series.Mark) series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,8 +76,8 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// extend records that the state of the last mark was still current at the time now. It returns false unless
-// that state has the index applied.
+// extend adds a mark which records that the cluster was idle from the last mark until now. applied is the member's applied index. If
+// it differs from the index of the last mark, the cluster was not idle, and extend returns false and adds nothing.
 func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,9 +90,9 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the marks for the upload that follows o and ends with the mark last. If the cluster was idle after o, they
-// include the end of that idle time. A restore needs this mark to distinguish an idle time from a time whose changes no member
-// has recorded.
+// following returns the marks to store in the next upload, which follows the object o and ends with the mark last. If the cluster was
+// idle after o, the result includes the mark at the end of the idle period. A restore needs that mark to distinguish an idle period
+// from a period in which no member has recorded the times of the changes.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
@@ -114,8 +116,9 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	return append(marks, last)
 }
 
-// timeOf returns the time for a snapshot at index that was requested at began. The mark last is newer than
-// the snapshot. The snapshot has no write after the result, and all later states have later times.
+// timeOf returns the time to record for a snapshot with the given log index. began is the time at which the snapshot was requested,
+// and last is a mark that was recorded after the snapshot. All writes in the snapshot happened before the returned time, and all marks
+// with a higher index have a later time.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {

@@ -11,14 +11,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// monitor tests the destination on every member, so that a problem shows before the member becomes the leader.
+// monitor tests whether this member can use the backup destination. It runs on every member, so that a problem is reported before the
+// member becomes the leader.
 type monitor struct {
 	*Runner
 	stored kv.StoredBackupSchedule
 }
 
-// run tests the destination until ctx ends. A complete test writes an object. It runs at the start, when the member has found a
-// leader again, after a failure, and every hour. The tests in between only list the markers.
+// run tests the destination until ctx ends. It runs a complete test, which writes an object, at the start, after the member has
+// reconnected to a leader, after a failed test, and every hour. The tests in between only list the marker files; see markerText.
 func (m *monitor) run(ctx context.Context, cfg Config) {
 	isDirectory := !destination.IsURL(cfg.Store.String())
 	marker := m.stored.Marker

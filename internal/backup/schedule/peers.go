@@ -15,14 +15,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// peers contains the last known settings of all members. Without a stored schedule, the leader needs them, so that
-// it protects the backups at least as well as every other member would.
+// peers contains the last known backup settings of all members. If the cluster has no stored schedule, each member has its own
+// settings. The leader then uses peers to apply encryption and retention that are at least as strong as those of every other member.
 type peers struct {
-	// removed contains the encryption and the retention of a removed schedule. They count like the settings of a member.
+	// removed contains the encryption and retention settings of a stored schedule that was removed. The leader respects them as if
+	// they were the settings of another member.
 	removed kv.BackupSchedule
 	host    Host
 	started time.Time
-	// patience is the time in which a member that starts is expected to report its settings.
+	// patience is how long a starting member is expected to need until it reports its backup settings.
 	patience time.Duration
 	// wasEncrypted means that the cluster was restored from encrypted backups.
 	wasEncrypted bool
@@ -97,7 +98,7 @@ func (p *peers) unknown() (names []string) {
 	return names
 }
 
-// scheduled returns the known settings that have a destination.
+// scheduled returns the backup settings of the members that have a backup destination. It omits members whose settings are unknown.
 func (p *peers) scheduled() (all []kv.BackupSchedule) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,8 +110,8 @@ func (p *peers) scheduled() (all []kv.BackupSchedule) {
 	return all
 }
 
-// inherited returns the settings own with the longest retention of all members. If own has no recipients, the
-// result has those of the first member with recipients.
+// inherited returns a copy of own whose retention is at least as long as that of every member. If own has no encryption recipients,
+// the copy has the recipients of the first member that has some.
 func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	for _, s := range p.scheduled() {
 		if own.Destination == "" {
@@ -124,7 +125,8 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest returns own with the encryption of s if it has none, and with the longer retention.
+// strongest combines two backup settings. It returns a copy of own that has the longer retention of the two, and the recipients of s
+// if own has no recipients.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients
@@ -150,9 +152,9 @@ func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known b
 	return retentionOf(new(s.peers.inherited(kv.BackupSchedule{}))), true
 }
 
-// borrowRecipients gives a leader without recipients the recipients of another member. A member whose settings are unknown can
-// have recipients. The leader then waits, so that it does not continue encrypted backups in plain form. The result is false if
-// the term has ended.
+// borrowRecipients makes a leader that has no encryption recipients use the recipients of another member. If the existing backups are
+// encrypted and the settings of some members are unknown, it waits for these settings, so that the leader does not continue without
+// encryption. It returns false if ctx ends or the member is no longer the leader.
 func (t *term) borrowRecipients(ctx context.Context) bool {
 	for t.borrows {
 		t.peers.refresh(ctx)
@@ -196,7 +198,8 @@ func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	return err
 }
 
-// recipientsChanged reports whether the leader would now borrow other recipients.
+// recipientsChanged reports whether the leader uses the encryption recipients of another member, and these recipients have changed
+// since borrowRecipients ran.
 func (s *scheduler) recipientsChanged() bool {
 	if !s.borrows {
 		return false

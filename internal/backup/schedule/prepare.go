@@ -19,7 +19,8 @@ const prepareTimeout = 20 * time.Second
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
-	// From feature level 4 on, a removed schedule retains its interval, its encryption and its retention.
+	// From feature level 4 on, the cluster remembers the interval, the encryption and the retention of a removed schedule. An interval
+	// of 0 therefore means that the schedule was removed at a lower feature level, and that its settings are unknown.
 	removedWithoutTrace := old.Destination == "" && old.Version > 0 && old.Interval == 0
 	switch {
 	case c.Destination != nil && !destination.IsURL(*c.Destination) && !filepath.IsAbs(*c.Destination):
@@ -93,9 +94,9 @@ func statesProtection(c *kv.BackupScheduleChange) bool {
 	return c.Recipients != nil && statesRetention
 }
 
-// wouldEndEncryption reports whether earlier backups are encrypted for other recipients than next has. The state of a restored
-// cluster can be older than the last change of the encryption. Without this check, such a cluster would continue encrypted
-// backups in plain form, or for former recipients.
+// wouldEndEncryption reports whether earlier backups are encrypted for other recipients than next has. The check is necessary because
+// a cluster can be restored to a state from before the encryption settings were last changed. Such a cluster would otherwise write new
+// backups without encryption, or encrypt them for former recipients.
 func (r *Runner) wouldEndEncryption(ctx context.Context, old kv.StoredBackupSchedule, next *Config) bool {
 	hasOtherKeys := func(store destination.Store) bool {
 		ctx, cancel := context.WithTimeout(ctx, prepareTimeout/3)

@@ -17,12 +17,13 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Equal names do not prove that two members use the same storage, so a destination has marker files with random
-// names. A member that finds none creates one, and lists them again. Members that share the storage therefore
-// have a marker in common, even if they start at the same time.
+// markerText is the content of a marker file. Members use marker files to check that they share the same storage, because the same
+// path can lead to different storage on different machines. A marker file has a random name. A member that finds no marker file
+// creates one, and then lists the marker files again. Members that share the storage therefore see a common marker file, even if they
+// start at the same time.
 const markerText = "The members of a Concord cluster recognize this storage by the name of this file. Do not delete it.\n"
 
-// maxMarkers limits the markers in a report. There is at most one per member.
+// maxMarkers limits the number of marker files that a member lists in its test result. Each member creates at most one marker file.
 const maxMarkers = 32
 
 // probeGrace is how long a member that stops waits for a test of the backup destination to finish its writes.
@@ -34,15 +35,15 @@ func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storag
 type probe struct {
 	store   destination.Store
 	cluster kv.ClusterID
-	// object is the name of the test object. It differs between tests that can overlap.
+	// object is the name of the temporary object that the test writes. Tests that can run at the same time use different names.
 	object string
-	// marker must exist, unless it is empty.
+	// marker is the name of the marker file that the destination must contain. If it is empty, no particular file is required.
 	marker string
-	// onlyMarkers omits the test object.
+	// If onlyMarkers is true, the test checks the marker files, but writes no test object.
 	onlyMarkers bool
 	// mayDelete is false if the schedule deletes nothing. The test then accepts credentials that cannot delete objects.
 	mayDelete bool
-	// renew writes marker again, so that a job that deletes old files does not delete it.
+	// If renew is true, the test rewrites the marker file, so that an external cleanup job that deletes old files does not delete it.
 	renew bool
 }
 
@@ -54,8 +55,8 @@ func (r *Runner) probe(cfg *Config, marker, purpose string) probe {
 	}
 }
 
-// run returns the sorted markers of the destination. It returns when ctx ends, although calls to a directory on a
-// dead file server never return.
+// run tests the destination, and returns the sorted names of its marker files. The test runs on another goroutine, so that run can
+// return when ctx ends even if a call to an unresponsive file server blocks forever.
 func (p probe) run(ctx context.Context) ([]string, error) {
 	type result struct {
 		markers []string
@@ -171,7 +172,8 @@ func (p probe) roundTrip(ctx context.Context) error {
 	return err
 }
 
-// markerError means that a directory is not the storage that the cluster uses.
+// markerError means that a directory lacks the expected marker file, and is therefore not the storage that the cluster uses for
+// backups.
 type markerError struct {
 	store destination.Store
 	name  string

@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// task is a part of the work that fails and recovers separately.
+// task identifies one activity of the scheduler, such as uploads or full backups. The failure of each task is reported and cleared
+// separately.
 type task int
 
 const (
@@ -25,7 +26,8 @@ const (
 // logInterval is the time after which a lasting failure is logged again.
 const logInterval = 10 * time.Minute
 
-// report passes the results to the log and to the status. Only one goroutine uses it.
+// report logs the successes and failures of the scheduler's tasks, and publishes them in the member's status. Only one goroutine uses
+// it.
 type report struct {
 	member   Member
 	log      *slog.Logger

@@ -29,11 +29,11 @@ type Host interface {
 	Reports(ctx context.Context) (kv.Overview, error)
 }
 
-// Runner creates the backups of the stored schedule. Without one, it uses the settings of the member.
-// Its exported fields must not change after the first call of a method.
+// Runner creates backups according to the schedule that the cluster stores. If the cluster stores no schedule, Runner uses the
+// member's own backup settings. Its exported fields must not change after the first call of a method.
 type Runner struct {
 	Host Host
-	// Own contains the valid settings of the member.
+	// Own contains the member's own backup settings, which must be valid.
 	Own kv.BackupSchedule
 	// Open returns the store of a destination, with the S3 settings of the member. It does not contact the store.
 	Open   func(location string) (destination.Store, error)
@@ -45,13 +45,14 @@ type Runner struct {
 	test  atomic.Pointer[kv.BackupTest]
 }
 
-// errReplaced is the cause with which the work for one version of the schedule ends.
+// errReplaced is the cause with which Run cancels the context of the running backups when the schedule has changed.
 var errReplaced = errors.New("the backup schedule has changed")
 
-// Report returns the settings of the member, and its last test of a destination or nil.
+// Report returns the member's own backup settings, and the result of its last test of the destination. The result is nil before the
+// first test.
 func (r *Runner) Report() (kv.BackupSchedule, *kv.BackupTest) { return r.Own, r.test.Load() }
 
-// Run follows the changes of the schedule until ctx ends.
+// Run creates backups until ctx ends. Whenever the stored schedule changes, it restarts this work with the new schedule.
 func (r *Runner) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		stored, changed := r.Host.AppliedSchedule()
@@ -64,7 +65,8 @@ func (r *Runner) Run(ctx context.Context) {
 			case <-changed:
 			}
 		}
-		// If ctx has ended, work may not have noticed that yet. It must then get the cause of ctx, and not errReplaced.
+		// If ctx has ended, the cancellation may not have reached the child context work yet. Cancel work with the cause of ctx in
+		// that case, so that a stop of the member is not mistaken for a change of the schedule.
 		cancel(cmp.Or(context.Cause(ctx), errReplaced))
 		group.Wait()
 	}
@@ -136,8 +138,8 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a schedule to a Config. otherServer is true if its bucket must not be at AWS. The intervals in the result are
-// set even after an error. Errors omit the recipients, which could be private keys.
+// config converts a schedule to a Config. otherServer is true if its bucket must not be at AWS. The intervals in the result are set
+// even after an error. Errors do not quote the recipients, because a user may have entered a private key by mistake.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,

@@ -70,7 +70,7 @@ type Config struct {
 
 // The comments of the following durations state their values for the default UploadInterval.
 
-// tick is the time between two steps of the leader, and between two marks: 1 second.
+// tick is the interval at which the leader checks for due backup work, and at which each member records a [series.Mark]: 1 second.
 func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
 
 // firstPause is the pause after a first failure: 5 seconds.
@@ -82,24 +82,27 @@ func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 // idleInterval is the time between two uploads of an idle cluster: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
-// maxSilence is [series.MaxSilence], scaled like the other durations.
+// maxSilence is the time without a new object after which a copy of the cluster counts as stopped: 10 minutes; see
+// [series.MaxSilence].
 func (c *Config) maxSilence() time.Duration {
 	return c.UploadInterval * (series.MaxSilence / defaultUploadInterval)
 }
 
-// snapshotAge is the age up to which a failed full backup is repeated with the same snapshot: 10 minutes.
+// snapshotAge is the maximum age of a snapshot that is reused to retry a failed full backup: 10 minutes.
 func (c *Config) snapshotAge() time.Duration { return c.UploadInterval * 60 }
 
-// inspectAfter is the time between two inspections, and between two tests that write to the destination: 1 hour.
+// inspectAfter is the time between two deletions of expired objects (see inspectionState), and between two tests that write to the
+// destination: 1 hour.
 func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
 	defaultUploadInterval = 10 * time.Second
-	// quorumTimeout limits the wait for the current state.
+	// quorumTimeout limits how long the method mark waits for a quorum to confirm the current state.
 	quorumTimeout = 5 * time.Second
 	// lastUploadTimeout limits the upload of the remaining entries when the member stops.
 	lastUploadTimeout = 3 * time.Second
-	// stopTimeout limits the wait for the end. Calls to a directory on a dead file server never return.
+	// stopTimeout limits how long Run waits for its goroutines after ctx has ended. The limit is necessary because a call to an
+	// unresponsive file server can block forever.
 	stopTimeout = lastUploadTimeout + 3*time.Second
 )
 
@@ -155,14 +158,14 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// recordMarks records a mark at every tick, until ctx ends.
+// recordMarks records the current log index and state hash with their time, as a [series.Mark], once per tick until ctx ends.
 func (s *scheduler) recordMarks(ctx context.Context) {
 	var current time.Time // until this time, the last mark had all writes
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// An unchanged index shows that the cluster was idle only if this member has been running and connected. After a
-		// pause or without a leader, only a quorum can confirm that.
+		// An unchanged applied index proves that the cluster was idle only if this member has been running and connected to a leader
+		// all the time. If the process was paused or knows no leader, it must ask a quorum instead.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)
@@ -178,7 +181,7 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	}
 }
 
-// mark records and returns a mark that contains all acknowledged writes. It needs a quorum.
+// mark records and returns a [series.Mark] for the current state, which includes all acknowledged writes. It needs a quorum.
 func (s *scheduler) mark(ctx context.Context) (series.Mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

@@ -14,17 +14,18 @@ import (
 )
 
 const (
-	// readBytes is the size of the log entries that are read at once.
+	// readBytes limits the total size of the log entries that an upload reads from the Raft log in one batch.
 	readBytes = 256 << 10
-	// minLogBytes limits the duration of a restore: a full backup starts early if the uploads since the last one
-	// are larger than both this size and that backup.
+	// A full backup starts early if the log entries that were uploaded since the last full backup are larger than both minLogBytes and
+	// that backup. This limits the number of entries that a restore must replay.
 	minLogBytes = 64 << 20
 	// maxResults is the capacity of term.results. A full backup sends two results, and an inspection sends one.
 	maxResults = 3
 )
 
-// term is the work of a leader during one Raft term. A full backup and an inspection run on their own goroutines, so that the
-// uploads continue. These goroutines do not change the fields. They send functions to results, which the goroutine of lead calls.
+// term contains the state of the backups while this member is the leader in one Raft term. Full backups and inspections (see
+// inspectionState) run on their own goroutines, so that the uploads of log entries can continue. These goroutines do not change the
+// fields directly. They send functions to the channel results, and the goroutine that runs [scheduler.lead] calls these functions.
 type term struct {
 	// Set by lead, then read only.
 	*scheduler
@@ -50,7 +51,8 @@ type term struct {
 // complete reports whether the destination can restore the state of the last upload.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish sets the times in the status. They name only states that the destination can restore.
+// publish sets the times of the last verified backup and of the last upload in the member's status. It reports a time only if the
+// destination can restore the state of that time.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -96,15 +98,16 @@ func (t *term) interrupted(ctx context.Context, err error) bool {
 func (t *term) step(ctx context.Context) {
 	t.receive()
 	fullWasDue := t.listed && t.fullDue()
-	// The next snapshot removes the entries before the newest snapshot from the log, and a full backup takes a snapshot. The
-	// entries must be uploaded before that, or the backups would have a gap.
+	// Upload at once if a snapshot could remove log entries that are not uploaded yet, because the backups would then have a gap. Each
+	// new snapshot removes the entries before the previous snapshot from the Raft log, and a full backup takes a new snapshot.
 	_, snapshot := t.member.Indexes()
 	entriesAtRisk := snapshot > t.uploaded.Last || fullWasDue
 	urgent := entriesAtRisk && t.linked && !t.report.fails(uploading)
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// A full backup that has become due during the upload waits for the next step, unless the backups are incomplete.
+	// If a full backup has become due only during the upload, start it in the next call of step, which first uploads the new entries.
+	// Start it at once only if the destination cannot restore the uploaded state.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

@@ -18,7 +18,7 @@ func (b Branches) search(branch int) (int, bool) {
 	return slices.BinarySearchFunc(b, branch, func(s *Series, branch int) int { return cmp.Compare(s.Branch, branch) })
 }
 
-// Get returns the series of a branch. It can be empty.
+// Get returns the series with the given branch number. If that branch has no objects, the series is empty.
 func (b Branches) Get(branch int) *Series {
 	if i, found := b.search(branch); found {
 		return b[i]
@@ -39,10 +39,10 @@ func (b Branches) Latest() *Series {
 // ErrConcurrent means that two branches contain the requested time, so the user must select one.
 var ErrConcurrent = errors.New("two copies of the cluster have stored backups at the same time")
 
-// MaxSilence is the time without a new object after which no cluster uses a branch any more.
+// MaxSilence is the time after the newest object of a branch after which the cluster that wrote the branch is assumed to have stopped.
 const MaxSilence = 10 * time.Minute
 
-// At returns the series that the cluster used at a time, or the latest one if at is zero. No series may be empty.
+// At returns the series that the cluster used at a time, or the latest one if at is zero. b must not contain an empty series.
 func (b Branches) At(at time.Time) (*Series, error) {
 	i := len(b) - 1
 	for i > 0 && !at.IsZero() && b[i].start().After(at) {
@@ -68,8 +68,9 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // overlaps reports whether s began while the cluster of an earlier branch still stored backups.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since divides first and the later branches into two groups. sequence contains first, and the branches that have replaced
-// it one after the other. copies contains the branches that began while a branch of the sequence still stored backups.
+// Since divides the branch first and all later branches into two groups. sequence contains first and its successors, each of which
+// began after the previous one had ended. copies contains the branches of clusters that ran in parallel: each began while a branch in
+// sequence still received backups.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {
@@ -98,8 +99,8 @@ func (s *Series) start() time.Time {
 	return s.Fulls[0].From
 }
 
-// Follows reports whether the cluster of b began when that of earlier had ended, as after a restore. A copy that ran
-// next to the original does not follow it.
+// Follows reports whether the backups in b began when the backups in earlier had ended, as they do if the cluster of b was restored to
+// replace the other cluster. The result is false for a copy that ran at the same time as the original.
 func (b Branches) Follows(earlier Branches) bool {
 	began := b[0].start()
 	earlierEnd := earlier.Latest().Newest().To

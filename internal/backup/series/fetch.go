@@ -12,7 +12,8 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 )
 
-// ErrUnreadable means that the destination did not return an object. The object can be intact.
+// ErrUnreadable means that the destination has failed to deliver an object, for example because of a network error. It does not mean
+// that the object is damaged.
 var ErrUnreadable = errors.New("cannot read")
 
 // opener opens the stored bytes of an object.
@@ -46,7 +47,8 @@ func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) 
 	return fmt.Errorf("%v/%s is damaged: %w", r.Store, o.Name(), err)
 }
 
-// recordingReader records a read error of the destination. A decoder would report that error as damage of the object.
+// recordingReader wraps a reader of the destination, and remembers its read error. Without this record, the caller could not
+// distinguish a failed read from a damaged object, because the decoders report both in the same way.
 type recordingReader struct {
 	in       io.Reader
 	progress io.Writer
@@ -93,7 +95,8 @@ func (r *Reader) prefetch(ctx context.Context, objects []Object) iter.Seq2[Objec
 	}
 }
 
-// download reads a small object into memory. After an error, the returned function tries again.
+// download reads a small object into memory, and returns a function that opens this copy. If the object is large or the read fails,
+// the returned function reads from the destination instead.
 func (r *Reader) download(ctx context.Context, o Object) opener {
 	open := r.opener(ctx, o)
 	if o.Size > prefetchBytes {

@@ -40,20 +40,22 @@ var (
 	errVersion = errors.New("a newer version of Concord wrote it; use that version")
 )
 
-// Mark is a state that can be restored. It contains no write that started after Time.
+// Mark identifies a state of the cluster that can be restored, by its log index and its state hash. The state contains no write that
+// started after Time.
 type Mark struct {
 	Index, Hash uint64
 	Time        time.Time
 }
 
-// EntrySum returns the checksum of a log entry, which includes its position.
+// EntrySum returns the checksum of a log entry. The checksum covers the index, the term, the type and the data.
 func EntrySum(e *wal.Entry) uint32 {
 	const odd = 0x9e3779b97f4a7c15 // a multiplication by an odd number loses no bit
 	position := (e.Index*odd+e.Term)*odd + uint64(e.Type)
 	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
-// WriteLog writes the upload o. marks are its marks, and read returns at least one of the entries lo to hi-1.
+// WriteLog writes the log entries o.First to o.Last to w, after a header that contains marks. It obtains the entries from the function
+// read, which must return one or more consecutive entries from index lo up to at most hi-1.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
 	b = le.AppendUint64(b, uint64(o.Cluster))
@@ -168,7 +170,8 @@ func (r *logReader) entry() (e wal.Entry, err error) {
 	return e, nil
 }
 
-// end reads the end of the upload, where the compression and the encryption have their own checksums.
+// end reads the upload to its end, so that the checksums of the compression and the encryption are verified. It returns an error if
+// more data follows the last entry.
 func (r *logReader) end() error {
 	switch _, err := r.in.ReadByte(); err {
 	case io.EOF:

@@ -38,7 +38,7 @@ type Object struct {
 	// From and To are the times of the first and the last state that the object restores, in whole milliseconds.
 	From, To time.Time
 	Sum      uint32
-	// Keys is the fingerprint of the recipients, or 0 if the object is not encrypted.
+	// Keys is the fingerprint of the public keys for which the object is encrypted, or 0 if the object is not encrypted.
 	Keys uint32
 
 	Size     int64
@@ -65,7 +65,8 @@ func (o Object) Name() string {
 		o.Cluster, o.position(), o.First, o.Term, o.From.UTC().Format(timeLayout), to, o.Sum, o.Keys, suffix)
 }
 
-// position returns the start of the file name, by which a destination sorts the objects.
+// position returns the start of the object's file name, which consists of the branch number and the last log index. Sorting by name
+// therefore sorts by these two numbers.
 func (o Object) position() string { return fmt.Sprintf("b%04d-%016x", o.Branch, o.Last) }
 
 // IsFullName reports whether name, without directories, is that of a full backup.
@@ -80,7 +81,7 @@ func parseName(name string) (o Object, ok bool) {
 	if len(path) != 3 {
 		return o, false
 	}
-	// An invalid field becomes zero, and the comparison with name then fails.
+	// Ignore parse errors. An invalid field becomes zero, so that o.Name() differs from name in the check below.
 	number := func(text string) uint64 {
 		text, _, _ = strings.Cut(text, ".")
 		n, _ := strconv.ParseUint(text, 16, 63)
@@ -129,7 +130,8 @@ type leftover struct {
 	term uint64
 }
 
-// ListAll returns the backups of all clusters in a store, with the newest one last. No series is empty.
+// ListAll returns the backups in a store, with one element for each cluster. The cluster with the newest backup is last. The result
+// contains no empty series.
 func ListAll(ctx context.Context, store destination.Store) (all []Branches, err error) {
 	objects, err := store.List(ctx, "", "")
 	if err != nil {
@@ -156,8 +158,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the log entries before the newest verified backup of a branch.
-// If that branch does not exist yet, it uses the latest one.
+// ListRecent is like [List], but omits the uploads of log entries that precede the newest verified full backup of the given branch. If
+// branch is higher than all existing branch numbers, it uses the latest branch instead.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

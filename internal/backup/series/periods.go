@@ -25,7 +25,8 @@ func (s *Series) chain() chain {
 	return c
 }
 
-// next returns the upload that continues the state at the end of from, and that reaches furthest.
+// next returns the upload that continues the log after the object from without a gap. If several uploads do, it returns the one with
+// the highest last index.
 func (c chain) next(from Object) (Object, bool) {
 	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
 	if i < 0 || compare(c.logs[i], from) <= 0 {
@@ -34,7 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the uploads that continue from without a gap, until one reaches the index last.
+// follow returns the uploads that continue the log after the object from without a gap. It stops at the first upload that reaches the
+// log index last.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -65,7 +67,8 @@ func (s *Series) End(base Object) (end Object, size int64) {
 	return end, size
 }
 
-// Period is a time in which every moment can be restored. Without uploads, it is a single moment.
+// Period is a span of time in which the cluster can be restored to any point in time. A full backup without subsequent uploads of log
+// entries is a period whose From and To are equal.
 type Period struct {
 	From, To time.Time
 	Fulls    int   // the number of full backups

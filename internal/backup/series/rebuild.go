@@ -15,12 +15,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Reader rebuilds states from a series that is not empty.
+// Reader rebuilds past states of a cluster from the full backups and uploaded log entries in Series, which must not be empty.
 type Reader struct {
 	Store  destination.Store
 	Series *Series
 	Keys   archive.Identities
-	// Progress receives the stored bytes that are read. It can be nil.
+	// Progress, if not nil, receives a copy of all bytes that are read from the destination, for a progress display.
 	Progress io.Writer
 }
 
@@ -28,15 +28,15 @@ type Reader struct {
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
-	// UnknownUntil is zero unless the state can lack changes before the requested time: the backups do not
-	// contain the times of the changes between Time and UnknownUntil.
+	// UnknownUntil is normally zero. If it is set, the backups do not record when the changes between Time and UnknownUntil happened,
+	// so the state can lack changes that were made before the requested time.
 	UnknownUntil time.Time
-	// Ambiguous is true if a clock was wrong, so that another state fits the requested time too.
+	// Ambiguous is true if the clock of a member was wrong, with the result that more than one state matches the requested time.
 	Ambiguous bool
 	// Skipped contains the errors of newer full backups that could not be loaded. An older backup and its uploads were used instead.
 	Skipped []error
-	// Locked is the number of older full backups that [Reader.Verify] has omitted, because they or their
-	// uploads need another key.
+	// Locked is the number of older full backups that [Reader.Verify] has skipped, because Reader.Keys cannot decrypt them or the log
+	// entries that follow them.
 	Locked int
 }
 
@@ -66,7 +66,7 @@ func (e *LimitError) Error() string {
 	return e.Cause.Error() + "; no earlier time can be restored"
 }
 
-// Time returns Last, or otherwise First, exactly and in the local time zone. It is empty if both are zero.
+// Time formats Last, or First if Last is zero, with milliseconds and in the local time zone. The result is empty if both are zero.
 func (e *LimitError) Time() string {
 	for _, t := range []time.Time{e.Last, e.First} {
 		if !t.IsZero() {
@@ -87,11 +87,12 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance lets a time that is rounded up to a second select the end of a period.
+// tolerance is how far a requested time may be after the last restorable time before a gap. It allows users to round that time up to a
+// whole second.
 const tolerance = time.Second
 
-// Rebuild returns the last state at or before the time at, or the newest state if at is zero. It compares
-// the state hash at each mark.
+// Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
+// verifies the state hash at each [Mark].
 func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	target, ok := r.target(ctx, at)
 	if !ok {
@@ -103,7 +104,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// A backup within the target can contain changes after the requested time.
+		// Skip a full backup that was taken after the requested time and is not older than the first entry of target, because it can
+		// contain changes from after that time.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -139,8 +141,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	return nil, &LimitError{Cause: skipped[0]}
 }
 
-// NewestReadable returns the newest state. If that is damaged or needs another key, it returns the error together with the
-// newest state that it can rebuild, or with nil.
+// NewestReadable rebuilds the newest state. If an object for that state is damaged or cannot be decrypted, it returns the error
+// together with the newest older state that it can rebuild. The state is nil if it can rebuild none.
 func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 	for !r.Series.Empty() {
 		b, err := r.Rebuild(ctx, time.Time{})
@@ -151,7 +153,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// Try again without the objects that have the recipients of the newest full backup.
+		// Try again without the objects that are encrypted for the same keys as the newest full backup, because older objects may use
+		// a key that is available.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -186,7 +189,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// The requested time is after the end of target. That state is correct only if an upload continues it without a gap.
+	// The requested time is after the end of target. The state at the end of target is the right one only if a later upload continues
+	// the log without a gap. Otherwise changes before the requested time could be missing.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -216,7 +220,8 @@ func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at 
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
 	}
-	// next is the earliest moment after at. It is not always the next one in the log, because a clock can have been ahead.
+	// next becomes the recorded state with the earliest time after at. That is not always the next state in log order, because the
+	// clock of a member can have been ahead.
 	var next moment
 	for _, m := range r.timeline(ctx, r.Series.Chain(target), at) {
 		if m.index < stop.Index || !m.time.After(at) {
@@ -311,8 +316,8 @@ func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 			b.Time = m.Time
 		}
 	}
-	// Only a verification checks the end of the upload. A restore needs only the entries, and must succeed for the time that a
-	// LimitError names.
+	// Only [Reader.Verify] checks the bytes after the last entry. A restore skips this check, because it needs only the entries, and
+	// because it must succeed for a time that a [LimitError] has reported as restorable.
 	if last < noLimit {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 type Retention struct {
 	// All is the time for which all objects are kept, so that every moment can be restored.
 	All time.Duration
-	// Daily, Weekly and Monthly are the numbers of days, ISO weeks and months whose last verified backup is
-	// kept. They count only those with a backup, in UTC.
+	// Daily, Weekly and Monthly are the numbers of days, ISO weeks and months whose last verified backup is kept. Days, weeks and
+	// months are in UTC, and those without a backup do not count.
 	Daily, Weekly, Monthly int
 }
 
@@ -41,7 +41,7 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 		}
 		names = append(names, o.Name())
 	}
-	// The newest upload is deleted first, so that the remaining ones do not follow a gap.
+	// Delete the expired uploads from newest to oldest, so that an interrupted deletion leaves no gap before the remaining uploads.
 	for _, o := range slices.Backward(s.Logs) {
 		if compare(o, base) < 0 {
 			names = append(names, o.Name())
@@ -50,9 +50,10 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest backup that is needed to restore every moment of the last period of the length all. verified
-// is sorted, newest first. The time between two backups counts as at most two intervals. Otherwise, an outage or a jump of
-// the clock would use up the period, and all older objects would expire.
+// oldestBase returns the oldest full backup that must be kept so that any point in time within the retention period can be restored.
+// all is the length of that period, which ends at the newest backup. verified is sorted, newest first. The time between two backups
+// counts as at most 2*interval. Otherwise, one outage or jump of the clock could fill the whole period, and all older objects would
+// expire.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {

@@ -7,18 +7,22 @@ import (
 	"time"
 )
 
-// moment is a state in an object, with the time that the clock of its member showed.
+// moment is a state of the cluster that a backup object can restore. Its time comes from the clock of the member that recorded the
+// state, and can be wrong.
 type moment struct {
 	Object
-	// index is the log index of the state, or Last if only the name of the object was read.
+	// index is the log index of the state. If the object's content was not read, index is Object.Last, which is known from the
+	// object's name.
 	index uint64
 	time  time.Time
-	// ambiguous is true for a target if another part of the log fits the requested time too.
+	// ambiguous is set only in the result of [Reader.target]. It is true if a state elsewhere in the log also matches the requested
+	// time, because a clock was wrong.
 	ambiguous bool
 }
 
-// timeline returns the known moments of the objects, in the order of the log. Most moments come from the names of the objects.
-// It reads the marks of an upload only if the name does not show whether the upload is before or after the time at.
+// timeline returns the restorable states of the objects with their times, in log order. It takes most of them from the object names.
+// It downloads the list of marks (see [Mark]) in an upload only if the name does not show whether the whole upload is before or after
+// the time at.
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
@@ -42,14 +46,15 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 	return moments
 }
 
-// maxClockSkew is the difference between the clocks of two members that does not count as a wrong clock.
+// maxClockSkew is the largest difference between the clocks of two members that counts as normal. A larger difference means that one
+// clock was wrong.
 const maxClockSkew = time.Minute
 
 // withoutClocksAhead omits the moments that were recorded while a clock was ahead. These are the moments between a forward
 // jump of the time, and a backward jump that is not larger.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// rising contains positions in kept. It omits the moments of a clock that was behind, so that the correction of that
-	// clock does not look like a forward jump.
+	// rising contains the indexes of the elements of kept whose times increase. It omits moments that were recorded while a clock was
+	// behind, so that the later correction of that clock does not look like a forward jump.
 	var rising []int
 	for _, m := range moments {
 		first := len(rising) // becomes the first element of rising whose time is clearly later than that of m
@@ -89,8 +94,9 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier reports whether a moment before target in the log has a time after at. It ignores times that are later than
-// the end of the log. Otherwise, a clock that was once a year ahead would cause warnings for a year.
+// passedEarlier reports whether a state that precedes target in the log already has a time clearly after at, which shows that a clock
+// was wrong. It ignores times after the time of the last state in the log. Otherwise, a clock that was once a year ahead would cause
+// warnings for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
@@ -98,7 +104,8 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the last moment whose time is at or before at, and after which the times exceed at or go backward.
+// lastPass returns the last moment in log order that was current at the time at: its own time is not after at, and the time of the
+// next moment is after at or has jumped backward.
 //
 // It ignores a moment after which a clock that was behind has jumped forward. Such a moment only seems to be before at, and
 // its state contains later writes.
@@ -124,8 +131,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether a moment on the other side of a backward jump fits the time at as well as target does.
-// The backups do not show which of the two clocks was right.
+// hasRival reports whether another moment matches the time at as well as target does, and is separated from target by a backward jump
+// of the clock. In that case, the backups do not show whether the times before or after the jump are correct.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

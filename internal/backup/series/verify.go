@@ -43,7 +43,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 			}
 			b.Close()
 		}
-		// A damaged header also causes a key error, so the names must confirm that the recipients differ.
+		// A damaged encryption header causes the same error as a wrong key. An older backup is therefore skipped only if the object
+		// names confirm that it or its uploads are encrypted for other recipients.
 		lacksKey := errors.Is(err, archive.ErrNoIdentity) || errors.Is(err, archive.ErrWrongIdentity)
 		switch {
 		case lacksKey && !isLast && slices.ContainsFunc(append(logs, base), hasOtherKeys):

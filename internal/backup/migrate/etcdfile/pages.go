@@ -10,9 +10,9 @@ import (
 	"os"
 )
 
-// This file writes a new bbolt database from sorted records, one page after the other. bbolt itself would hold up to
-// four large values in memory several times, which can exceed the memory limit of the member. Source of the format:
-// bbolt 1.4, internal/common/page.go and meta.go.
+// This file writes a new bbolt database from sorted records, one page after the other. It does not use the bbolt library, because that
+// would keep several copies of up to four large values in memory, which can exceed the memory limit of the member. Source of the
+// format: bbolt 1.4, internal/common/page.go and meta.go.
 const (
 	pageSize = 4096
 	// Each page starts with a header and one element for each record. The keys and values follow.
