@@ -227,6 +227,11 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
+	// ReadyForGroup must learn of a commit before Take proposes the forwarded commands. Otherwise the commands of this leader
+	// would miss every entry for as long as the followers keep forwarding.
+	if len(c.forwarded.groups) > 0 {
+		c.flow.committed(c.node.BasicStatus().GetCommit())
+	}
 }
 
 // Take returns the work that has resulted from inputs since the last call of Take.

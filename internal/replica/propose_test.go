@@ -190,3 +190,36 @@ func TestContextEnds(t *testing.T) {
 		}
 	})
 }
+
+// The followers take turns, so a forwarded command waits whenever an entry is committed.
+func TestForwardedCommandsDoNotStarveTheLeader(t *testing.T) {
+	virtualTime(t, func(t *testing.T) {
+		const syncTime = 50 * time.Millisecond
+		c := startCluster(t, 3, Options{})
+		defer c.stop()
+		leader := c.leader()
+		for _, n := range c.nodes {
+			n.setDiskDelay(syncTime)
+		}
+		var load sync.WaitGroup
+		defer load.Wait()
+		for i, follower := range []*testNode{c.after(leader), c.after(c.after(leader))} {
+			for caller := range 3 {
+				load.Go(func() {
+					time.Sleep(time.Duration(3*i+caller) * syncTime / 4)
+					for n := range 40 {
+						c.propose(follower, fmt.Sprint(follower.id, "-", caller, "-", n))
+					}
+				})
+			}
+		}
+		time.Sleep(10 * syncTime)
+		for n := range 5 {
+			began := time.Now()
+			c.propose(leader, fmt.Sprint("own-", n))
+			if took := time.Since(began); took > 4*syncTime {
+				t.Errorf("a command of the leader took %v, want at most %v", took, 4*syncTime)
+			}
+		}
+	})
+}
