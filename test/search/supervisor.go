@@ -216,13 +216,15 @@ func (c *cluster) isExcused(p *process, err error) bool {
 	s := p.machine.state()
 	switch {
 	case errors.Is(err, member.ErrRemovedWhileAbsent):
-		return c.deadAfter != 0 || s.damaged // no fault lasts as long as the default time
+		mayBeDead := c.deadAfter != 0                        // no fault lasts as long as the default time
+		guessesCause := s.removing && c.level < state.Level3 // lower levels do not store who has removed a member
+		return mayBeDead || guessesCause || s.damaged
 	case err == nil:
 		return s.removing
 	case errors.Is(err, member.ErrLostEntries) && p.node.Load() != nil:
 		return s.oldCopy // the start must detect all other damage, because the member could vote before a leader tells it
 	case errors.Is(err, member.ErrRemoved):
-		return s.removing || s.damaged || c.level < state.Level3 // lower levels do not store who has removed a member
+		return s.removing || s.damaged || c.level < state.Level3
 	}
 	return s.damaged || p.sawFullDisk.Load()
 }
