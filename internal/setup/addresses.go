@@ -47,7 +47,8 @@ func readAll(paths []string) (all [][]byte) {
 	return all
 }
 
-// moveProfile replaces an endpoint in the profile of the machine, if the operator has kept that profile.
+// moveProfile replaces the endpoint from with the endpoint to in the machine's client profile. It does nothing if that profile does not
+// exist.
 func (l Layout) moveProfile(cluster, from, to string) error {
 	p, err := profile.Load(l.ProfileFile(cluster))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -31,7 +31,7 @@ const (
 
 // Layout describes where the files of a member are.
 type Layout struct {
-	// Dir contains the settings, the state and the directory of the keys. It is absolute.
+	// Dir is the absolute path of the directory that contains the member's settings file, its setup state and its keys directory.
 	Dir string
 	// Service is true if systemd runs the member. Otherwise Dir also contains the data and the profile.
 	Service bool
@@ -39,14 +39,15 @@ type Layout struct {
 	uid, gid int // of the service
 }
 
-// InDirectory returns the layout of a member that runs in the foreground.
+// InDirectory returns the file locations of a member that keeps its files in dir, and runs in the foreground instead of as a systemd
+// service.
 func InDirectory(dir string) (Layout, error) {
 	dir, err := filepath.Abs(dir)
 	return Layout{Dir: dir}, err
 }
 
-// OfService returns the layout of the systemd service that the Linux packages install. It returns an error
-// if this process cannot set up that service.
+// OfService returns the file locations of a member that runs as the systemd service from Concord's Linux packages. It returns an error if
+// this process cannot set up that service.
 func OfService() (l Layout, err error) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil { // see sd_booted(3)
 		return l, errors.New("this machine does not run systemd")

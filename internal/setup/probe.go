@@ -17,7 +17,7 @@ import (
 // because it prefers the addresses that come first in the token, even if they respond later.
 const probeGrace = 300 * time.Millisecond
 
-// probe is the result of a TCP connection to an address of a token.
+// probe is the result of an attempt to open a TCP connection to one of the addresses in a join token.
 type probe struct {
 	addr          string
 	local, remote netip.AddrPort

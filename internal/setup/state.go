@@ -37,7 +37,7 @@ type State struct {
 	// First is true on the machine on which the cluster was created, and Backup is the file of --restore.
 	First  bool   `json:"first,omitempty"`
 	Backup string `json:"backup,omitempty"`
-	// Selection contains the flags that have selected the state in Backup, such as --at.
+	// Selection contains the flags, such as --at, that have selected which cluster state to restore from Backup.
 	Selection string `json:"selection,omitempty"`
 	// JoinToken identifies the join token with which the machine has received its keys. It is no secret.
 	JoinToken string `json:"join_token,omitempty"`
@@ -48,7 +48,7 @@ type State struct {
 // Phase is the progress of the setup of a machine.
 type Phase int
 
-// The phases, in their order. A machine that joins skips NeedsData.
+// The phases of a machine's setup, in order. A machine that joins an existing cluster skips NeedsData.
 const (
 	Absent     Phase = iota // nothing is stored
 	NeedsData               // the state contains the keys, and the first member has not completed its data
@@ -69,7 +69,7 @@ func (s *State) Phase() Phase {
 	return NeedsFiles
 }
 
-// Pending contains the content of the files of a member.
+// Pending contains the keys, settings and profile data that the setup has not yet written to the member's files; see [Layout.Finish].
 type Pending struct {
 	Keys     Keys     `json:"keys"`
 	Settings Settings `json:"settings"`
@@ -166,7 +166,8 @@ func (l Layout) ReadKeys() (Keys, error) {
 	return keys, nil
 }
 
-// CheckWritable returns an error if the command could not write the files. It leaves nothing behind.
+// CheckWritable returns an error if the setup could not write the member's settings, keys or data directory. It deletes the temporary files
+// with which it tests this.
 func (l Layout) CheckWritable(dataSetting string) error {
 	for _, dir := range []string{l.Dir, l.KeysDir(), l.DataDir(dataSetting, "", "")} {
 		for filepath.Dir(dir) != dir {
@@ -188,7 +189,7 @@ func (l Layout) CheckWritable(dataSetting string) error {
 	return err
 }
 
-// Finish writes the keys, the settings and the profile of a pending state, and then removes them from the state.
+// Finish writes the keys, the settings and the client profile in s.Pending to their files. It then clears s.Pending and saves s.
 func (l Layout) Finish(s *State) error {
 	p := s.Pending
 	if err := l.writeKeys(&p.Keys); err != nil {

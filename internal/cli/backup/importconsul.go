@@ -85,7 +85,8 @@ func newImportConsulCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// onlyInConcord contains the keys that Consul does not have.
+// onlyInConcord contains the keys that exist in Concord but not in Consul, divided into those that the import keeps and those that it
+// deletes.
 type onlyInConcord struct{ kept, deleted []string }
 
 func (o *onlyInConcord) add(key []byte, deleted bool) {

@@ -68,14 +68,15 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides which credentials and permissions are valid in the restored cluster. others contains the newest state of each series
-// in s.earlier, s.copies, s.later and s.following, in this order.
+// settleAccess decides which credentials and permissions are valid in the restored cluster. To find later revocations, it uses others: the
+// newest cluster state of each backup series in s.earlier, s.copies, s.later and s.following, in this order.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
 	}
-	// For an earlier branch (see [series.Branches]), only print a warning. Its last state cannot show which credentials were revoked,
-	// because it also lacks the credentials that were created after the fork.
+	// s.earlier contains the backups from before the cluster was restarted with an old copy of its data (see [series.Branches]). Only print
+	// a warning for them. They cannot show which credentials were revoked, because they also lack the credentials that were created after
+	// that restart.
 	for _, r := range s.earlier {
 		fmt.Fprintf(report, "warning: the cluster continued with an old copy of its data, which can lack the last revocations before %s\n",
 			FormatTime(r.Series.Newest().To))
@@ -101,8 +102,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. Do not compare them with those of l: if l is older,
-		// the comparison would revoke the credentials that were created after l.
+		// With --newest-access, the restored state already has the newest credentials. Do not compare them with those of the later backup
+		// l: l may not be the newest backup, and the comparison would then revoke the credentials that were created after l.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -161,8 +162,9 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation returns those states in newest that descend from the selected state. The result known is the time up to which these states
-// contain all revocations. newest contains the newest state of each series in s.later and s.following.
+// continuation returns the later cluster states that continue the state being restored, so that their revocations apply to it. The
+// candidates are in newest: the newest state of each backup series in s.later and s.following. The result known is the time up to which the
+// returned states contain all revocations.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -203,8 +205,8 @@ type laterState struct {
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. The error is not
-// reported, because the report of the restore lists the access that is lost as a result.
+// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. It discards the error,
+// because the output of the restore lists all credentials and permissions that are lost as a result.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -237,15 +239,15 @@ func readNewest(r series.Reader, warnings io.Writer) laterState {
 	return l
 }
 
-// list adds the title and the lines to the report. If there are no lines, it adds nothing.
+// list adds the title and the indented lines to the text that is printed after a restore. If there are no lines, it adds nothing.
 func (r *accessReport) list(title string, lines []string) {
 	if len(lines) > 0 {
 		fmt.Fprintf(r, "%s\n  %s\n", title, strings.Join(lines, "\n  "))
 	}
 }
 
-// listCredentials adds all restored credentials to the report. The operator must check them, because a
-// backup cannot contain the revocations from the last seconds of its cluster.
+// listCredentials adds all restored credentials to the text that is printed after a restore. The operator must check them, because a backup
+// cannot contain the revocations from the last seconds before its cluster stopped.
 func (r *accessReport) listCredentials(state *backup.State, known time.Time) {
 	since := "the backup"
 	if !known.IsZero() {
@@ -266,7 +268,8 @@ func (r *accessReport) addRootToken(state *backup.State, needed bool) error {
 	return state.AddRootToken(id)
 }
 
-// finish prints the report, and saves a new root token in the restored directory.
+// finish prints the collected notes about the restored credentials. If the restore has created a root token, finish saves it in the
+// restored data directory dir.
 func (r *accessReport) finish(stderr io.Writer, dir string) error {
 	fmt.Fprint(stderr, r.String())
 	if r.rootToken == "" {

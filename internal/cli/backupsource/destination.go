@@ -105,7 +105,8 @@ func (o *Options) noBackups(ctx context.Context, location string, store destinat
 		"Specify the destination of the schedule, the value of --backup-to, or a file that 'concord backup create' wrote.")
 }
 
-// Label returns the value of --cluster-id that selects s.
+// Label returns the value of --cluster-id that selects the backup series s. The value includes a branch number only if b, the list of the
+// cluster's backup series, has more than one entry.
 func Label(b series.Branches, s *series.Series) string {
 	if len(b) > 1 {
 		return s.ID()

@@ -88,7 +88,8 @@ type Selected struct {
 	// Load reads the state into memory. The caller must close the result.
 	Load  func() (*backup.State, error)
 	Close func() error
-	// Summary describes the time and the revision of the state. Load sets it, unless the state comes from a single backup file.
+	// Summary describes the time and the revision of the selected cluster state. Load sets it, unless that state comes from a single backup
+	// file.
 	Summary string
 
 	hasKey     bool      // a single backup is read with a key
@@ -97,14 +98,15 @@ type Selected struct {
 	// earlier contains the backup series of the branches (see [series.Branches]) before that of the selected state. copies contains the
 	// series of later branches that ran at the same time as the original cluster.
 	earlier, copies []series.Reader
-	// later contains the backup series of this cluster that continue after the selected state.
+	// later contains the backup series of the same cluster that extend beyond the point in time that the user has selected for the restore.
 	later []series.Reader
-	// following contains the clusters that started after the selected cluster had ended, as after a restore. The newest one is last.
+	// following contains the backup series of other clusters that started after the selected cluster had ended, for example because they
+	// were restored from it. The newest cluster is last.
 	following []series.Reader
 }
 
-// Select finds the state in a backup file of any format, or in a destination. task is the verb that describes the operation in error
-// messages and in the progress display.
+// Select finds the cluster state that the flags select at location, which is a backup file of any format, or a bucket or directory with
+// scheduled backups. task is the verb that describes the operation in error messages and in the progress display.
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)
@@ -141,8 +143,8 @@ func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, locatio
 	return s, nil
 }
 
-// selectOthers sets s.earlier, s.copies, s.later and s.following. The restore reads these series to find out which credentials and
-// permissions were changed after the selected state. r is the series of that state.
+// selectOthers stores the other relevant backup series in s.earlier, s.copies, s.later and s.following. The restore reads them to find out
+// which credentials and permissions were changed after the cluster state that it restores. r reads the series that contains this state.
 func (o *Options) selectOthers(s *Selected, r *series.Reader, at time.Time) {
 	readerOf := func(branch *series.Series) series.Reader {
 		return series.Reader{Store: r.Store, Series: branch, Keys: r.Keys, Progress: r.Progress}

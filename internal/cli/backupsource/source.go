@@ -1,4 +1,5 @@
-// Package backupsource reads the backup that a command line selects: a file, or a state in a destination.
+// Package backupsource reads the backup that a command line selects: a single file, or the cluster state at one point in time from a bucket
+// or directory with scheduled backups.
 package backupsource
 
 import (
@@ -55,7 +56,8 @@ func (o *Options) AddStoreFlags(flags *pflag.FlagSet) {
 		"file in the format of ~/.aws/credentials (CONCORD_BACKUP_S3_CREDENTIALS; default: the credentials of the AWS tools)")
 }
 
-// AddStateFlags adds the flags that select and decrypt a state, including those of AddStoreFlags.
+// AddStateFlags adds the flags that select a cluster state in the backups and decrypt it, such as --at and --identity. It also adds the
+// flags of [Options.AddStoreFlags].
 func (o *Options) AddStateFlags(flags *pflag.FlagSet) {
 	o.flags = flags
 	o.AddStoreFlags(flags)

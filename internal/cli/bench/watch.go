@@ -27,7 +27,7 @@ type watches struct {
 type writer struct {
 	// events counts the events of the key, from all watches.
 	events atomic.Int64
-	// delivered receives a value when all watches have the event of a put.
+	// delivered receives a value when every watcher has received the event for this writer's latest put.
 	delivered chan struct{}
 }
 

@@ -28,12 +28,13 @@ type report struct {
 type operationReport struct {
 	Name     string          `json:"name"`
 	Clusters []clusterReport `json:"clusters"`
-	// The ratios divide the values of the first cluster by those of the second, round by round.
+	// The ratios compare two clusters. For each repetition of the benchmark, the result of the first cluster is divided by that of the
+	// second.
 	RateRatio *bench.Spread `json:"calls_per_second_ratio,omitempty"`
 	P99Ratio  *bench.Spread `json:"p99_ratio,omitempty"`
 }
 
-// clusterReport contains the results of all rounds together.
+// clusterReport contains the benchmark results of one operation on one cluster, combined over all repetitions.
 type clusterReport struct {
 	Endpoints string   `json:"endpoints"`
 	Calls     int64    `json:"calls"`

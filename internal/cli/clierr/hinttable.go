@@ -17,8 +17,8 @@ type hint struct {
 	is   error
 	code kv.Code
 	text string
-	// profile replaces text if the command uses a profile, because text recommends flags that would disable the
-	// profile. The word PROFILE is replaced with the name of the profile.
+	// profile is printed instead of the field text if the command uses a connection profile, because text recommends flags that would
+	// disable that profile. The placeholder PROFILE in it is replaced with the name of the profile.
 	profile string
 	// always is true if text is printed even for an error that already contains advice for the user.
 	always bool

@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// probeTimeout limits a request to an old member. A member without a leader responds after three election timeouts.
+// probeTimeout is the time limit for a request that tests a member of the cluster being recovered. A member without a leader responds only
+// after three election timeouts.
 const probeTimeout = 5 * time.Second
 
 // probeMembers returns the state of each member of a cluster. It tries both the peer addresses and the client addresses, because either can

@@ -12,7 +12,7 @@ import (
 // topView contains the cluster state and request rates for one screen of 'concord top'.
 type topView struct {
 	Time time.Time `json:"time"`
-	// Without a previous sample, IntervalMillis and all rates are 0.
+	// IntervalMillis is the time since the previous status sample. For the first sample, it is 0, and so are all rates.
 	IntervalMillis int64                `json:"interval_ms"`
 	Cluster        string               `json:"cluster_id"`
 	Term           uint64               `json:"term"`

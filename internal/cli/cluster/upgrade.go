@@ -28,8 +28,8 @@ type upgradeAdvice struct {
 	canRaise bool // all members support ProgramLevel
 }
 
-// A member has caught up if it lags by at most maxLagAge and by at most maxLagEntries. A small lag is
-// normal while clients write.
+// A member counts as caught up if its replication lags behind the leader by at most maxLagAge in time and by at most maxLagEntries log
+// entries. A small lag is normal while clients write.
 const (
 	maxLagAge     = time.Second
 	maxLagEntries = 1000

@@ -124,7 +124,8 @@ type State struct {
 
 // Children is like [client.Client.Children].
 func (s *State) Children(ctx context.Context, r kv.ChildrenRequest) (kv.ChildrenResult, error) {
-	// Read a past revision through s, so that its history.Reader can record the gaps in the history.
+	// For a past revision, read the keys with the methods of s instead of asking the client directly. s can then record which old values
+	// are missing from the cluster's change history.
 	if r.Revision != 0 {
 		return kv.Children(ctx, s, r)
 	}

@@ -80,7 +80,8 @@ func quoteArgument(arg string) string {
 // hintTimeout is the time limit for a request whose result is needed only to print a hint.
 const hintTimeout = 2 * time.Second
 
-// historyStatus returns the state of the history for a hint. It is the zero value if s has no history or does not respond.
+// historyStatus returns the status of the cluster's change history, for use in a hint to the user. It returns the zero value if s does not
+// support a history or does not respond.
 func historyStatus(ctx context.Context, s kv.KV) kv.HistoryStatus {
 	h, ok := s.(kv.History)
 	if !ok {
@@ -109,7 +110,8 @@ func (env *Env) HintUndo(ctx context.Context, s kv.KV, rev kv.Revision) {
 	}
 }
 
-// HintPurge tells the user that a compaction has not removed old values from the disk, if the history is on.
+// HintPurge prints a hint that old values remain on disk after a compaction, and that 'concord purge' removes them. It prints nothing if
+// the cluster's change history is disabled.
 func (env *Env) HintPurge(ctx context.Context, s kv.KV) {
 	if historyStatus(ctx, s).Enabled {
 		fmt.Fprintln(env.Err, "The journal on disk keeps the old values. To remove those of a key, run 'concord purge KEY'.")

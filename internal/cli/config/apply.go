@@ -196,8 +196,8 @@ func (o *applyOptions) judgePlan(ctx context.Context, env *cmdutil.Env, c *clien
 	return checkRoom(ctx, c, p)
 }
 
-// checkRoom returns an error if the plan exceeds a request limit or a quota. The client checks this itself, because the dry run on a member
-// (see rehearse) checks neither.
+// checkRoom returns an error if the planned changes exceed a limit on the size of a request, or a quota. The client checks this itself,
+// because the dry run on a member (see [rehearse]) checks neither.
 func checkRoom(ctx context.Context, c *client.Client, p *apply.Plan) error {
 	limits, err := c.RequestLimits(ctx)
 	if cannotAsk(err) { // rehearse has already printed a note that no member has checked the change

@@ -14,7 +14,8 @@ import (
 // schemaKeyLevel is the feature level from which a transaction can change a schema.
 const schemaKeyLevel = 4
 
-// loadSchema reads the file of --schema. An existing schema keeps its mode.
+// loadSchema reads and compiles the file of --schema. If the prefix already has a schema, the new one inherits its settings, such as
+// whether it is strict. Otherwise the new schema is strict.
 func (o *applyOptions) loadSchema(ctx context.Context, env *cmdutil.Env, c *client.Client) error {
 	if o.schemaFile == "" {
 		return nil

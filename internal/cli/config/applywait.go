@@ -24,10 +24,11 @@ type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
 	*applyOptions
-	// readers contains all readers that were listed just before the write or later. Readers that disappear
-	// remain in the list, because the change itself can have ended their programs.
+	// readers contains the programs that read the configuration, as the cluster has listed them just before the write or later. A program
+	// that disappears from the cluster's list remains here, because the configuration change itself can have ended it.
 	readers []seenReader
-	// unproven is true if a reader that --undo-if selects has not accepted the values that were stored before this change.
+	// unproven is true if one of the programs that --undo-if selects has not accepted the previous configuration, which was stored before
+	// this change.
 	unproven bool
 }
 
@@ -74,7 +75,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// Pause, because the author of the previous change may be about to undo it. This write would make that undo fail.
+	// A program has not accepted the previous configuration change, so the author of that change may be about to undo it. Pause to allow
+	// for this, because the undo would fail after this command's write.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -121,8 +123,9 @@ type verdicts struct {
 	undo              bool
 }
 
-// judgePlan returns the verdicts of the programs that read the changed keys. If no key has changed, it uses all keys of the plan. Programs
-// that read only other keys are ignored, because they can be healthy while the program that reads the changed keys is down.
+// judgePlan determines which of the programs that read the changed keys have accepted or rejected the change. If no key has changed, it
+// uses all keys of the plan. Programs that read only other keys are ignored, because they can be healthy while the program that reads the
+// changed keys is down.
 func (r *rollout) judgePlan(p *apply.Plan, written kv.Revision) verdicts {
 	changed, unchanged := p.Versions(written)
 	if len(changed) == 0 {
@@ -146,7 +149,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// If a reader reports a rejection and also a higher accepted revision, the accepted revision is from an earlier cluster.
+		// The program has accepted the change only if it reports no rejected revision. If it reports one, and also a higher accepted
+		// revision, then the accepted revision is left over from an earlier cluster.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.accepted++
 			continue

@@ -142,8 +142,8 @@ func editFile(ctx context.Context, env *cmdutil.Env, path, old string) (string, 
 	return text, nil
 }
 
-// checkDocument returns an error if the edited value is not valid in format, such as JSON. format is that of the old value; if it is
-// empty, every value is accepted.
+// checkDocument returns an error if the edited value has invalid syntax for format, such as JSON. The caller passes the format of the value
+// before the edit. If format is empty, every value is accepted.
 func checkDocument(format configfile.Format, value string) error {
 	if format == "" {
 		return nil

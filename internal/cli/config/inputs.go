@@ -143,8 +143,9 @@ func (in *inputs) selectDocuments(
 		"Nothing was written. --document base selects those without a profile; add others with --document NAME=VALUE or --document NUMBER.")
 }
 
-// warnOfSelection warns of documents that Spring would treat differently: a used document of another profile, an unused
-// document without a profile, and a document with an expression such as "prod | qa".
+// warnOfSelection warns if --document selects other documents of a file than the Spring framework would. It warns of a selected document
+// that belongs to another Spring profile, of an unselected document without a profile, and of a document with a profile expression such as
+// "prod | qa".
 func (in *inputs) warnOfSelection(std cmdutil.Streams, path string, all, selected []configfile.Document) {
 	used := map[int]bool{} // by line
 	for _, d := range selected {

@@ -211,7 +211,8 @@ type runner struct {
 	cluster  kv.ClusterID
 	// emptyPrefixes had no keys at the last read.
 	emptyPrefixes []string
-	// nameless contains the keys that were equal to a prefix at the last read.
+	// nameless contains the values of --prefix that were themselves stored as keys at the last read. Such a key has an empty name after the
+	// prefix is removed, so it cannot become a variable or a file.
 	nameless []string
 }
 

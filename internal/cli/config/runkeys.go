@@ -26,8 +26,8 @@ func (r *runner) read(ctx context.Context) (entries []configfile.Entry, snapshot
 	return entries, snapshot, err
 }
 
-// entriesOf returns the settings of all prefixes, those of a later prefix last. The Source of an entry is its complete key. It is an error
-// if none of the prefixes has any keys.
+// entriesOf returns the configuration entries below all values of --prefix, in the order of the prefixes. The field Source of an entry is
+// its complete key, including the prefix. It is an error if none of the prefixes has any keys.
 func (r *runner) entriesOf(ctx context.Context, s *keymirror.Snapshot) ([]configfile.Entry, error) {
 	var all []configfile.Layer
 	r.emptyPrefixes, r.nameless = nil, nil

@@ -24,7 +24,8 @@ import (
 // reported to the cluster as accepted.
 const defaultSettle = 3 * time.Second
 
-// The reasons for a rejection that are reported to the cluster. They are fixed texts, because the errors can contain names and values.
+// The reasons that this process reports to the cluster when it rejects a configuration change. They are fixed texts, because the actual
+// errors can contain key names and values.
 const (
 	reasonKeys  = "the keys are missing, or cannot be variables or files"
 	reasonCheck = "the values fail --check"

@@ -152,8 +152,8 @@ func cannotAsk(err error) bool {
 	return errors.Is(err, client.ErrOnlyHTTP2) || kv.CodeOf(err) == kv.Unsupported
 }
 
-// violations checks the keys of one schema. An existing violation in a key that this apply does not manage
-// is only a warning, unless the schema is strict.
+// violations returns the violations of one schema that the keys would have after 'concord apply'. If a violation exists already, in a key
+// that the command does not manage, it is only a warning, unless the schema is strict.
 func (c *planCheck) violations(ctx context.Context, stored kv.Schema) (_ []kv.Violation, err error) {
 	prefix := stored.Prefix
 	if stored.Document == "" {

@@ -43,7 +43,8 @@ func (r *renderer) claim() error {
 		return fmt.Errorf("%s is %w: a running 'concord template' writes it with another template, other flags or other environment variables",
 			r.file.Path, err)
 	}
-	// Ignore other errors of Hold. The file may be up to date and need no write. If it does need one, that write reports the problem.
+	// Ignore all other errors from reserving the output file. The file may be up to date and need no write. If it does need one, that write
+	// reports the problem.
 	return nil
 }
 

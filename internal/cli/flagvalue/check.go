@@ -53,8 +53,8 @@ func annotate(flags *pflag.FlagSet, key, value string, names []string) {
 	}
 }
 
-// Prepare replaces the list and integer values of package pflag with stricter ones. Call it before the
-// command line is parsed. The lists of pflag would drop an empty value, and its integers would read 010 as 8.
+// Prepare replaces pflag's implementations of list flags and integer flags with stricter ones. Call it before the command line is parsed.
+// Otherwise a list flag would silently drop an empty value, and an integer flag would read 010 as the octal number 8.
 func Prepare(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if l, ok := f.Value.(list); ok {

@@ -61,7 +61,7 @@ const routineText = "routine traffic of locks, queues, services, TTL renewals an
 // shownKeys is the number of keys per revision in the text output, without --rev.
 const shownKeys = 20
 
-// recordList contains the flags that select records.
+// recordList contains the flags that select which records of the cluster's change history a command lists.
 type recordList struct {
 	env             *cmdutil.Env
 	flags           *pflag.FlagSet
@@ -126,7 +126,8 @@ func selectKeys(flags *cmdutil.RangeFlags, args []string) (key, end []byte, err 
 	return key, end, err
 }
 
-// print prints the records as JSON, or passes them to text. A large record arrives in several parts.
+// print prints the history records that match q as JSON or, for text output, passes them to the function text. A large record is passed in
+// several calls; continued is true in all but the first.
 func (l *recordList) print(ctx context.Context, q kv.HistoryQuery, text func(r *kv.HistoryRecord, continued bool) error) error {
 	var all kv.HistoryPage
 	records := []wire.HistoryRecord{}
@@ -243,8 +244,8 @@ type recordCount struct {
 	more    bool // the limit has ended the list
 }
 
-// read passes the matching records to emit, up to the limit. It stores the revision of the result and the gaps of
-// the history in the parameter all.
+// read passes the history records that match q to emit, up to the number in --limit. In the parameter all, it stores the revision at which
+// the history was read, and the ranges of revisions that are missing from the history.
 func (l *recordList) read(
 	ctx context.Context, c *client.Client, q kv.HistoryQuery, all *kv.HistoryPage, emit func(r *kv.HistoryRecord, continued bool) error,
 ) (found recordCount, _ error) {

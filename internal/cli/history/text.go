@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recordHead returns the lines with the revision, the time and the author of a record.
+// recordHead returns the heading of a history record in the text output: its revision, time and author, and the author's message if there
+// is one.
 func recordHead(r *kv.HistoryRecord) string {
 	text := fmt.Sprintf("revision %d  %s  %s  %s\n", r.Revision, cmdutil.LocalTime(r.Time), authorText(&r.Author), sourceText(&r.Author))
 	if note := noteText(&r.Author); note != "" {
@@ -69,7 +70,8 @@ func changeText(p *cmdutil.Printer, c *kv.KeyChange) string {
 	return first + lifetimeNote(c) + "\n" + rest
 }
 
-// lifetimeNote says in parentheses how long a key lives or why it has ended, and which feature owns it. It can be empty.
+// lifetimeNote returns a note in parentheses for a changed key, or "". The note names the class of the key (see package keyclass) and its
+// lease or TTL, and says if the key has expired.
 func lifetimeNote(c *kv.KeyChange) string {
 	var parts []string
 	if class := keyclass.OfChange(c.Prev, c.New); class != "" {

@@ -167,7 +167,7 @@ func runUndo(ctx context.Context, env *cmdutil.Env, c *client.Client, o *undoOpt
 	return err
 }
 
-// planHint adds the next step to an error of [history.PlanUndo].
+// planHint adds advice for the user to an error of [history.PlanUndo], such as a command to run instead.
 func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest, err error) error {
 	if doubt, ok := errors.AsType[*history.LastChangeError](err); ok {
 		hint := "Specify the revision, as in 'concord undo REV'. To list the changes, run: " + env.CommandLine("history")
@@ -184,7 +184,8 @@ func planHint(ctx context.Context, env *cmdutil.Env, c *client.Client, r *histor
 	return err
 }
 
-// otherSources returns a hint on where to find the values that this member's journal lacks: on another member, in memory, or in a backup.
+// otherSources returns a hint for an undo that needs old values which are missing from the contacted member's change history. The hint says
+// where to find them: on another member, in the revisions that are not yet compacted, or in a backup.
 func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *history.UndoRequest) string {
 	q := kv.HistoryQuery{Key: r.Key, End: r.End, Revisions: r.Revisions, NoChanges: true, Limit: history.MaxRevisions}
 	if r.To != 0 {

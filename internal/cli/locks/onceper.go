@@ -35,7 +35,8 @@ func newSchedule(name string, period time.Duration) schedule {
 // because it stops while there is no leader.
 type lastRun struct {
 	Started time.Time `json:"started"`
-	// Period is the start of the period to which the run belongs. It is later than Started if the run was early.
+	// Period is the start of the --once-per interval for which this run of the program counts. It is later than Started if the program was
+	// started shortly before that interval.
 	Period time.Time `json:"period"`
 	Host   string    `json:"host,omitempty"`
 }
@@ -75,12 +76,13 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 	return last, !time.Now().Before(s.earliest(last)), nil
 }
 
-// startTime is how long a client waits before it trusts the record of a run while another client holds the lock. Within this time, the
-// holder can withdraw the record if its program fails to start.
+// startTime is how long a client waits before it concludes that another client, which holds the lock, has really run the program. The lock
+// holder records the run before it starts the program, and withdraws that record within this time if the start fails.
 const startTime = time.Second
 
-// mayBeDue is like isDue, for a client that does not hold the lock. If a run is recorded and the lock is held, mayBeDue waits briefly and
-// checks again, because the holder may still withdraw that record.
+// mayBeDue reports whether the program may run now, like isDue, but for a client that does not hold the lock. If another client holds the
+// lock and has recorded a run, mayBeDue waits briefly and checks again, because that client withdraws the record if its program fails to
+// start.
 func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
@@ -156,8 +158,9 @@ func (h *holder) runIfDue(ctx context.Context, s kv.Store, plan schedule, acquir
 	return err
 }
 
-// recordAndRun stores the run before it starts the program, so that a crash cannot cause a second run. If the program does not start, it
-// restores the previous record, so that another machine can run the program in this period.
+// recordAndRun first records in the cluster that the program has run, and then starts it, so that a crash cannot cause a second run. If the
+// program does not start, recordAndRun restores the previous record, so that another machine can run the program in this --once-per
+// interval.
 func (h *holder) recordAndRun(ctx context.Context, fenced kv.KV, plan schedule, last lastRun, program []string) error {
 	uninterrupted := context.WithoutCancel(ctx)
 	h.notStarted = func() {

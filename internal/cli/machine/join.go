@@ -144,8 +144,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 		}
 		return ctx.Err()
 	}
-	// Replace only the setting join, because the operator may have edited the others. Also record the saved
-	// cluster, name and data-dir: checkFlags needs them if this command is interrupted and repeated.
+	// In the settings file, replace only the setting "join", because the operator may have edited the others. Also copy the saved settings
+	// "cluster", "name" and "data-dir" to pending, because checkFlags needs them if this command is interrupted and repeated.
 	pending.Settings = slices.DeleteFunc(pending.Settings, func(s setup.Setting) bool { return s.Name != "join" })
 	for _, name := range []string{"cluster", "name", "data-dir"} {
 		if saved[name] != "" {
@@ -155,7 +155,8 @@ func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invi
 	return m.saveKeys(state, pending, token)
 }
 
-// redeem consumes one use of the token, and returns the response and the content of the files of the member.
+// redeem sends the join request, which consumes one use of the join token. It returns the cluster's response, and the keys, settings and
+// profile data that must be written to the new member's files.
 func (m *machine) redeem(ctx context.Context, p *plan, token *invitation.Token) (*setup.Joined, *setup.Pending, error) {
 	rootToken := kv.NewSecretToken()
 	joiner := setup.Joiner{

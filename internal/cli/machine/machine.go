@@ -34,7 +34,8 @@ type machine struct {
 	// flags contains the flags of the command. The flags that machineFlags lists override the corresponding settings.
 	flags  *pflag.FlagSet
 	source *backupsource.Options // the flags for --restore
-	// settings combines the flags, the environment and the file. It is read again only after the file was edited.
+	// settings contains the member's settings from the flags, the environment and the settings file. They are loaded again only after the
+	// settings file was edited.
 	settings settings.Member
 	// unchanged is true if the service was ready before the command, and the command has not restarted it.
 	unchanged bool
@@ -103,7 +104,8 @@ func (p *plan) close() {
 	}
 }
 
-// plan makes all checks that need no other machine, and changes nothing. The caller must close the result.
+// plan validates the settings of a new member and reserves its ports. It makes only the checks that need no other machine, and changes no
+// files. The caller must close the result.
 func (m *machine) plan(ctx context.Context) (p *plan, err error) {
 	p = &plan{Member: m.settings}
 	if err := m.completeSettings(&p.Member); err != nil {

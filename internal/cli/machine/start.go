@@ -43,8 +43,9 @@ type started struct {
 // reportFunc prints the result of a command.
 type reportFunc func(context.Context, *started) error
 
-// start writes the remaining files, starts the member, and calls report when it is ready. For a directory,
-// start runs the member until ctx ends. If the member fails to start with new addresses, it keeps the previous ones.
+// start writes the member's remaining files, starts the member, and calls report when it is ready. If the member is not a systemd service,
+// start runs it in the foreground until ctx ends. If the member fails to start with changed addresses, start restores the previous
+// addresses in its settings.
 func (m *machine) start(ctx context.Context, state *setup.State, report reportFunc) error {
 	edited := state.Phase() == setup.NeedsFiles
 	if edited {

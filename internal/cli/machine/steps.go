@@ -21,7 +21,7 @@ type request struct {
 	backup, selection string
 }
 
-// step is one action before the start of the member.
+// step is one setup action that 'concord init --start' or 'concord join' performs before it starts the member.
 type step string
 
 const (
@@ -34,8 +34,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns the steps that r requires on a machine with the given state, or an error if r is refused.
-// It reads no file, and uses l only for the paths in error messages.
+// steps returns the setup actions that the command r must perform on a machine with the given setup state, or an error if the command is
+// not permitted in that state. It reads no file, and uses l only for the paths in error messages.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -78,8 +78,9 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates the cluster ID in state if the join token belongs to a restored cluster, which has a new ID. It does so if the
-// member's data already belongs to that cluster, or if the member has no data and the same certificate authority.
+// followRestore updates the cluster ID in the machine's setup state if the join token belongs to a restored cluster, which has a new ID. It
+// does so if the member's data already belongs to the restored cluster, or if the member has no data and knows the certificate authority
+// that the token identifies.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return
@@ -93,7 +94,8 @@ func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	}
 }
 
-// prepare runs the steps of r. The returned state has the phase NeedsFiles or Complete.
+// prepare performs the setup actions that the command r needs before the member can start. The returned setup state is in the phase
+// [setup.NeedsFiles] or [setup.Complete].
 func (m *machine) prepare(ctx context.Context, r request) (*setup.State, error) {
 	state, err := m.LoadState()
 	if err != nil {

@@ -185,8 +185,8 @@ func describe(ctx context.Context, c *client.Client, p *profile.Profile) error {
 		return err
 	}
 	p.Cluster, p.ClusterID = id.Name, id.Cluster
-	// Adopt the authorities of the cluster only if the profile connects to the members directly. With another
-	// server name, a proxy with its own authority can be in front of the members.
+	// Store the cluster's CA certificates in the profile only if the profile connects to the members directly. If it verifies another TLS
+	// server name, it may connect through a proxy that has its own certificate authority.
 	if id.Authorities != "" && (p.ServerName == certs.MemberName || p.Authorities != "" && strings.Contains(id.Authorities, p.Authorities)) {
 		p.Authorities, p.ServerName = id.Authorities, certs.MemberName
 	}

@@ -51,7 +51,8 @@ func addProfileFlag(cmd *cobra.Command) {
 	}) // fails only for unknown flags
 }
 
-// loadSelected returns the profile in --profile or in names, which is empty or contains the argument NAME.
+// loadSelected loads the profile that the user has named with --profile or with the argument NAME, or else the default profile. names
+// contains that argument, if it was given.
 func loadSelected(cmd *cobra.Command, names []string) (*profile.Profile, error) {
 	flag := cmd.Flags().Lookup("profile").Value.String()
 	switch {
@@ -81,7 +82,7 @@ type summary struct {
 	Endpoints  []string `json:"endpoints,omitempty"`
 	Caller     string   `json:"caller,omitempty"`
 	ServerName string   `json:"server_name,omitempty"`
-	// Authorities contains the name and the expiry date of each authority.
+	// Authorities contains the name and the expiry date of each certificate authority that the profile trusts.
 	Authorities []string `json:"authorities,omitempty"`
 	Cert        string   `json:"tls_cert,omitempty"`
 	Error       string   `json:"error,omitempty"`

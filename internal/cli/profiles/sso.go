@@ -73,7 +73,7 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	if err != nil {
 		return err
 	}
-	// Accept any cluster ID: the authority already identifies the cluster, and a restore changes the ID.
+	// Accept any cluster ID, because the cluster's own certificate authority already identifies the cluster, and a restore changes the ID.
 	if p.Authorities != "" && p.ServerName == certs.MemberName {
 		cfg.ClusterID = 0
 	}

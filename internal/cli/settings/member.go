@@ -170,7 +170,8 @@ func (s *Member) Check() error {
 	return s.checkAddrs()
 }
 
-// CheckBeforeSetup validates the settings that a member will have when its secret and its authority are in keysDir.
+// CheckBeforeSetup validates the settings of a member whose files are not written yet. It assumes that the cluster secret and the
+// certificate authority will be in keysDir.
 func (s Member) CheckBeforeSetup(keysDir string) error {
 	s.Env, s.Auth.RootTokenFile, s.Cluster.SecretFile, s.Cluster.secretPending = "prod", "", "", true
 	s.TLS.Cert, s.TLS.Key, s.TLS.ClientCA, s.TLS.Authority = "", "", "", keysDir

@@ -43,9 +43,9 @@ func AuthoritiesIn(chain *tls.Certificate) (all []*x509.Certificate) {
 	return all
 }
 
-// Adopt returns the authorities that a client must trust after it has verified the certificate of a member:
-// those that the member announces. The result also keeps the trusted authority that has signed the
-// certificate, and all newer ones, because this member may not know the newer ones yet.
+// Adopt returns the certificate authorities (CAs) that a client must trust after it has verified a member's certificate. These are the CAs
+// that the member lists in that certificate. The result also keeps the trusted CA that has signed the certificate, and all newer trusted
+// CAs, because this member may not know the newer ones yet.
 func Adopt(trusted []*x509.Certificate, state *tls.ConnectionState) (next []*x509.Certificate) {
 	if len(state.VerifiedChains) == 0 {
 		return trusted

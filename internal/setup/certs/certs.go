@@ -33,7 +33,8 @@ type Files struct {
 	// certificate in a new slice.
 	Authority string
 	Hosts     func() []string
-	// CurrentAuthority, if not nil, returns the directory that replaces Authority.
+	// CurrentAuthority, if not nil, returns the directory with the current ca.pem and ca.key. That directory is used instead of the one in
+	// the field Authority.
 	CurrentAuthority func() string
 	// CA is a file with the trusted certificate authorities; default: those of the system.
 	CA string

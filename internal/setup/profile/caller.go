@@ -15,9 +15,9 @@ import (
 type Caller struct {
 	// Profile is the path of the profile.
 	Profile string `json:"profile"`
-	// Login replaces the user and the token, unless it is nil.
+	// Login, unless it is nil, overrides the user, the token and the JWT source that are saved in the profile.
 	Login *Login `json:"login,omitempty"`
-	// Cert and Key replace the client certificate, unless they are nil.
+	// Cert and Key, unless they are nil, override the paths of the client certificate and its key that are saved in the profile.
 	Cert *string `json:"tls_cert,omitempty"`
 	Key  *string `json:"tls_key,omitempty"`
 }
@@ -54,8 +54,8 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller replaces the credentials of p with those of the parent process, so that a child of a command
-// with a restricted token never uses the token of the profile. After an error, p has no user and no token.
+// InheritCaller overrides the credentials of p if the parent process has overridden them with flags. Otherwise the child of a command with
+// a restricted token would use the token that is saved in the profile. After an error, p has no user and no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

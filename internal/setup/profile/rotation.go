@@ -71,8 +71,8 @@ func (p *Profile) memberDir() string {
 	return ""
 }
 
-// replaced returns p with the current authorities and the current root token of its machine. A token that
-// is not an earlier root token of the machine remains unchanged.
+// replaced returns a copy of p with the CA certificates and the root token from the latest key rotation of the member on this machine. It
+// replaces p's token only if that is an earlier root token of this machine.
 func (p Profile) replaced() Profile {
 	dir := p.memberDir()
 	if dir == "" {
@@ -137,7 +137,8 @@ func Reload(path string) *Profile {
 	return p
 }
 
-// adopt saves the authorities that a member with a verified certificate announces.
+// adopt updates the trusted CA certificates to those that a member has announced in a verified TLS handshake, and saves them in the
+// profile.
 func (t *trust) adopt(state *tls.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// askTimeout is the time in which a member must send its report.
+// askTimeout is the time within which a member must respond when it is asked for its key rotation status.
 const askTimeout = 2 * time.Second
 
 // awaited is an error that lists the members that have not yet completed the current step of a key rotation, and the reasons. The cause can
@@ -23,7 +23,7 @@ type awaited struct{ members, reasons []string }
 
 func (e *awaited) Error() string { return strings.Join(e.reasons, "; ") }
 
-// each calls f for all members at the same time. Its error is an [awaited].
+// each calls f for all members at the same time. If calls fail, it returns an [awaited] error that lists their members and errors.
 func each(members []participant, f func(*participant) error) error {
 	errs := make([]error, len(members))
 	var group sync.WaitGroup
@@ -265,7 +265,8 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
 }
 
-// check returns an error unless p uses only the keys of v, and its peer port rejects the secrets that this member has retired.
+// check verifies that the member p has completed the key rotation v. p must use only the keys of that rotation, and its peer port must
+// reject the old cluster secrets that the local member no longer uses.
 func (s *service) check(ctx context.Context, p *participant, v version) error {
 	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
 		return errors.New("still uses an old key")

@@ -66,8 +66,8 @@ func (f *Files) Dir() string {
 // SecretFile returns the path of the current cluster secret.
 func (f *Files) SecretFile() string { return filepath.Join(f.Dir(), secretFile) }
 
-// Closed reports whether the member must refuse join requests, because a rotation after a theft (--now) is
-// in progress. A machine that joined now would receive the new secret.
+// Closed reports whether the member must refuse join requests. This is the case during an emergency key rotation (--now), which follows a
+// theft of the keys, because a machine that joined now would receive the new cluster secret.
 func (f *Files) Closed() bool {
 	s := f.state.Load()
 	return s != nil && s.Next.Version.Now && s.Phase < authorityRetired

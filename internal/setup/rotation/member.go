@@ -36,7 +36,8 @@ type service struct {
 	changing sync.Mutex // serializes the changes of Files
 }
 
-// Attach makes a member report its keys, and take part in rotations. The caller must run the returned function while the member runs.
+// Attach makes a member report which cluster secret and certificate authority it uses, and take part in key rotations. The caller must run
+// the returned function while the member runs.
 func Attach(host *keyhost.Host, cfg Config) (run func(context.Context) error) {
 	s := &service{Config: cfg, host: host}
 	host.Attach(s)
@@ -49,10 +50,11 @@ type request struct {
 	To kv.MemberID `json:"to,string"`
 	// Keys starts a rotation on the receiver.
 	Keys *newKeys `json:"keys,omitempty"`
-	// Share makes the receiver send the keys of Version to all members except those in Skip.
+	// Share asks the receiving member to send the new keys to all members except those in Skip. The field Version identifies the key
+	// rotation.
 	Share bool     `json:"share,omitempty"`
 	Skip  []string `json:"skip,omitempty"`
-	// Phase is the phase of Version that the receiver must enter.
+	// Phase asks the receiving member to enter this phase of the key rotation that the field Version identifies.
 	Phase   phase   `json:"phase,omitempty"`
 	Version version `json:"version,omitzero"`
 }
@@ -84,7 +86,8 @@ func (s *service) serve(ctx context.Context, r request) (_ report, err error) {
 	return s.report()
 }
 
-// change passes the stored state to f, and saves the result. The running member then loads the changed files by itself.
+// change passes the member's stored key rotation state to f, and saves the result. The running member then loads the changed key files by
+// itself.
 func (s *service) change(f func(state) (state, error)) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()

@@ -8,15 +8,15 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// report is the response of a member to all requests. It contains no secret.
+// report is a member's key rotation status, with which it responds to every [request]. It contains no secret.
 type report struct {
 	Member kv.MemberID `json:"member,string"`
 	// Refusal is the reason why the member cannot replace its keys.
 	Refusal string  `json:"refusal,omitempty"`
 	Version version `json:"version"`
 	Phase   phase   `json:"phase"`
-	// Keys identifies the keys that the running member uses. If the member has not completed the change to the
-	// keys of its phase, Unsettled contains the reason.
+	// Keys identifies the cluster secrets and certificate authorities that the running member uses. If these are not yet the ones that its
+	// rotation phase requires, Unsettled contains the reason.
 	Keys      kv.KeyReport `json:"keys"`
 	Unsettled string       `json:"unsettled,omitempty"`
 	// Token is the ID of the root token that a rotation has created for the machine.
@@ -56,11 +56,11 @@ func recipients(members []participant) string {
 // decision is the next step of a rotation.
 type decision struct {
 	step kv.KeyRotationStep
-	// version is the newest rotation that any member reports. If create is true, the step starts a new rotation that replaces it.
+	// version identifies the newest key rotation that any member knows. If create is true, a new rotation must be started to replace it.
 	version version
 	create  bool
 	now     bool // the rotation that the step creates or continues has no transition period
-	// targets are the members that must enter the phase in the field to.
+	// targets are the members that must advance to another phase of the key rotation. The field "to" is that phase.
 	targets []participant
 	to      phase
 	revoke  []kv.AccessToken
@@ -72,15 +72,16 @@ var (
 		"repeat the command with --now, which creates other keys")
 )
 
-// decide returns the next step. members contains all members that are not skipped.
+// decide returns the next action of a key rotation. members contains all members except those that the request r excludes.
 func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d decision, err error) {
 	d.version = slices.MaxFunc(members, func(a, b participant) int { return a.report.Version.compare(b.report.Version) }).report.Version
 	lowest, highest := checked, unaware
 	for i := range members {
 		lowest, highest = min(lowest, members[i].phaseIn(d.version)), max(highest, members[i].phaseIn(d.version))
 	}
-	// A rotation after a theft (--now) must not leave the new keys on a removed or skipped machine. Its keys therefore
-	// count as exposed if the set of members has changed since they were sent. A planned rotation has no such rule.
+	// An emergency rotation (--now) follows a theft, and must not leave the new keys on a machine that was removed or excluded from the
+	// rotation. The new keys therefore count as exposed if the set of members has changed since they were sent. A planned rotation has no
+	// such rule.
 	d.now = d.version.Now && lowest < checked
 	exposed := d.now && d.version.Recipients != recipients(members)
 	switch none := d.version == (version{}); {
@@ -97,7 +98,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens before the old authority is retired, because members accept join tokens again as soon as they have retired it.
+	// Revoke the old tokens before the members drop the old certificate authority, because members accept join tokens again as soon as they
+	// have dropped it.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {
@@ -120,7 +122,7 @@ func obsoleteTokens(v version, members []participant, tokens []kv.AccessToken) [
 		if p.report.Version == v {
 			current[p.report.Token] = true
 		} else if own := tokensOf(p.Name, tokens); len(own) > 0 {
-			// This member has joined after the rotation, so its newest token is the current one.
+			// This member has joined after the key rotation, so treat the newest root token of its machine as the current one.
 			current[slices.MaxFunc(own, func(a, b kv.AccessToken) int { return cmp.Compare(a.Created, b.Created) }).ID.String()] = true
 		}
 	}

@@ -27,8 +27,8 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire adds the keys in former to the cluster's list of retired keys. It omits the keys that are still in use
-// according to the parameter current.
+// retire adds the key fingerprints in former to the cluster's list of replaced secrets and certificate authorities. It omits those that the
+// rotation state current still uses.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })

@@ -36,12 +36,12 @@ const (
 // version identifies a rotation, and contains no secret. The zero value means none.
 type version struct {
 	Number uint64 `json:"number"`
-	// Now is true for a rotation without a transition period.
+	// Now is true for an emergency key rotation (--now), which removes the old keys without a transition period.
 	Now bool `json:"now,omitempty"`
 	// Secret and Authority are the IDs of the new keys.
 	Secret    string `json:"secret"`
 	Authority string `json:"authority"`
-	// Recipients is the result of [recipients] for the members to which the keys were sent.
+	// Recipients contains the sorted IDs of the members to which the new keys were sent; see [recipients].
 	Recipients string `json:"recipients,omitempty"`
 }
 
@@ -81,7 +81,8 @@ func generate(cluster string, number uint64, now bool) (keys newKeys, err error)
 
 var numberedAuthority = regexp.MustCompile(` authority \d+$`)
 
-// Created reports whether a rotation has created one of the authorities in a PEM text.
+// Created reports whether one of the CA certificates in the PEM text authorities was created by a key rotation. It recognizes such a
+// certificate by the number in its name.
 func Created(authorities string) bool {
 	all, _ := certs.ParseCertificates(authorities)
 	return slices.ContainsFunc(all, func(c *x509.Certificate) bool { return numberedAuthority.MatchString(c.Subject.CommonName) })
@@ -90,7 +91,8 @@ func Created(authorities string) bool {
 // state is the state of key rotations that a member stores in state.json. Its methods do not modify it, but return changed copies.
 type state struct {
 	Format int `json:"format"`
-	// Secrets and Authority are the keys in use. The member connects with the first secret.
+	// Secrets contains the cluster secrets that the member accepts; it uses the first one for its own connections to other members.
+	// Authority contains the CA certificates and the CA key in use.
 	Secrets   []string   `json:"secrets"`
 	Authority certs.Keys `json:"authority"`
 
@@ -99,14 +101,15 @@ type state struct {
 	// Token is the root token of the machine. NextToken replaces it after the cluster has stored NextToken.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
-	// Replaced contains the hashes of all earlier tokens and authorities that a profile of the machine can have.
+	// Replaced contains the hashes of the root tokens and certificate authorities that the machine's client profiles may still contain, and
+	// that must be replaced there with the current ones.
 	Replaced []string `json:"replaced"`
 	// Retired contains the old secrets. The final check connects to the other members with each of them, and expects a rejection.
 	Retired []string `json:"retired,omitempty"`
 }
 
-// accept returns a copy of s that has entered the first phase (accepted) of the rotation to the given keys. token is the future root token
-// of the machine. The secrets and authorities of earlier rotations remain valid.
+// accept returns a copy of s that is in the first phase of the key rotation to the given keys. In this phase, the member accepts the new
+// cluster secret and certificate authority in addition to the earlier ones. token is the future root token of the machine.
 func (s state) accept(keys newKeys, token string) (state, error) {
 	switch order := keys.Version.compare(s.Next.Version); {
 	case order == 0:
@@ -128,7 +131,7 @@ func (s state) accept(keys newKeys, token string) (state, error) {
 
 var errSuperseded = kv.Errorf(kv.FailedPrecondition, "the member takes part in another replacement of the keys")
 
-// advance returns the state in the next phase. s must be at least in the phase accepted, which only [state.accept] enters.
+// advance returns a copy of s in the next phase of the key rotation. The rotation must already have been started with [state.accept].
 func (s state) advance() state {
 	old := slices.DeleteFunc(slices.Clone(s.Secrets), func(text string) bool { return text == s.Next.Secret })
 	switch s.Phase++; s.Phase {
