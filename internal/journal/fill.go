@@ -188,8 +188,8 @@ func (j *Journal) hasRoomFor(size int64) bool {
 	return j.space.Budget-j.stats.Load().Bytes > 2*size // for the download and the segment
 }
 
-// markExpired records that the records of g have expired on the other members. It does so only if all older records of the
-// series have also expired on this member.
+// markExpired records that the missing records of the gap g have expired on the other members, so that this member no longer tries
+// to copy them. It does so only if all older records of the same [machine.Series] have also expired on this member.
 func (j *Journal) markExpired(id uint64, g gap) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

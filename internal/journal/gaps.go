@@ -142,8 +142,8 @@ func (s *snapshot) affects(g *gap, scope Scope) bool {
 	if scope == nil || !g.series.OfQuotas() {
 		return true
 	}
-	// The series QuotaMain and QuotaBusy contain only keys that are under a quota. The gap therefore matters only if the scope
-	// overlaps the prefix of a quota that existed during the gap.
+	// The journal records of the classes QuotaMain and QuotaBusy contain only keys that are under a quota. A gap in these records
+	// therefore matters only if the queried keys (scope) overlap the prefix of a quota that existed during the gap.
 	return slices.ContainsFunc(s.History.Quotas, func(p machine.QuotaPeriod) bool {
 		duringGap := p.After < g.last.Revision && g.prev.Revision < p.Last
 		return duringGap && scope(p.Prefix)

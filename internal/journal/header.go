@@ -76,7 +76,7 @@ const (
 	valuesPart  = 1
 )
 
-// part describes the records or the values of a block.
+// part contains the sizes and the checksum of one of the two data sections of a block: its records or its values.
 type part struct {
 	stored uint32 // size in the file, in bytes
 	size   uint32 // size after decompression
@@ -99,7 +99,7 @@ func (h *header) end() int64 {
 	return h.offset + headerSize + int64(h.records.stored) + int64(h.values.stored)
 }
 
-// open reports whether the last record continues in the next block.
+// open reports whether the last record of this block is incomplete, and continues in the next block of the file.
 func (h *header) open() bool { return h.top > h.last.Revision }
 
 // contains reports whether the block has a part of the record seq.

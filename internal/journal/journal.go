@@ -18,7 +18,7 @@ import (
 // DirName is the name of the journal's directory in a data directory.
 const DirName = "history"
 
-// Journal is the history on the disk of one member. Its methods are safe for concurrent use.
+// Journal stores the history of changes on the disk of one member. Its methods are safe for concurrent use.
 type Journal struct {
 	// Set by New, then read only.
 	fs   vfs.FS
@@ -40,7 +40,7 @@ type Journal struct {
 	space    Space
 	// failed is set after a write error. While it is true, the journal drops new records. The next Flush or Sync resets it.
 	failed bool
-	// unusedRemoved is true if removeUnused has succeeded since the current history was loaded.
+	// unusedRemoved is true if removeUnused has deleted the leftover files since the journal last loaded its segments from the disk.
 	unusedRemoved bool
 	// disables is the content of the file disablesName. Its elements are not modified.
 	disables []machine.Disable

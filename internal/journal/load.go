@@ -41,7 +41,8 @@ func parseSegmentName(name string) (series machine.Series, id, number uint64, ok
 	return 0, 0, 0, false
 }
 
-// load replaces the segments in memory by those of the history id.
+// load reads from the disk the segment files that belong to the given [machine.History.ID]. They replace the segments that the
+// journal has in memory.
 func (j *Journal) load(id uint64) {
 	for s := range j.series {
 		j.seal(machine.Series(s))
@@ -190,7 +191,8 @@ func (r *reader) scanHeaders() (headers []header, err error) {
 	return headers, nil
 }
 
-// after reports whether the content of h comes later than the content of the block p. Blocks can be missing between them.
+// after reports whether the records of the block with the header h come after those of the block with the header p. The two blocks
+// need not be adjacent.
 func (h *header) after(p *header) bool {
 	startsLater := h.prev.Seq > p.prev.Seq || h.before > p.before
 	return h.prev.Seq >= p.last.Seq && startsLater

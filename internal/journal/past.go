@@ -18,7 +18,8 @@ type pastKey struct {
 	// changed is the revision of the key's first known change after the requested revision, or 0 if there is none.
 	changed kv.Revision
 	omitted kv.Omission
-	// mayBeBusy is true if the key, as written by the change at the revision changed, can belong to the series [machine.Busy].
+	// mayBeBusy is true if the journal may file changes of this key under [machine.Busy], the class of frequent changes such as
+	// heartbeats and locks. It is derived from the key's first known change after the requested revision.
 	mayBeBusy bool
 	// segment and block are the location of the value of state in the journal. They are set only if changed is not 0.
 	segment *segment
@@ -88,8 +89,8 @@ func (p *pastRange) collect(ctx context.Context) error {
 	return p.fillPage(p.prune(limit))
 }
 
-// mayHideChanges reports whether the gap g can contain changes of keys that RangeAt must undo. These are the changes after the
-// requested revision, up to p.base.
+// mayHideChanges reports whether the records that are missing in the gap g can contain key changes that RangeAt must undo. RangeAt
+// undoes the changes after the requested revision, up to the revision p.base.
 func (p *pastRange) mayHideChanges(g *kv.HistoryGap) bool {
 	if g.Reason == kv.GapLost && g.From > p.Revision { // the cluster has continued with the keys from before the gap
 		return false

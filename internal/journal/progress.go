@@ -20,7 +20,8 @@ type progress struct {
 	Expired machine.Marks `json:"expired"`
 }
 
-// loadProgress returns the saved progress of the history id, or no progress if the file is missing or invalid.
+// loadProgress reads the file that says which purges are complete and which records have expired. It returns an empty progress if
+// the file is missing or invalid, or belongs to a [machine.History.ID] other than id.
 func (j *Journal) loadProgress(id uint64) progress {
 	var p progress
 	f, err := j.fs.OpenFile(j.path(stateName), os.O_RDONLY)

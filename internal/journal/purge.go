@@ -77,8 +77,8 @@ func (s *snapshot) purge(ctx context.Context, done uint64) error {
 		if seg.series == machine.Admin {
 			continue
 		}
-		// The state machine can have forgotten the key ranges of old purges. If so, delete every segment that is old enough to contain
-		// values of these purges.
+		// The state machine retains the key ranges of only the most recent purge commands. If the range of an unfinished purge is no
+		// longer known, delete every segment that is old enough to contain values that this purge must remove.
 		discard := !complete && seg.prev.Revision < s.History.Forgotten
 		found, err := s.hasValues(ctx, seg, purges)
 		if err != nil {

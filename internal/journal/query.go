@@ -62,8 +62,8 @@ type query struct {
 	viewer *Viewer
 	filter *filter
 	series kv.Series
-	// nameFreed is set only if the caller queries its own records. It identifies the last record at which the caller's name still
-	// belonged to an earlier user or token. That record and older ones are not the caller's own.
+	// nameFreed is set only if the caller queries its own changes. If an earlier user or token had the same name as the caller,
+	// nameFreed is the last journal record at which that was the case. This record and older ones do not count as the caller's.
 	nameFreed machine.Mark
 
 	page    kv.HistoryPage

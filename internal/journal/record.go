@@ -29,7 +29,7 @@ const (
 
 var storedOmissions = [...]kv.Omission{0, kv.ValueExcluded, kv.ValuePurged, kv.ValueTooLarge}
 
-// record is a record, or the part of it that one block contains.
+// record is a decoded journal record. If the record spans several blocks, the struct contains only the changes in one block.
 type record struct {
 	machine.Event
 	total   int // number of changes in all blocks

@@ -13,9 +13,9 @@ import (
 // expire, so a record can exceed the maximum age by this time.
 const ageSteps = 16
 
-// Expire removes the records that exceed the maximum age or size at the cluster time now, and the files of other histories. It must
-// not be called during a replay of the Raft log, because the state machine can then have outdated limits. It returns false if history
-// is disabled and no files remain.
+// Expire removes the records that exceed the maximum age or size at the cluster time now. It also removes the files that belong to
+// another [machine.History.ID]. It must not be called during a replay of the Raft log, because the state machine can then have
+// outdated limits. It returns false if the recording of history is disabled and no files remain.
 func (j *Journal) Expire(now kv.Time) (again bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

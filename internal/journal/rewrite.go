@@ -72,7 +72,8 @@ func (c *copier) copyRange(r *reader, after, last uint64) error {
 	return nil
 }
 
-// continuesWith reports whether r directly follows the changes that c.out has received. That is false after a damaged block.
+// continuesWith reports whether the record r directly follows the data that was already copied to the output segment c.out. The
+// result is false if a damaged block was skipped between them.
 func (c *copier) continuesWith(r *record) bool {
 	changesOfOpenRecord := c.out.changes % max(c.out.total, 1) // 0 if the last record is complete
 	return c.out.last() == r.Prev && changesOfOpenRecord == r.before

@@ -8,8 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// hide reports whether the query omits the change c as a routine change; see [kv.HistoryQuery.HideRoutine]. If so, it increments
-// q.page.Hidden. c belongs to the current record of s, and the arguments from b on are those that [scanner.changes] yields.
+// hide reports whether the query omits the key change c because it is routine; see [kv.HistoryQuery.HideRoutine]. If so, hide
+// increments q.page.Hidden. c belongs to the current record of s. Pass b, i, position and c as [scanner.changes] yields them.
 func (q *query) hide(s *scanner, b *block, i, position int, c *change) (routine bool, err error) {
 	if !q.HideRoutine || q.author.Message != "" {
 		return false, nil

@@ -30,8 +30,8 @@ func (j *Journal) SetSpace(s Space) {
 // limit returns the maximum size of the journal on this member, in bytes.
 func (j *Journal) limit() int64 { return min(j.position.History.MaxBytes, j.space.Limit) }
 
-// share returns the number of bytes that the series s may use, as a fixed fraction of the journal's size limit. If the cluster has
-// quotas, the shares of QuotaMain and QuotaBusy are subtracted from the share of Busy.
+// share returns the number of bytes that the journal records of the class s may use, which is a fixed fraction of the journal's size
+// limit. If the cluster has quotas, the bytes for the classes QuotaMain and QuotaBusy are taken from those for Busy.
 func (j *Journal) share(s machine.Series) int64 {
 	sixteenths := [...]int64{machine.Main: 8, machine.Busy: 7, machine.Admin: 1, machine.QuotaMain: 3, machine.QuotaBusy: 1}
 	if len(j.position.History.Quotas) > 0 {

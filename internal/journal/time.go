@@ -110,7 +110,7 @@ func (s *snapshot) newestRevision(ctx context.Context, f *filter) (found kv.Revi
 
 func timeText(wall int64) string { return wallTime(wall).Format("2006-01-02 15:04:05 MST") }
 
-// newest returns the mark of the newest record that f selects, or the zero value.
+// newest returns the [machine.Mark] (sequence number, revision and times) of the newest record that f selects, or the zero value.
 func (s *snapshot) newest(ctx context.Context, series machine.Series, f *filter) (machine.Mark, error) {
 	scan := s.scan(ctx, series, f)
 	defer scan.close()

@@ -26,7 +26,7 @@ type Viewer struct {
 	Addresses bool
 }
 
-// names reports whether name selects the author a; see [kv.HistoryQuery.Author].
+// names reports whether name, the author filter of a query, matches the author a of a record; see [kv.HistoryQuery.Author].
 func (v *Viewer) names(name string, a *kv.Author) bool {
 	addr, err := netip.ParseAddr(name)
 	isPermittedAddress := err == nil && v.Addresses

@@ -71,8 +71,8 @@ func (j *Journal) write(batch *machine.Batch, e *machine.Event, skipCompression 
 	if cannotStore || expired || s.has(e.Mark.Seq) {
 		return
 	}
-	// A replay of the Raft log can write a record that was missing when a later purge command was executed. Mark that purge as
-	// unfinished, so that it runs again. Otherwise the purged values would stay on the disk.
+	// A replay of the Raft log can write a record that the journal lacked when it executed a later purge command. Mark that purge as
+	// unfinished, so that it runs again and covers this record. Otherwise values that should be purged would stay on the disk.
 	if h.PurgeCount < j.progress.Purged {
 		j.progress.Purged = h.PurgeCount
 		if err := j.saveProgress(); err != nil {

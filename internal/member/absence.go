@@ -40,7 +40,8 @@ const gapMemory = 10
 // inContact reports whether messages pass in both directions between this member and a leader.
 func (a *absence) inContact() bool {
 	s := a.node.replica.Status()
-	// The autopilot treats a failing member like an absent one. After a start, each member is failing until its links are tested.
+	// The autopilot treats a member with the status Failing like an absent one, so this counts as no contact. The exception is the
+	// time before the first contact, because every member has that status after its start until its connections are tested.
 	if s.Failing && !a.lastContact.IsZero() {
 		return false
 	}
@@ -89,7 +90,8 @@ func (a *absence) end(ctx context.Context) error {
 			"to add the member again, start it with an empty data directory", ErrRemoved)
 	}
 	r := n.closing.removal.Load()
-	// Compare with only half of DeadAfter, because this member notices the loss of contact later than the leader does.
+	// The autopilot considers a member dead after it has been silent for DeadAfter. Compare with only half of that time, because
+	// this member notices the loss of contact later than the leader does.
 	wasDead := length >= max(r.DeadAfter/2, 3*n.cfg.ElectionTimeout)
 	probablyByAutopilot := r.Cause == machine.RemovedForUnknownCause && wasDead
 	byAutopilot := r.Cause == machine.RemovedWhileAbsent || probablyByAutopilot

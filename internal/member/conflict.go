@@ -165,8 +165,9 @@ func (n *Node) endConflict(m kv.Member) {
 	})
 }
 
-// conflict describes the other clusters and the other histories of this cluster, or returns "" if there are none. The
-// boolean result is true if this member must reject writes because of them.
+// conflict returns a text that describes the conflicting clusters, or "" if there are none. These are clusters with the same name
+// and secret, and clusters that a disaster recovery has split from this one. The boolean result is true if this member must reject
+// writes because of them.
 func (n *Node) conflict() (reason string, reject bool) {
 	reason, reject, _ = n.duplicates()
 	switch h := n.histories.Conflict(); {
@@ -179,8 +180,9 @@ func (n *Node) conflict() (reason string, reject bool) {
 	}
 }
 
-// duplicates describes the other clusters that have the same name and secret, and the copies of this member. reject is
-// true if n is the only voter, and no operator has chosen to keep its data. onlyCopy is true if there is no other cluster.
+// duplicates returns a text that lists the other clusters with the same name and secret, and the processes that run on a copy of
+// this member's data. reject is true if n must reject writes, because it is the only voter and no operator has chosen to keep its
+// data. onlyCopy is true if the text lists only such a copy, and no other cluster.
 func (n *Node) duplicates() (reason string, reject, onlyCopy bool) {
 	c := &n.conflicts
 	if !c.exist.Load() {
@@ -226,7 +228,8 @@ func (n *Node) isOnlyVoter() bool {
 	return len(voters) == 1 && voters[0].ID == n.id
 }
 
-// conflictError returns [ErrClusterConflict] if this member rejects writes because of a conflict.
+// conflictError returns [ErrClusterConflict] if this member rejects writes because it has found a conflicting cluster: one with
+// the same name and secret, or one that a disaster recovery has split from this cluster.
 func (n *Node) conflictError() error {
 	reason, reject := n.conflict()
 	if !reject {

@@ -31,8 +31,8 @@ type introduction struct {
 
 var errOtherHistory = kv.Errorf(kv.FailedPrecondition, "the member belongs to a recovered copy of this cluster")
 
-// openContacts creates the parts of n that track the addresses of the members and the disaster recoveries of the cluster.
-// The state machine must already be restored.
+// openContacts creates the components of n that track the addresses of the members and the disaster recoveries of the cluster. The
+// state machine must already be restored.
 func (n *Node) openContacts(id memberfile.File) error {
 	saved, err := memberfile.LoadBranches(n.cfg.Hooks.Files, n.cfg.Dir)
 	if err != nil {
@@ -88,7 +88,7 @@ func (n *Node) serveContact(_ context.Context, r contactMessage) (contactMessage
 	return contactMessage{Card: n.contacts.Serve(r.Card)}, nil
 }
 
-// contactLoop returns the loop that contacts other processes.
+// contactLoop returns the background loop that sends this member's addresses to other members, outside of Raft.
 func (n *Node) contactLoop() func(context.Context) error {
 	return func(ctx context.Context) error {
 		if n.contacts != nil {
@@ -148,8 +148,9 @@ func (n *Node) listedAddrs(id kv.MemberID) []string {
 // of the original cluster.
 const firstContactTimeout = 2 * time.Second
 
-// searchHistories contacts the old members before the start of a recovered member returns. The member would otherwise accept
-// writes until its first contact, although the original cluster is reachable.
+// searchHistories runs during the start of a member after a disaster recovery. It contacts the members of the original cluster
+// before the start returns. This member would otherwise accept writes until its first contact with them, although the original
+// cluster is reachable.
 func (n *Node) searchHistories(ctx context.Context) {
 	if n.contacts != nil && len(n.histories.Recoveries()) > 0 && n.isOnlyVoter() {
 		ctx, cancel := context.WithTimeout(ctx, firstContactTimeout)

@@ -33,8 +33,9 @@ func (n *Node) originalRuns(ctx context.Context) bool {
 	})
 }
 
-// isOriginal reports whether the process at addr is this member, in the same history of a cluster with several members.
-// Two copies of the only member of a cluster are handled as a conflict of clusters; see conflict.go.
+// isOriginal reports whether the process at addr has the same member ID, cluster ID and last disaster recovery as this member. It
+// returns false if the cluster has only one member: two copies of such a member are handled as two conflicting clusters; see
+// conflict.go.
 func (n *Node) isOriginal(ctx context.Context, addr string) bool {
 	hasOthers := len(n.machine.Members()) > 1
 	if n.cfg.OperatorManaged {

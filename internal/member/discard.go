@@ -32,8 +32,8 @@ func (s *startup) discard(d start.Decision) *discardError {
 		error: s.cause(d.State), message: "the data directory cannot be used; renaming it",
 		cluster: old.ClusterID, automatic: d.Automatic, next: memberfile.File{ID: membership.RandomID(), JoinOnly: true},
 	}
-	// A member that joins again without an operator keeps its name. It also keeps the addresses of the cluster, because all
-	// addresses in its settings may be outdated.
+	// A member that rejoins automatically keeps its name. It also keeps the saved addresses of the other members, because all
+	// addresses in its configuration may be outdated.
 	switch {
 	case d.State == start.RemovedWhileAbsent:
 		e.message = "the cluster removed this member while it was absent; joining with a new member ID"

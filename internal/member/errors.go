@@ -50,7 +50,8 @@ func mapError(err error) error {
 	if err == nil {
 		return nil
 	}
-	// The cause of an ended context can be an error of package kv, but says nothing about the outcome of a write.
+	// Return an error of package kv unchanged, unless it also wraps replica.ErrTimeout. In that case it is only the cause with which
+	// the context was canceled, and does not tell whether the write was applied.
 	if isOwnError(err) && !errors.Is(err, replica.ErrTimeout) {
 		return err
 	}

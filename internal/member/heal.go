@@ -34,7 +34,8 @@ var errOtherData = kv.Errorf(kv.FailedPrecondition, "the other members belong to
 var errNoAnswer = errors.New("no other member with a leader responds, so this data may be needed")
 
 const (
-	// healPause is the minimum time between two healings. If the data is damaged again sooner, the disk is probably broken.
+	// healPause is the minimum time between two automatic replacements of this member's damaged data by a copy from the cluster. If
+	// the data is damaged again sooner, the disk is probably broken.
 	healPause = 24 * time.Hour
 	// healWait limits how long a member with damaged data searches for its cluster, in election timeouts.
 	healWait = 12
@@ -53,7 +54,8 @@ type (
 		Cause   string       `json:"failure"`
 		Cluster kv.ClusterID `json:"cluster,string"`
 		Member  kv.MemberID  `json:"member,string"`
-		// Committed is the last committed entry that is readable. It is nil unless the member wants to heal.
+		// Committed is the position of the last committed log entry that the sender can still read. It is nil unless the sender
+		// wants to discard its damaged data and get a new copy from the cluster.
 		Committed *wal.Position `json:"committed,omitempty"`
 		// Recovery is the ID of the last disaster recovery of the member's cluster, or 0 if there was none.
 		Recovery uint64 `json:"recovery,string"`
@@ -194,8 +196,8 @@ func (n *Node) sendFailure(ctx context.Context, request failureRequest, peers *p
 	}
 }
 
-// serveFailure records why another member has failed. If that member wants to heal, serveFailure succeeds only if the
-// cluster loses nothing when the member discards its data.
+// serveFailure records why another member has failed. If that member asks to discard its damaged data and get a new copy,
+// serveFailure succeeds only if the cluster loses nothing by that.
 func (n *Node) serveFailure(ctx context.Context, r failureRequest) (response failureResponse, err error) {
 	if r.Cluster == 0 { // the sender cannot read its identity, so only its address identifies it
 		for _, m := range n.machine.Members() {

@@ -85,7 +85,8 @@ func (n *Node) checkMemberName(f memberfile.File) error {
 		"for a new member, use an empty one", n.cfg.Dir, f.Name, n.cfg.Name)
 }
 
-// memberFileError sets the code of an error of package memberfile. An unknown format is no damage, so it never leads to healing.
+// memberFileError adds a [kv] error code to an error of package memberfile. An unknown file format does not count as damage, so the
+// member never discards its data because of it.
 func memberFileError(err error) error {
 	var format *memberfile.FormatError
 	var corrupt *memberfile.CorruptError

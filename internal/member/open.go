@@ -126,8 +126,8 @@ func openMember(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// enterCluster starts the transport. A member without a cluster also forms or joins one. members is set only after the
-// member has claimed an ID that an operator has added.
+// enterCluster starts the transport. If the member has no cluster yet, it also forms or joins one. The result members is the member
+// list, and is set only if this process has just obtained the ID of a member that an operator has added in advance.
 func (n *Node) enterCluster(ctx context.Context, id memberfile.File, peers *peerHandler) (
 	_ memberfile.File, members []kv.Member, err error,
 ) {

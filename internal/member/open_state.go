@@ -20,7 +20,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// snapshotStore gives the replica the snapshots. It sends none while the data of the member may be wrong.
+// snapshotStore gives the replica access to the snapshot files. It refuses to send a snapshot to another member while this member's
+// data may be wrong.
 type snapshotStore struct {
 	*snapshot.Store
 	node *Node
@@ -42,7 +43,8 @@ func (l observedLog) Append(batches ...wal.Batch) error {
 	return l.node.events.AppendLog(l.Log, batches)
 }
 
-// openState opens the snapshots and the log, restores the state, and creates the parts of the member. It starts no loop.
+// openState opens the snapshots and the Raft log, restores the state machine, and creates the components of the Node, such as the
+// replica and the journal. It starts no background loop.
 func (n *Node) openState(id memberfile.File) (err error) {
 	files, dir := n.cfg.Hooks.Files, n.cfg.Dir
 	n.id = kv.MemberID(id.ID)
@@ -135,9 +137,9 @@ func (n *Node) replicaObserver() replica.Observer {
 	return o
 }
 
-// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may never have
-// fitted into the memory of this member: a paused voter stores it without loading it if the majority needs that. Its restore
-// must therefore stop at the memory limit. A member loads its own snapshots completely, even if its limit was lowered.
+// startsWithLeaderSnapshot reports whether the newest snapshot may have come from a leader. Such a snapshot may be too large for
+// this member's memory, because a voter that has paused for lack of memory can store a snapshot without loading it. Restoring it
+// must therefore stop at the memory limit. In contrast, a member loads its own snapshots completely, even if its limit was lowered.
 func (n *Node) startsWithLeaderSnapshot() bool {
 	all := n.snapshots.List()
 	if n.transport == nil || len(all) == 0 {
@@ -181,7 +183,8 @@ func (n *Node) restoreError(id memberfile.File, err error) error {
 		return n.dataLossError(err)
 	}
 	if errors.Is(err, replica.ErrOtherCluster) {
-		// The error is no damageError, because healing would discard the data of that other cluster.
+		// The files belong to another cluster. Do not return a damageError, because the member could then discard these files
+		// automatically to get a new copy of the data.
 		return kv.Errorf(kv.DataLoss, "%w, but member.json belongs to cluster %x: one of them was copied from another directory",
 			err, id.ClusterID)
 	}

@@ -139,7 +139,7 @@ func (n *Node) newBackupHost() *backups.Host {
 	}
 }
 
-// journalHost returns the parts of n that its journal uses. The replica and the timeline need not exist yet.
+// journalHost returns the dependencies of the journal of n. It can be called before the replica and the timeline of n exist.
 func (n *Node) journalHost() journaling.Host {
 	return journaling.Host{
 		ID: n.id, Dir: n.cfg.Dir, Files: n.cfg.Hooks.Files, Limits: n.cfg.Limits, Log: n.log, WAL: n.wal, Done: n.done,

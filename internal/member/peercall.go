@@ -77,8 +77,8 @@ type (
 		Member kv.MemberID `json:"member,string"`
 		Full   bool        `json:"full"`
 		Limit  int64       `json:"limit,omitempty"` // in bytes; older programs omit it
-		// CanPause is true if the full member will pause, instead of stopping the writes of the cluster, once it learns that a
-		// majority of the voters has free memory. Older versions of Concord never pause.
+		// CanPause is true if the member that has reached its memory limit will pause itself, instead of stopping the writes of the
+		// cluster, once it learns that a majority of the voters has free memory. Older versions of Concord never pause.
 		CanPause bool `json:"can_pause,omitempty"`
 	}
 
@@ -168,8 +168,9 @@ func (n *Node) servePeerCall(data []byte) ([]byte, error) {
 	return encodeError(kv.Errorf(kv.Unsupported, "unknown request: run the same version on all members"))
 }
 
-// isFromOtherHistory reports whether a recovery has separated the sender of a request from this member. A recovered member
-// keeps its ID, so its old cluster would otherwise accept its status, hashes and journal as those of a current member.
+// isFromOtherHistory reports whether a disaster recovery has put the sender of a request and this member into separate clusters. The
+// check is necessary because a recovered member keeps its ID. Its old cluster would otherwise accept its status, state hashes and
+// journal as those of a current member.
 func (n *Node) isFromOtherHistory(request map[string]json.RawMessage) bool {
 	if request["contact"] != nil { // two histories find each other by these requests
 		return false

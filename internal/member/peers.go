@@ -239,7 +239,8 @@ func (n *Node) configuredAddrs() []string {
 	return addrs
 }
 
-// warnWithoutPeers is the loop of a member without a transport.
+// warnWithoutPeers runs on a member that was started without a network connection to other members. It logs an error if the cluster
+// has other members and this member has no leader.
 func (n *Node) warnWithoutPeers(ctx context.Context) error {
 	for {
 		changed := n.machine.ConfigChanged()

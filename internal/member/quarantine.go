@@ -23,7 +23,8 @@ import (
 // If the voters differ and no majority has the same data, the data is disputed. All members then reject requests for data,
 // and send no snapshots.
 
-// errNotCompared is temporary, unlike [kv.ErrQuarantined]: [Node.Ready] waits for the result of the comparison.
+// errNotCompared is the error of a restarted member that may have wrong data, until its state hash has matched that of a majority.
+// Unlike [kv.ErrQuarantined], it is temporary, so [Node.Ready] waits instead of returning it.
 var errNotCompared = kv.WithNextStep(&kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member had other data before its start, and has not matched a majority of the voters since then",
@@ -35,8 +36,8 @@ type difference struct {
 	// index is the lowest log index at which this member's state hash must equal that of the majority to end the quarantine.
 	// It is 0 if no difference is known.
 	index atomic.Uint64
-	// onlySaved is true while member.json is the only reason for the quarantine. The data may then be correct, because a
-	// conflict of clusters sets the same flag in that file.
+	// onlySaved is true while the only reason for the quarantine is the flag DataMismatch, which an earlier run has saved in
+	// member.json. The data may then be correct, because a conflict with another cluster sets the same flag.
 	onlySaved atomic.Bool
 
 	mu       sync.Mutex    // serializes the changes of all fields, and updateQuarantine
@@ -70,7 +71,7 @@ func (n *Node) differsAt(index kv.Index) {
 	}
 }
 
-// differs reports whether the member has a reason for a quarantine.
+// differs reports whether this member's data may differ from that of the majority, so that the member must be quarantined.
 func (n *Node) differs() bool {
 	return n.service.difference.index.Load() != 0 || n.hasMismatchAlarm() || n.hasLostWrites()
 }
@@ -79,8 +80,8 @@ func (n *Node) hasMismatchAlarm() bool {
 	return slices.Contains(n.machine.Alarms(), consistency.MismatchAlarm(n.id))
 }
 
-// hasLostWrites reports whether this member has committed an entry that the leader lacks. Such a member rejects the entries of
-// the leader, so it would never apply an alarm.
+// hasLostWrites reports whether this member has committed a log entry that the leader lacks. Such a member must quarantine itself
+// without waiting for an alarm: it rejects the leader's entries, so it would never apply the entry that raises the alarm.
 func (n *Node) hasLostWrites() bool { return n.replica.Status().LostIndex != 0 }
 
 // isDisputed reports whether the voters have different data, and no majority has decided whose data is wrong.
@@ -93,8 +94,8 @@ func (n *Node) knowsWrongMember() bool {
 	return slices.ContainsFunc(n.machine.Alarms(), func(a kv.Alarm) bool { return a.Type == kv.AlarmDataMismatch })
 }
 
-// checkUndisputed returns an error while the data is disputed. Only requests that return data call it, so that an operator
-// can still examine the cluster.
+// checkUndisputed returns an error while the voters have different data and no majority has decided whose data is wrong. Only
+// requests that return data call it, so that an operator can still examine the cluster.
 func (n *Node) checkUndisputed() error {
 	if n.isDisputed() {
 		return kv.WithNextStep(kv.ErrCorrupt, "no majority of the voters has the same data; start the voters that are down")
@@ -127,7 +128,8 @@ func (n *Node) updateQuarantine() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lostWrites := n.hasLostWrites()
-	// A difference is confirmed if this run of the member has evidence for it, and not only the flag in member.json.
+	// It is confirmed that this member's data differs from the majority's only if there is evidence for that since the member has
+	// started. The flag that an earlier run has saved in member.json is not sufficient.
 	confirmed := d.reported || lostWrites || n.hasMismatchAlarm()
 	quarantined := n.service.quarantined.Load()
 	wasConfirmed := quarantined && !d.onlySaved.Load()
@@ -150,7 +152,7 @@ func (n *Node) updateQuarantine() {
 	}
 }
 
-// watchAlarms quarantines the member while it has a reason for that, and records this in member.json.
+// watchAlarms quarantines the member while its data may differ from that of the majority, and records the quarantine in member.json.
 func (n *Node) watchAlarms(ctx context.Context) error {
 	var comparison sync.WaitGroup
 	defer comparison.Wait()

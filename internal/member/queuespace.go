@@ -51,7 +51,8 @@ func (n *Node) jobMemory(t *kv.Txn, size int64) (_ int64, ok bool) {
 	return 0, false
 }
 
-// replacesClaim reports whether t only writes the key of its first condition, and only if that key exists.
+// replacesClaim reports whether t only overwrites the key that marks a queue job as claimed. This is the key in the first comparison
+// of t, and the comparison must require that the key exists.
 func replacesClaim(t *kv.Txn) bool {
 	held := &t.Compare[0]
 	exists := held.Target == kv.CompareCreate && held.Relation == kv.Equal && held.Number > 0

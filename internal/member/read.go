@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// barrier waits until the state of this member is recent enough for a read at level.
+// barrier waits until the state of this member is recent enough for a read with the given consistency level.
 func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	if err := n.checkServing(); err != nil {
 		return err
@@ -32,7 +32,8 @@ func (n *Node) barrier(ctx context.Context, level kv.ReadLevel) error {
 	return cmp.Or(mapReadError(err), n.checkServing())
 }
 
-// dataBarrier is the barrier of a request that returns keys, leases, history or a backup.
+// dataBarrier waits like [Node.barrier], and then fails if the voters have different data and it is unknown whose is correct.
+// Requests that return keys, leases, history or a backup call it.
 func (n *Node) dataBarrier(ctx context.Context, level kv.ReadLevel) error {
 	if err := n.barrier(ctx, level); err != nil {
 		return err

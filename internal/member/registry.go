@@ -16,13 +16,13 @@ type RegistryHost struct{ *Node }
 // Logger returns the logger of the member.
 func (h RegistryHost) Logger() *slog.Logger { return h.log }
 
-// Attempts returns the record of the tasks that fail.
+// Attempts returns the tracker that records the failures of this member's tasks.
 func (h RegistryHost) Attempts() *attempts.Tracker { return h.attempts }
 
 // Serves reports whether the member accepts requests.
 func (h RegistryHost) Serves() bool { return h.checkServing() == nil }
 
-// HasLeader reports whether the member knows a leader, and can store its entries.
+// HasLeader reports whether the member knows a leader, and is able to append the leader's entries to its Raft log.
 func (h RegistryHost) HasLeader() bool {
 	return h.replica.Status().Leader != 0 && h.checkBlocked() == nil
 }
@@ -72,7 +72,7 @@ func (h RegistryHost) RevisionAt(t kv.Time) kv.Revision { return h.machine.Revis
 // MemberLevel returns the lowest feature level of the programs of all members that have started.
 func (h RegistryHost) MemberLevel() uint32 { return h.machine.LowestMemberLevel() }
 
-// Txn runs a transaction of the registry, whose author is the cluster.
+// Txn runs a transaction for the service registry. The cluster itself, and not a client, is recorded as the author of the changes.
 func (h RegistryHost) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return h.Node.Txn(asCluster(ctx), t)
 }

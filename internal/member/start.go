@@ -34,7 +34,7 @@ type startup struct {
 	peers *peerHandler
 	facts start.Facts
 
-	// These errors explain the facts Identity, OtherOwner, Damage and Answer.
+	// These errors contain the details for the fields Identity, OtherOwner, Damage and Answer of facts, in this order.
 	identityErr, ownerErr, damageErr, answerErr error
 	// answerAddrs are the peer addresses of the other members, from their answer.
 	answerAddrs []string
@@ -86,9 +86,10 @@ func (s *startup) decideAndAct(ctx context.Context) error {
 	return nil
 }
 
-// decideAfterDamage decides again after err has shown that the log or the snapshots cannot be used. It never returns nil.
+// decideAfterDamage decides whether the member discards its data or refuses to start, after err has shown that the Raft log or the
+// snapshots cannot be used. It never returns nil.
 func (s *startup) decideAfterDamage(ctx context.Context, id memberfile.File, err error) error {
-	// The member has saved its identity, and may have entered a cluster, since the facts were collected.
+	// Update s.facts: since they were collected, the member has written member.json, and may have formed or joined a cluster.
 	s.facts.Identity = start.Valid
 	s.facts.File = id
 	s.facts.HasLog = true
@@ -130,7 +131,8 @@ func (s *startup) cause(state start.State) error {
 	case start.LostLog:
 		return n.dataLossError(errors.New("the data directory belongs to a cluster, but its wal directory with the log is missing or empty"))
 	case start.LostEntries:
-		// The text does not wrap ErrLostEntries, because programs open the member again after that error; see refusal.
+		// Include only the text of ErrLostEntries, and do not wrap it, because programs take that error as a reason to open the
+		// member again. [startup.refusal] wraps it if another attempt can succeed.
 		return n.dataLossError(fmt.Errorf("an earlier start has found that the %v, so this member must not vote again", ErrLostEntries))
 	}
 	return s.damageErr

@@ -14,9 +14,9 @@ import (
 // maxTimelineTerms is the number of terms that a timeline retains.
 const maxTimelineTerms = 64
 
-// timeline finds the revision at a past moment. The cluster time stops between the last entry of one term
-// and the start of the next term. The timeline measures these pauses with the clock of this member, while
-// it passes the log entries to the state machine.
+// timeline finds the revision that the store had a given real time ago. The cluster time alone is not sufficient for this, because
+// it stops between the last log entry of one Raft term and the start of the next term. The timeline wraps the state machine, and
+// measures these pauses with the local clock as entries are applied.
 type timeline struct {
 	replica.Machine
 
@@ -61,7 +61,8 @@ func (l *timeline) ApplyMembers(at replica.Position, change []byte) any {
 	return l.Machine.ApplyMembers(at, change)
 }
 
-// Restore discards all terms, because a snapshot does not show where its terms start.
+// Restore restores the state machine from a snapshot. It forgets the recorded start times of all Raft terms, because a snapshot does
+// not show when its terms have started.
 func (l *timeline) Restore(r io.Reader) error {
 	if err := l.Machine.Restore(r); err != nil {
 		return err
@@ -98,8 +99,8 @@ func (l *timeline) record(at replica.Position) {
 	}
 }
 
-// revisionAt returns the revision at the moment t, or 0 if it is unknown or compacted. t is the current
-// cluster time minus a real duration.
+// revisionAt returns the revision that the store had at a past moment, or 0 if it is unknown or compacted. The caller computes t by
+// subtracting the elapsed real time from the current cluster time.
 func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	term, t, known := l.find(t)
 	rev := l.state.RevisionAt(t)
@@ -117,8 +118,8 @@ func (l *timeline) revisionAt(t kv.Time) kv.Revision {
 	return rev
 }
 
-// find returns the term that contains the moment t, and the cluster time at this moment. For a moment
-// in a pause, it returns the start of the next term. If known is false, the moment is before the
+// find returns the Raft term that contains the past moment t, and the cluster time at this moment. If the moment is between two
+// terms, when the cluster time was stopped, find returns the start of the later term. If known is false, the moment is before the
 // returned term, and the returned time is only a lower bound.
 func (l *timeline) find(t kv.Time) (_ termClock, _ kv.Time, known bool) {
 	l.mu.Lock()

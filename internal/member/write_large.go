@@ -89,7 +89,8 @@ const (
 	compactPoll    = 10 * time.Millisecond
 )
 
-// beginUpload admits large values. After success, the caller must release their memory with EndUpload.
+// beginUpload reserves memory for large values with a total of size bytes, or returns an error if too little is free. After success,
+// the caller must release the memory with EndUpload.
 func (n *Node) beginUpload(ctx context.Context, size int64) error {
 	needed := 2 * size // see memlimit.Monitor.BeginUpload
 	return n.admit(needed, func() error { return n.reserveUpload(ctx, size) })

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Host contains the parts of a member that [Access] needs.
+// Host gives [Access] the components of the member that it depends on.
 type Host struct {
 	Machine         *machine.Machine
 	Events          *events.Events

@@ -19,7 +19,7 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Host contains the parts of a member that backups need. It implements the interface schedule.Host.
+// Host gives the backup code access to the components of a member. It implements the interface schedule.Host.
 type Host struct {
 	ID        kv.MemberID
 	Dir       string

@@ -11,7 +11,7 @@ import (
 // Scheduler is the part of a program that creates scheduled backups. A program that only embeds a member has none.
 // Its methods are safe for concurrent use.
 type Scheduler interface {
-	// Prepare returns the schedule that results from a change, after it has tested the destination.
+	// Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
 	Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error)
 	// Report returns the backup settings of this member, and the result of its last test of a backup destination. That result
 	// can be nil.

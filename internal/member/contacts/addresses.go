@@ -230,7 +230,7 @@ func (a *Addresses) followMachine(members []kv.Member) {
 	a.moved(peer, client)
 }
 
-// replacement returns the local IP address that this machine uses to reach one of the other members.
+// replacement returns a new IP address for this member: the local address that this machine uses to reach another member.
 func (a *Addresses) replacement(members []kv.Member) (_ netip.Addr, ok bool) {
 	peer := ""
 	if i := slices.IndexFunc(members, func(m kv.Member) bool { return m.ID != a.configured.ID && len(m.PeerAddrs) > 0 }); i >= 0 {

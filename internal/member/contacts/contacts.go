@@ -76,7 +76,7 @@ type Host struct {
 // slowRounds is the longest time between two calls of [Exchange.Round], in units of [Host.Interval].
 const slowRounds = 5
 
-// Exchange sends and receives the cards of one member. All methods are safe for concurrent use.
+// Exchange sends this member's [Card] to other members, and receives theirs. All methods are safe for concurrent use.
 type Exchange struct {
 	host    Host
 	process uint64
@@ -91,7 +91,7 @@ func New(host Host) *Exchange {
 	return e
 }
 
-// separate makes the transport reject the members that a recovery has removed.
+// separate makes the transport reject the members that a disaster recovery has removed from this cluster.
 func (e *Exchange) separate() {
 	var removed []uint64
 	for _, r := range e.host.Histories.Recoveries() {
@@ -139,7 +139,7 @@ func (e *Exchange) Run(ctx context.Context) {
 	}
 }
 
-// Round exchanges cards once with each process that the method targets selects, and waits for all responses.
+// Round contacts each address that [Exchange.targets] returns once, to exchange a [Card]. It waits until all calls have ended.
 func (e *Exchange) Round(ctx context.Context) {
 	members := e.host.Machine.Members()
 	e.host.Addresses.followMachine(members)
@@ -198,7 +198,7 @@ func (e *Exchange) Contact(ctx context.Context, addr string) (otherHistory bool)
 	return err == nil && e.receive(other)
 }
 
-// Serve processes the card of another process, and returns the card of this member.
+// Serve handles the [Card] that another process has sent, and returns this member's own Card as the response.
 func (e *Exchange) Serve(other *Card) *Card {
 	e.receive(other)
 	return e.card()

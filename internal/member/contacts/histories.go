@@ -28,8 +28,8 @@ const (
 	// decisionRounds is how long a member tells the other members of its cluster that an operator has chosen to keep their
 	// data (see [Card.Decided]), in units of [HistoriesConfig.Interval].
 	decisionRounds = 12 * slowRounds
-	// silentRounds is how many consecutive attempts to contact a member of another history must fail before that member counts
-	// as gone. It is more than 1, because a running member can also miss a single request.
+	// silentRounds is how many consecutive attempts to contact a member of a conflicting cluster (see [Histories]) must fail before
+	// that member counts as gone. It is more than 1, because a running member can also miss a single request.
 	silentRounds = 4
 )
 
@@ -56,7 +56,8 @@ type Conflict struct {
 	Reject bool
 	// BothRecovered is true if this cluster and a conflicting one were created by separate disaster recoveries.
 	BothRecovered bool
-	// KeepIgnored is true if the member runs with [HistoriesConfig.Keep], but that does not apply to this conflict.
+	// KeepIgnored is true if the member runs with the option to keep its data ([HistoriesConfig.Keep]), but the option has no effect
+	// on this conflict between clusters.
 	KeepIgnored bool
 }
 
@@ -81,9 +82,9 @@ type other struct {
 	memberfile.Other
 	last time.Time // the time of its last card, or the start of this process
 	led  time.Time // the time of its last card with a leader; zero if this process has received none
-	// abandoned is true if the member is forgotten as soon as it stops responding. It is set when an operator chooses to keep
-	// our history, or discards the data of a member of the other history. It applies only if the member has not reported a
-	// leader since that decision.
+	// abandoned is true if this member of a conflicting cluster is forgotten as soon as it stops responding. It is set when an
+	// operator chooses to keep the data of our cluster, or discards the data of a member of the conflicting cluster. It applies only
+	// if the member has not reported a leader since that decision.
 	abandoned bool
 	missed    int // rounds since its last card
 }
@@ -110,7 +111,8 @@ func NewHistories(cfg HistoriesConfig, saved memberfile.Branches) *Histories {
 	return h
 }
 
-// Conflict returns nil if no other history is known. It does not block.
+// Conflict describes the other clusters that a disaster recovery has split from this one. It returns nil if none is known. It does
+// not block.
 func (h *Histories) Conflict() *Conflict { return h.conflict.Load() }
 
 // Recoveries returns the disaster recoveries that this member's cluster has gone through. The caller must not change the
@@ -121,7 +123,7 @@ func (h *Histories) Recoveries() []memberfile.Recovery {
 	return h.recoveries
 }
 
-// Sender identifies the member and the history from which a request comes.
+// Sender identifies the member from which a request comes, and the last disaster recovery of its cluster.
 type Sender struct {
 	Member kv.MemberID `json:"member,string"`
 	// Recovery is the ID of the last recovery, or 0.
@@ -137,26 +139,28 @@ func (h *Histories) Sender() Sender {
 	return s
 }
 
-// Excludes reports whether a recovery has separated this member from s. members is the current member list.
+// Excludes reports whether a disaster recovery has put this member and the sender s of a request into separate clusters. members is
+// the current member list.
 func (h *Histories) Excludes(s Sender, members []kv.Member) bool {
 	all := h.Recoveries()
 	if len(all) == 0 || all[len(all)-1].ID == s.Recovery {
 		return false
 	}
-	// A sender without the last recovery is the old process of the recovered member, an old member that the recovery has removed,
-	// or a member of this history that has not learned of the recovery. Only the last one is accepted.
+	// The sender does not know of the last disaster recovery. It is one of three things: the old process of the member from whose
+	// data the cluster was recovered, a member that the recovery has removed, or a current member that has not learned of the
+	// recovery yet. Accept only the third.
 	if recovered(all[len(all)-1:], s.Member) {
 		return true
 	}
 	return !slices.ContainsFunc(members, func(m kv.Member) bool { return m.ID == s.Member })
 }
 
-// recovered reports whether one of the recoveries was made from the member id.
+// recovered reports whether one of the given disaster recoveries has used the data of the member with this ID.
 func recovered(all []memberfile.Recovery, id kv.MemberID) bool {
 	return slices.ContainsFunc(all, func(r memberfile.Recovery) bool { return kv.MemberID(r.Member) == id })
 }
 
-// relation is the relation between the histories of two members.
+// relation is the result of comparing the disaster recoveries that the clusters of two members have gone through.
 type relation uint8
 
 const (
@@ -194,7 +198,8 @@ func compare(own, c *Card) (_ relation, mine, theirs []memberfile.Recovery) {
 	return differs, mine, theirs
 }
 
-// observe processes the card c of another process. own is the card of this member.
+// observe compares the [Card] c of another process with this member's card own. It records whether the process belongs to this
+// cluster, or to one that a disaster recovery has split from it.
 func (h *Histories) observe(own, c *Card) relation {
 	r, mine, theirs := compare(own, c)
 	h.mu.Lock()
@@ -238,7 +243,8 @@ func (h *Histories) observe(own, c *Card) relation {
 	return r
 }
 
-// Rejoins reports that the process at these peer addresses has discarded its data to join this history.
+// Rejoins records that the process at these peer addresses has discarded its data to join this member's cluster. The process then no
+// longer counts as a member of a conflicting cluster.
 func (h *Histories) Rejoins(addrs []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -246,8 +252,8 @@ func (h *Histories) Rejoins(addrs []string) {
 	h.update()
 }
 
-// forget removes the members of other histories that had one of the addresses. If it removes any, the remaining members of
-// other histories are also forgotten once they stop responding. Otherwise a destroyed machine would prolong the conflict.
+// forget removes the members with one of the given addresses from the known members of conflicting clusters. If it removes any, the
+// remaining ones are also forgotten once they stop responding. Otherwise a destroyed machine would prolong the conflict.
 func (h *Histories) forget(addrs []string) {
 	count := len(h.others)
 	maps.DeleteFunc(h.others, func(_ kv.MemberID, o *other) bool { return overlap(o.Addrs, addrs) })
@@ -256,8 +262,9 @@ func (h *Histories) forget(addrs []string) {
 	}
 }
 
-// abandon records that an operator has chosen to keep this member's history at the time decided. It marks the members of other
-// histories as abandoned, except those that have reported a leader after that time.
+// abandon records that an operator has chosen, at the time decided, to keep the data of this member's cluster. It marks the members
+// of conflicting clusters as abandoned, so that they are forgotten once they stop responding. It skips those that have reported a
+// leader after that time.
 func (h *Histories) abandon(decided time.Time) {
 	for _, o := range h.others {
 		o.abandoned = o.abandoned || !o.led.After(decided)
@@ -282,8 +289,8 @@ func (h *Histories) ownOthers() (all []memberfile.Other) {
 	return all
 }
 
-// allOthers returns the known members of other histories: those that have responded to this member, and those that other
-// members of this cluster have reported.
+// allOthers returns the known members of the clusters that a disaster recovery has split from this one: those that have responded to
+// this member, and those that other members of this cluster have reported.
 func (h *Histories) allOthers() []memberfile.Other {
 	all := h.ownOthers()
 	for _, id := range slices.Sorted(maps.Keys(h.neighbours)) {
@@ -292,7 +299,7 @@ func (h *Histories) allOthers() []memberfile.Other {
 	return all
 }
 
-// targets returns the addresses at which members of other histories may run.
+// targets returns the addresses at which members may run that a disaster recovery has separated from this cluster.
 func (h *Histories) targets() (addrs []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -305,8 +312,8 @@ func (h *Histories) targets() (addrs []string) {
 	return addrs
 }
 
-// endRound runs after this member has contacted the other processes, which it started to do at the time began. endRound
-// deletes outdated cards, and forgets the members of other histories that have been silent for too long.
+// endRound runs after this member has contacted the other processes, which it started to do at the time began. endRound deletes each
+// outdated [Card], and forgets the members of conflicting clusters that have been silent for too long.
 func (h *Histories) endRound(began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -326,10 +333,11 @@ func (h *Histories) endRound(began time.Time) {
 	h.update()
 }
 
-// stopsWrites reports whether this member must reject writes because of o; see [Conflict.Reject].
+// stopsWrites reports whether this member must reject writes because of o, a member of a conflicting cluster; see [Conflict.Reject].
 func stopsWrites(o memberfile.Other) bool { return o.Older && o.HadLeader }
 
-// update computes the conflict, and saves the state if it has changed. mu must be held.
+// update recomputes the result of [Histories.Conflict]. It also saves the known disaster recoveries and the members of conflicting
+// clusters, if they have changed. mu must be held.
 func (h *Histories) update() {
 	var next *Conflict
 	if all := h.allOthers(); len(all) > 0 {

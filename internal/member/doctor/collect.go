@@ -135,7 +135,7 @@ func (d *Doctor) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (all kv.Di
 	return all, ctx.Err()
 }
 
-// merge adds the record of a member to all. It converts the times to the clock of this member.
+// merge adds the events and problems that the member m has recorded to all. It converts their times to the clock of this member.
 func merge(all *kv.Diagnosis, m *kv.MemberOverview, r *Response, since time.Duration) {
 	offset := cmp.Or(m.Clock, new(time.Duration)).Milliseconds()
 	event := func(at int64, text string) {
@@ -179,7 +179,7 @@ func (e *episode) inRetrospect() (problem, next string) {
 	return problem, "the events (--events) show whether it was stopped, or has lost its link"
 }
 
-// hideKeys removes the names that the caller may not read.
+// hideKeys removes from the response r the names of the keys and key prefixes that the caller may not read.
 func (d *Doctor) hideKeys(ctx context.Context, r *Response) {
 	view := d.host.Machine.ViewAs(d.host.Access.Caller(ctx))
 	defer view.Close()

@@ -1,4 +1,5 @@
-// Package doctor measures the problems of a member, keeps a record of them, and merges the records of all members.
+// Package doctor detects the problems of a member, stores them with the times at which they occurred, and merges the stored problems
+// of all members.
 package doctor
 
 import (
@@ -27,7 +28,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host contains the parts of a member that a [Doctor] needs.
+// Host gives a [Doctor] access to the components of its member.
 type Host struct {
 	ID                           kv.MemberID
 	Name, Dir                    string
@@ -161,14 +162,15 @@ func (d *Doctor) AddReport(r *kv.MemberReport) {
 // streaks contains, for each problem, the number of consecutive measurements that have found it.
 type streaks map[problem]int
 
-// minStreak contains the number of consecutive measurements that confirm a finding. It lists the kinds that also occur for a
-// moment in a healthy cluster, for example at a start.
+// minStreak maps a kind of problem to the number of consecutive measurements that must find it before it is reported. It lists the
+// kinds that also occur for a moment in a healthy cluster, for example at a start.
 var minStreak = map[string]int{
 	"leader": 3, "no_majority": 2, "member_fault": 2, "link": 2, "learner": 3, "behind": 2, "copy": 3, "slow_link": 3, "cpu": 3,
 	"no_report": 2, "watch_lag": 2, "peer_port": 2, "unresponsive": 2, "client_port": 3, "gossip_port": 3,
 }
 
-// confirmed counts the findings of one measurement, and returns those that have reached their minStreak.
+// confirmed takes the problems that one measurement has found. It returns those that enough consecutive measurements have found;
+// minStreak contains the required number for each kind of problem.
 func (s *streaks) confirmed(found []kv.Finding) []kv.Finding {
 	before := *s
 	*s = streaks{}
@@ -205,9 +207,9 @@ func (d *Doctor) clusterExamination() func(context.Context) []kv.Finding {
 	}
 }
 
-// lingering wraps the check examine, so that a finding about an unreachable member or a bad connection is still returned for
-// the time [wiring.Linger] after it was last measured. This is necessary because packet loss shows in only some measurements.
-// The field Ended of such a repeated finding is the time at which it was last measured.
+// lingering wraps the diagnostic check examine. The wrapper continues to report an unreachable member or a bad connection for the
+// duration [wiring.Linger] after examine has last detected it, because packet loss shows in only some measurements. In such a
+// repeated [kv.Finding], the field Ended is the time of the last detection.
 func lingering(examine func(context.Context) []kv.Finding) func(context.Context) []kv.Finding {
 	type measurement struct {
 		kv.Finding

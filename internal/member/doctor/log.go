@@ -51,7 +51,7 @@ func (h handler) Handle(ctx context.Context, line slog.Record) error {
 		}
 	}
 	starts := func(prefix string) bool { return strings.HasPrefix(line.Message, prefix) }
-	// Only the winner of an election knows its reason, so the other members do not record it.
+	// Record the message "leader elected" only on the new leader, because the other members do not know the reason for the election.
 	otherWasElected := starts("leader elected") && !strings.Contains(details, "role: leader")
 	isListed := slices.ContainsFunc(recorded, starts)
 	isMilestone := isListed && !otherWasElected

@@ -38,7 +38,7 @@ type episode struct {
 	Quiet int64 `json:"quiet_ms,omitempty"`
 }
 
-// Record contains the past events and findings of one member. Only open, save and close wait for the disk.
+// Record stores the past events and the diagnosed problems of one member. Only the methods open, save and close wait for the disk.
 type Record struct {
 	mu      sync.Mutex
 	history history
@@ -56,7 +56,7 @@ func now() int64 { return time.Now().UnixMilli() }
 // corrected.
 const maxClockStep = 5 * time.Second
 
-// lock locks the record, and returns the current time.
+// lock locks r.mu, and returns the current time in milliseconds since 1970.
 func (r *Record) lock() int64 {
 	r.mu.Lock()
 	t := time.Now()
@@ -205,8 +205,8 @@ func makeRoom(all []episode, kind string) (_ []episode, ok bool) {
 // shorter period. This makes a crash loop visible.
 const recurrence = 10 * time.Minute
 
-// since returns a copy of the recent history, and all current findings. It omits the times in the future, which an earlier
-// run has recorded with a wrong clock.
+// since returns a copy of the events, slow requests and problems of the last period d, and of all problems that still exist. It
+// omits items with a time in the future, which an earlier run of the member has recorded with a wrong clock.
 func (r *Record) since(d time.Duration) (h history) {
 	now := r.lock()
 	defer r.mu.Unlock()
@@ -229,7 +229,7 @@ func (r *Record) since(d time.Duration) (h history) {
 	return h
 }
 
-// Counts returns the number of current findings by kind.
+// Counts returns the number of problems that exist now, for each value of [kv.Finding.Kind].
 func (r *Record) Counts() map[string]int {
 	counts := map[string]int{}
 	for _, f := range r.since(0).Findings {

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// problem identifies the findings that describe the same problem.
+// problem is a key that is equal for all [kv.Finding] values that describe the same problem.
 type problem struct{ kind, subject string }
 
 func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: shorten(f.Subject)} }
@@ -18,8 +18,8 @@ func problemOf(f kv.Finding) problem { return problem{kind: f.Kind, subject: sho
 // period is an interval of time. Its ends are in milliseconds since 1970.
 type period struct{ from, to int64 }
 
-// occurrences lists the kinds of findings that describe a single event, such as a crash, and not a lasting state. Such a
-// finding is reported for the time [wiring.Linger], but has no duration of its own.
+// occurrences lists the kinds of problems that are single events, such as a crash, and not lasting states. Such an event stays in
+// the list of current problems for [wiring.Linger]. summarize does not count that time as a duration of the problem.
 var occurrences = strings.Fields("crash pause empty_start elections slow_requests refusals throttled token_expired large_reads")
 
 const (
@@ -28,7 +28,7 @@ const (
 	instability = "leader elections slow_requests"
 )
 
-// effects maps a kind of finding to the kinds of findings that it can cause. The field member lists the effects on the same
+// effects maps each kind of problem to the kinds of problems that it can cause. The field member lists the effects on the same
 // member, and the field cluster lists the effects anywhere in the cluster.
 var effects = map[string]struct{ member, cluster string }{
 	"no_majority":         {cluster: instability + " member_down link no_report learner behind"},
@@ -49,9 +49,9 @@ var effects = map[string]struct{ member, cluster string }{
 	"memory":              {member: "member_fault behind learner"},
 }
 
-// summarize returns one finding for each problem, with the number of its occurrences and their duration. The most serious
-// cause is first, and its symptoms follow it. For an input finding that comes from a [Record], the field Millis is how long
-// that occurrence lasted.
+// summarize merges the [kv.Finding] values that describe the same problem into one, which says how often and for how long the
+// problem has occurred. The most serious cause is first, and its symptoms follow it. In an input value that comes from a [Record],
+// the field Millis is the duration of that one occurrence.
 func summarize(all []kv.Finding) []kv.Finding {
 	periods := map[problem][]period{}
 	for _, f := range all {

@@ -78,7 +78,8 @@ func (e *Events) Disk(kind observe.DiskKind) {
 	}
 }
 
-// WrapObserver makes r also report snapshots and changes of the Raft state to the observers of e.
+// WrapObserver returns a copy of the replica's callbacks r that also reports snapshots and changes of the Raft state to the
+// observers that are registered with e.
 func (e *Events) WrapObserver(r replica.Observer) replica.Observer {
 	stateChanged, snapshotTaken := r.StateChanged, r.SnapshotTaken
 	r.StateChanged = func(s replica.State) {

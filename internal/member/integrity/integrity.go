@@ -23,7 +23,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host contains the parts of a member that [Loops] needs.
+// Host gives the background loops of [Loops] access to the components of their member.
 type Host struct {
 	Files           vfs.FS
 	Dir             string // independent of the working directory
@@ -67,8 +67,8 @@ const (
 	lossDelay = 5
 	minPause  = 20 // between two checks of all files
 
-	// readRate limits the speed of a check of all files, and averageRate the average including the pauses. Both are in bytes
-	// per second.
+	// readRate is the maximum speed at which the periodic check of all data files reads them. averageRate is the maximum average
+	// speed, including the pauses between two checks. Both are in bytes per second.
 	readRate    = 16 << 20
 	averageRate = 256 << 10
 )
@@ -114,7 +114,8 @@ func (c *checker) publish(ctx context.Context) error {
 	return nil
 }
 
-// watchDirectory ends a member that has lost its directory, unless its memory may contain the last copy of the data.
+// watchDirectory stops the member with an error if its data directory was deleted, moved or replaced. It does so only once the other
+// members work without this one, because this member's memory could otherwise contain the last copy of the data.
 func (c *checker) watchDirectory(ctx context.Context) error {
 	h := &c.host
 	since := time.Now()

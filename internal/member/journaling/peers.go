@@ -27,7 +27,8 @@ type (
 		// PurgedOf asks how many purges the receiver has executed on its journal files. The value is the ID of the history;
 		// see [machine.History].
 		PurgedOf uint64 `json:"purged_of,string,omitempty"`
-		// MissingOf asks which records the receiver still has to copy from other members. The value is the ID of the history.
+		// MissingOf asks which journal records the receiver still has to copy from other members. Its value is the
+		// [machine.History.ID] of the journal.
 		MissingOf uint64 `json:"missing_of,string,omitempty"`
 		// GapsOf asks for all gaps in the journal of the receiver. The value is the ID of the history. Members of version
 		// 0.2.0 reject both GapsOf and Search.
@@ -219,7 +220,8 @@ const (
 	// the history records that only the removed member has.
 	handoverWait = 3 * time.Second
 	handoverPoll = 100 * time.Millisecond
-	// handoverCallTimeout is short, because the member that is removed has often failed.
+	// handoverCallTimeout limits each request that AwaitHandover sends to a member. It is short, because a member that is being
+	// removed has often failed and does not respond.
 	handoverCallTimeout = time.Second
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host contains the parts of a member that a [Service] uses.
+// Host gives a [Service] access to the components of its member.
 type Host struct {
 	ID     kv.MemberID
 	Dir    string // the data directory
@@ -151,7 +151,8 @@ func (s *Service) Write(ctx context.Context) error {
 	}
 }
 
-// replayed reports whether the state is at least as new as before the start of the member.
+// replayed reports whether the member has finished replaying its Raft log, so that its state is at least as new as before the
+// restart.
 func (s *Service) replayed() bool {
 	return s.host.CaughtUp() || uint64(s.machine.Status().Applied) >= s.replayEnd
 }
@@ -263,7 +264,8 @@ const maxRetainedForJournal = 16 << 20
 // memory.
 func (s *Service) FreeMemory() { s.feed.Shed(maxRetainedForJournal) }
 
-// FreeDisk removes records of all series until the journal is within the limits of the disk.
+// FreeDisk deletes journal records until the journal fits into the disk space that it may use. Unlike [Service.Limit], it also
+// deletes the records of ordinary and administrative changes if necessary.
 func (s *Service) FreeDisk() {
 	if size, tooLarge := s.Limit(); tooLarge {
 		s.journal.Shrink(size, kv.SeriesMain|kv.SeriesAdmin)

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Service manages the keys of a member. Its methods are called concurrently.
+// Service manages the cryptographic keys of a member. Its methods are called concurrently.
 type Service interface {
 	// Rotate is called only for a caller with the role root.
 	Rotate(context.Context, kv.KeyRotation) (kv.KeyRotationResult, error)
@@ -23,7 +23,7 @@ type Service interface {
 	Report() *kv.KeyReport
 }
 
-// Host contains the parts of a member that a [Service] needs. The member sets the exported fields.
+// Host gives a [Service] access to the components of its member. The member sets the exported fields.
 type Host struct {
 	ID      kv.MemberID
 	Machine *machine.Machine
@@ -35,7 +35,8 @@ type Host struct {
 	Audit   func(ctx context.Context, action, target, details string)
 	// CallAddr sends a request to the peer port at addr.
 	CallAddr func(ctx context.Context, addr string, request, response any) error
-	// Secrets returns the IDs of the accepted secrets, and the number of open connections with other secrets.
+	// Secrets returns the IDs of the cluster secrets that this member accepts, and the number of open connections that use any other
+	// secret.
 	Secrets func() (ids []string, outdated int)
 	// UseSecretFile replaces the path from which the member reloads its secrets.
 	UseSecretFile func(path string)
@@ -58,7 +59,7 @@ type Owner interface{ keyHost() *Host }
 // Of returns the host of a member.
 func Of(node Owner) *Host { return node.keyHost() }
 
-// Attach makes the member pass requests about keys to s.
+// Attach makes the member pass all requests about its cryptographic keys to s.
 func (h *Host) Attach(s Service) { h.service.Store(&s) }
 
 var errNoService = kv.Errorf(kv.Unsupported, "the member is starting, or its program does not manage keys: %w", kv.ErrUnsupported)
@@ -90,7 +91,8 @@ func (h *Host) CheckLevel() error {
 	return h.Machine.RequireLevel(machine.Level3, "the replacement of the keys")
 }
 
-// Retire records keys that must never be used again. Below feature level 4, it does nothing.
+// Retire records in the replicated state that the given cluster secrets or certificate authorities must never be used again. Below
+// feature level 4, it does nothing.
 func (h *Host) Retire(ctx context.Context, keys []machine.Fingerprint) error {
 	isNew := func(key machine.Fingerprint) bool { return !slices.Contains(h.Machine.RetiredKeys(), key) }
 	if h.Machine.ClusterLevel() < machine.Level4 || !slices.ContainsFunc(keys, isNew) {
@@ -122,7 +124,8 @@ func (h *Host) Serve(ctx context.Context, r Request) (any, error) {
 	return nil, errNoService
 }
 
-// Report returns the keys of the member for its status, or nil.
+// Report describes the cryptographic keys that the member uses, for its status. It returns nil if no [Service] is attached, or if
+// the member has no cluster secret.
 func (h *Host) Report() *kv.KeyReport {
 	if s := h.service.Load(); s != nil {
 		return (*s).Report()

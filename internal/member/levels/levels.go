@@ -12,7 +12,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Admin implements [kv.LevelAdmin] with the parts of a member.
+// Admin reports and raises the feature level of the cluster. It implements [kv.LevelAdmin].
 type Admin struct {
 	Machine *machine.Machine
 	// Barrier waits until this member has applied enough log entries to serve a read with the given consistency.
@@ -37,7 +37,7 @@ func (a *Admin) admit(ctx context.Context, right kv.Right) error {
 	return a.Authorize(ctx, right)
 }
 
-// reportWait is how long RaiseLevel waits for members that have just started to report their level.
+// reportWait is how long RaiseLevel waits for members that have just started to report the feature level that they support.
 const reportWait = 2 * time.Second
 
 func (a *Admin) RaiseLevel(ctx context.Context, level uint32) error {

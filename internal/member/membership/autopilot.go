@@ -70,7 +70,7 @@ func (ms *Membership) canLead() bool {
 	})
 }
 
-// Rank returns the rank of a voter by its placement; see [autopilot.View.Rank].
+// Rank rates the location of a voter for the choice of a leader. A lower value is better; see [autopilot.View.Rank].
 func (ms *Membership) Rank(voter uint64) int {
 	v := autopilot.View{LeaderZone: ms.host.Machine.Settings().LeaderZone}
 	for _, m := range ms.host.Machine.Members() {

@@ -184,8 +184,9 @@ func (ms *Membership) changeAndComplete(ctx context.Context, changes []machine.M
 	return cmp.Or(ms.AwaitChanges(ctx), err)
 }
 
-// AwaitChanges waits until the changes that this member has applied are complete: a majority of the new voters has stored that
-// they are committed. Before that, a restart could bring back the previous voters, and these may need a removed member.
+// AwaitChanges waits until the membership changes that this member has applied are complete, which means that a majority of the new
+// voters has stored on disk that they are committed. Before that, restarted voters could return to the previous configuration, in
+// which a removed member may be needed for a majority.
 func (ms *Membership) AwaitChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()

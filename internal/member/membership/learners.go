@@ -16,7 +16,7 @@ import (
 // timeouts.
 const unfitExpiry = 10
 
-// unfitLearners contains the learners whose promotion this member has refused.
+// unfitLearners contains the learners that this member has refused to promote to voters, each with the reason.
 type unfitLearners struct {
 	mu      sync.Mutex
 	reasons map[kv.MemberID]unfitReason

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host contains the parts of a member that [Membership] needs.
+// Host gives [Membership] access to the components of its member.
 type Host struct {
 	ID                         kv.MemberID
 	Zone                       string

@@ -54,7 +54,7 @@ func (ms *Membership) isLevelTooLow(err error) bool {
 	return ms.host.Machine.ClusterLevel() < machine.Level3 && ms.host.Conflict() == nil
 }
 
-// publishOnce updates the placement of this member in the member list, if it differs from the settings of the member.
+// publishOnce updates the zone of this member, and whether it may vote, in the member list if they differ from its configuration.
 func (ms *Membership) publishOnce(ctx context.Context) error {
 	outdated := func(m kv.Member) bool {
 		differs := m.Zone != ms.host.Zone || m.NeverVote != ms.host.NeverVote
@@ -65,7 +65,8 @@ func (ms *Membership) publishOnce(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout(ms.host.ElectionTimeout))
 	defer cancel()
-	// The member may be replaying its log, or the level may have risen while the member was stopped.
+	// Apply all committed entries first, because the local state can be outdated: the member may still be replaying its log, or the
+	// feature level may have risen while the member was stopped.
 	if err := ms.host.Barrier(ctx, kv.Strong); err != nil || !slices.ContainsFunc(ms.host.Machine.Members(), outdated) {
 		return err
 	}

@@ -58,8 +58,8 @@ const (
 	fullInterval = 250 * time.Millisecond
 	// CollectInterval is the minimum time between two garbage collections that [Monitor.Measure] forces.
 	CollectInterval = time.Second
-	// reportExpiry is how long a report that another member is full remains valid. A full member
-	// repeats its report before that time.
+	// reportExpiry is how long a report that another member has reached its memory limit remains valid. That member repeats its
+	// report before this time has passed.
 	reportExpiry = 3 * CollectInterval
 )
 
@@ -120,8 +120,8 @@ func freeMemory() {
 // Usable returns the memory use, in bytes, at which writes are rejected.
 func (m *Monitor) Usable() int64 { return m.limit - m.limit/reserveShare }
 
-// Measure measures the memory use. It reports whether this member is full, and whether that has
-// changed. Only one goroutine may call Measure.
+// Measure measures the memory use. It reports whether this member has reached its memory limit, and whether that has changed. Only
+// one goroutine may call Measure.
 func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -156,7 +156,7 @@ func (m *Monitor) Measure(now time.Time) (full, changed bool) {
 	return m.full, changed
 }
 
-// resumeLevel returns the memory use, in bytes, at which a full member accepts writes again.
+// resumeLevel returns the memory use, in bytes, at which a member that has reached its memory limit accepts writes again.
 func (m *Monitor) resumeLevel() int64 { return m.Usable() - m.limit/resumeShare }
 
 // readUse updates used and other. mu must be held.
@@ -196,14 +196,14 @@ func (m *Monitor) updateFree(now time.Time) {
 	m.free.Store(free)
 }
 
-// fullPeer is the report of a member that has reached its memory limit.
+// fullPeer contains what this member knows about another member that has reached its memory limit.
 type fullPeer struct {
 	expiry time.Time
 	limit  int64
 }
 
-// SetPeerFull records whether another member is full. limit is its memory limit, or 0 if that is unknown.
-// It reports whether that has changed.
+// SetPeerFull records whether another member has reached its memory limit, and reports whether this state has changed. limit is the
+// memory limit of that member, or 0 if it is unknown.
 func (m *Monitor) SetPeerFull(id kv.MemberID, full bool, limit int64, now time.Time) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -241,9 +241,9 @@ func (m *Monitor) ForReplica() replica.Memory {
 	}
 }
 
-// FitsOthers reports whether a member with enough free memory would accept a write of size bytes. The result is false if size
-// exceeds 1/resumeShare of the memory limit. It is also false while the whole cluster rejects writes because another member
-// has reached its memory limit.
+// FitsOthers reports whether another member that has enough free memory would accept a write of size bytes. The result is false if
+// the write is very large (more than the memory limit divided by [resumeShare]). It is also false while the whole cluster rejects
+// writes because another member has reached its memory limit.
 func (m *Monitor) FitsOthers(size int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -304,8 +304,8 @@ func (m *Monitor) MaxHistory(configured, current int64) int64 {
 	return configured
 }
 
-// isTight reports whether new connections of clients could raise the memory use above the value at
-// which a full member accepts writes again. mu must be held.
+// isTight reports whether memory is scarce: new client connections alone could raise the memory use to [Monitor.resumeLevel], the
+// threshold below which a member that has reached its memory limit accepts writes again. mu must be held.
 func (m *Monitor) isTight() bool {
 	return m.used+m.limit/resources.ClientMemoryDivisor >= m.resumeLevel()
 }

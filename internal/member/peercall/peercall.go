@@ -1,4 +1,4 @@
-// Package peercall lets the parts of a member send requests to other members.
+// Package peercall lets the components of a member send requests to other members.
 package peercall
 
 import (

@@ -31,14 +31,15 @@ const (
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
 
-// Host implements [kv.ReaderRegistry] with the parts of a member.
+// Host stores and lists the reports in which programs state which configuration they use. It implements [kv.ReaderRegistry].
 type Host struct {
 	Store   kv.Store
 	Machine *machine.Machine
 	Caller  func(context.Context) *kv.Caller
 }
 
-// asMember returns a context without the caller and the token of ctx.
+// asMember returns a context for requests that the member makes on its own behalf. The context ends with ctx, but does not contain
+// the caller or the access token of ctx.
 func asMember(ctx context.Context) (context.Context, func()) {
 	own, cancel := context.WithCancel(kv.WithAuthor(context.Background(), kv.Author{Interface: kv.InterfaceCluster}))
 	stop := context.AfterFunc(ctx, cancel)
@@ -126,8 +127,8 @@ func forgetForeignRevisions(r *kv.ConfigReader, current kv.Revision) {
 	}
 }
 
-// admit grants the lease for a new report, unless the caller already has maxPerCaller reports. The check is not atomic, so
-// each concurrent call can exceed that limit by one.
+// admit grants the lease for the key of a new [kv.ConfigReader], unless the caller already has [maxPerCaller] such keys. The check
+// is not atomic, so each concurrent call can exceed that limit by one.
 func (h *Host) admit(ctx context.Context, folder []byte, lease kv.LeaseID) error {
 	others, err := h.Store.Range(ctx, kv.Range{Key: folder, End: kv.Prefix(folder), CountOnly: true})
 	if err != nil {

@@ -121,7 +121,7 @@ func equalViews(a, b *kv.MembershipView) bool {
 	return sameRaftState && slices.EqualFunc(a.Members, b.Members, equalMembers)
 }
 
-// equalMembers ignores the version and the level of the members.
+// equalMembers reports whether two entries of the member list are equal, apart from their program version and feature level.
 func equalMembers(a, b kv.Member) bool {
 	sameIdentity := a.ID == b.ID && a.Name == b.Name && a.Zone == b.Zone
 	sameVote := a.Learner == b.Learner && a.NeverVote == b.NeverVote && a.Demoted == b.Demoted

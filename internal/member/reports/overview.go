@@ -62,7 +62,7 @@ type memberStatus struct {
 	WithoutData []kv.MemberID `json:"without_data,omitempty"`
 }
 
-// leads reports whether the member was a working leader.
+// leads reports whether the status s comes from a working leader. s can be nil.
 func (s *memberStatus) leads() bool {
 	if s == nil || s.Report.Role != kv.LeaderRole {
 		return false
@@ -71,7 +71,7 @@ func (s *memberStatus) leads() bool {
 	return isOlderProgram || len(s.Acknowledging) > 0
 }
 
-// acknowledgedBy reports whether a member acknowledges the log of the leader s.
+// acknowledgedBy reports whether, according to the leader's status s, the member with this ID acknowledges the leader's log entries.
 func (s *memberStatus) acknowledgedBy(id kv.MemberID) bool {
 	if s.Members != nil {
 		return slices.Contains(s.Acknowledging, id)
@@ -174,7 +174,8 @@ func (rep *Reporter) Overview(ctx context.Context) (kv.Overview, error) {
 	return o, nil
 }
 
-// collectStatus returns the newest member list of all members that respond, and the status of each member in it.
+// collectStatus requests the status of all members. It returns the newest member list that any of them knows, and the status of each
+// member in that list.
 func (rep *Reporter) collectStatus(ctx context.Context) (members []kv.Member, results []statusResult) {
 	members = rep.host.Machine.Members()
 	newest := rep.host.Machine.Status().Applied

@@ -20,7 +20,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host contains the parts of a member that a [Reporter] reads.
+// Host gives a [Reporter] access to the components of its member.
 type Host struct {
 	ID                       kv.MemberID
 	Cluster                  kv.ClusterID
@@ -43,7 +43,8 @@ type Host struct {
 	Barrier   func(context.Context, kv.ReadLevel) error
 	// Conflict describes a conflict with another cluster.
 	Conflict func() kv.Condition
-	// AddStats and AddReport set the fields that belong to the other parts of the member.
+	// AddStats and AddReport fill in the fields of the statistics and of the status report that other components of the member
+	// provide.
 	AddStats  func(*kv.Stats)
 	AddReport func(*kv.MemberReport)
 }

@@ -32,7 +32,7 @@ func (v *verdict) works(id kv.MemberID) bool {
 	return known && m.Fault == ""
 }
 
-// verdict returns nil unless this member is the leader.
+// verdict returns the leader's assessment of the health of each member. It returns nil unless this member is the leader.
 func (rep *Reporter) verdict() *verdict {
 	s := rep.host.Replica.Status()
 	if s.Role != replica.Leader {
@@ -57,7 +57,8 @@ func (rep *Reporter) verdict() *verdict {
 	return v
 }
 
-// AllWork reports whether this member leads, and knows of no fault, missing link or alarm.
+// AllWork reports whether this member is the leader and the cluster is healthy: no member has a fault or lacks a connection to
+// another member, and no alarm is raised.
 func (rep *Reporter) AllWork() bool {
 	v := rep.verdict()
 	if v == nil || len(rep.host.Machine.Alarms()) > 0 {
@@ -104,7 +105,8 @@ type emptyStart struct {
 	at   time.Time
 }
 
-// RecordEmptyStart stores that a process without data asks to join with the name and the address of the member m.
+// RecordEmptyStart records that a process with an empty data directory has asked to join under the name and the address of the
+// existing member m. This suggests that m has lost its data.
 func (rep *Reporter) RecordEmptyStart(m kv.Member) {
 	rep.emptyStarts.Store(m.ID, emptyStart{name: m.Name, at: time.Now()})
 }

@@ -72,7 +72,8 @@ func (h *Host) Check(ctx context.Context, t *kv.Txn) (c Check) {
 	return c
 }
 
-// Explain returns the error for the caller of a transaction that was proposed with c.
+// Explain converts the error err of a transaction that was proposed with the schema check c. If the state machine has rejected a
+// write as invalid, Explain returns the detailed error that c contains for it. It returns other errors unchanged.
 func (h *Host) Explain(c *Check, err error) error {
 	if i, ok := errors.AsType[machine.InvalidWrite](err); ok {
 		h.Rejections.Add(1)
@@ -85,8 +86,9 @@ func violationError(v *kv.Violation) error {
 	return kv.Errorf(kv.InvalidArgument, "%w: %v; nothing was written", kv.ErrSchemaViolation, v)
 }
 
-// judge validates the schemas that the transaction t sets, and all keys under each affected prefix with a strict schema. The
-// returned Effect is nil if t would fail for a reason other than a schema, such as a missing permission.
+// judge checks that the schemas that the transaction t sets are valid. Unless override is true, it also checks all keys under each
+// strict schema that t affects, as they would be after t. The returned Effect is nil if t would fail for a reason other than a
+// schema, such as a missing permission.
 func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Effect, *kv.Violation, error) {
 	view := h.Machine.ViewAs(h.Caller(ctx))
 	defer view.Close()
@@ -121,9 +123,9 @@ func (h *Host) judge(ctx context.Context, t *kv.Txn, override bool) (*machine.Ef
 	return &e, nil, nil
 }
 
-// authorizeStrict requires the permission to read the prefix of a strict schema. A caller could otherwise find out the values
-// of the keys, by trying one schema after the other. An override needs the permission too, because each later write shows
-// whether the keys meet the schema.
+// authorizeStrict returns an error if s is a strict schema and the caller may not read its key prefix. Setting a strict schema
+// checks the existing keys, so the caller could otherwise find out their values by trying one schema after another. A caller that
+// overrides this check needs the permission too, because each later write shows whether the keys meet the schema.
 func authorizeStrict(view machine.View, s kv.Schema) error {
 	if !s.Strict {
 		return nil
@@ -138,9 +140,9 @@ func authorizePrefix(view machine.View, prefix string) error {
 	return view.AuthorizeRange([]byte(cmp.Or(prefix, "\x00")), kv.Prefix([]byte(prefix)))
 }
 
-// mayRead reports whether the caller may read the data that a schema violation refers to by name. Among keys, name can be a
-// single key, the parent of the keys with the prefix name+"/", or both. The caller needs the read permission for each of the
-// two that exists.
+// mayRead reports whether the caller may read the data that a schema violation is about. name identifies this data: it is one of the
+// given keys, or stands for all keys with the prefix name+"/", or both. The caller needs the read permission for the single key if
+// keys contains it, and for the prefix if keys contains a key with that prefix.
 func mayRead(view machine.View, keys []kv.Op, name string) bool {
 	isKey := slices.ContainsFunc(keys, func(op kv.Op) bool { return string(op.Key) == name })
 	isMap := slices.ContainsFunc(keys, func(op kv.Op) bool { return bytes.HasPrefix(op.Key, []byte(name+"/")) })
@@ -168,7 +170,7 @@ func (h *Host) compiles(s kv.Schema) error {
 	return nil
 }
 
-// validateAll checks all keys of a strict schema together.
+// validateAll checks all keys under the prefix of the strict schema s against s, as if one transaction wrote all of them.
 func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op) (*kv.Violation, error) {
 	if v := schemakey.CheckLimits(s.Prefix, keys); v != nil || len(keys) == 0 {
 		return v, nil
@@ -176,7 +178,8 @@ func (h *Host) validateAll(ctx context.Context, s *machine.Schema, keys []kv.Op)
 	return h.validate(ctx, s, &kv.Op{Kind: kv.OpTxn, Txn: &kv.Txn{Success: keys}})
 }
 
-// validate checks op against s, which can be nil. It returns an error if it cannot check an enforced schema.
+// validate checks the operation op against the schema s, which can be nil. If s cannot be compiled, validate returns an error,
+// unless s is a schema that only warns.
 func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.Violation, error) {
 	if s == nil || ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -195,7 +198,7 @@ func (h *Host) validate(ctx context.Context, s *machine.Schema, op *kv.Op) (*kv.
 	return nil, kv.Errorf(kv.FailedPrecondition, "cannot check the schema of %q, so nothing was written: %v", s.Prefix, err)
 }
 
-// warn counts a tolerated violation, and logs at most one per second.
+// warn counts a violation of a schema that only warns and does not reject writes. It logs at most one violation per second.
 func (h *Host) warn(ctx context.Context, v *kv.Violation) {
 	h.Warnings.Add(1)
 	if now := time.Now().Unix(); h.loggedAt.Swap(now) != now {

@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host implements [kv.QuotaAdmin] and [kv.SchemaAdmin] with the parts of a member.
+// Host manages the quotas and schemas of key prefixes for one member. It implements [kv.QuotaAdmin] and [kv.SchemaAdmin].
 type Host struct {
 	Machine *machine.Machine
 	Log     *slog.Logger
@@ -42,7 +42,8 @@ func (h *Host) hidden(ctx context.Context) (func(prefix string) bool, error) {
 	return subject.HiddenPrefixes()
 }
 
-// admit returns an error unless the caller can change the rule of a prefix. rule names the kind of rule in errors.
+// admit returns an error unless the caller can change the quota or the schema of a key prefix. The parameter rule is the text that
+// error messages use for the quota or schema.
 func (h *Host) admit(ctx context.Context, rule, prefix string) error {
 	if len(prefix) > kv.MaxRulePrefix {
 		return kv.Errorf(kv.InvalidArgument, "the prefix of %s can have at most %d bytes", rule, kv.MaxRulePrefix)
@@ -113,7 +114,8 @@ func (h *Host) SetSchema(ctx context.Context, s kv.Schema) error {
 	if err := cmp.Or(h.admitSchema(ctx, s.Prefix), h.Machine.Schemas().Admit(&s)); err != nil {
 		return err
 	}
-	// A strict schema remains strict, because older clients do not know that mode and would turn it off by accident.
+	// If the existing schema is strict, the new one is strict too, unless it only warns. Older clients do not know the field Strict,
+	// and would otherwise turn it off by accident.
 	if old := h.Machine.Schemas().Get(s.Prefix); old != nil && old.Strict && !s.Warn {
 		s.Strict = true
 	}

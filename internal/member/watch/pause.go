@@ -9,10 +9,11 @@ const (
 	// A watch counts as busy if its last delivery contained several revisions, and its keys change more often than once per
 	// busyInterval.
 	busyInterval = 6 * time.Millisecond
-	// A pause lasts pausePerWatch for each watch in the queue, but at most maxPause.
+	// A pause of the watches with frequent changes lasts pausePerWatch for each watch in the queue, but at most maxPause.
 	pausePerWatch = 25 * time.Microsecond
 	maxPause      = 25 * time.Millisecond
-	// A shorter pause than minPause is omitted, so that a few watches are never delayed.
+	// The watches do not pause at all if the pause would be shorter than minPause. A small number of watches is therefore never
+	// delayed.
 	minPause = time.Millisecond
 )
 

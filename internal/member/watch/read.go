@@ -157,7 +157,8 @@ type readLimit struct {
 	rev          kv.Revision // revision of the last event
 }
 
-// admit counts an event. skip is true if the reader must not copy the event, and more is false if the read ends.
+// admit counts a watch event of the given size towards the limits of one read. skip is true if the caller must not copy the event.
+// more is false if the caller must stop reading.
 func (l *readLimit) admit(rev kv.Revision, bytes int) (skip, more bool) {
 	isFull := l.events >= maxReadEvents || l.size >= maxReadBytes
 	if isFull && rev != l.rev {

@@ -265,7 +265,8 @@ func isClosed(c <-chan struct{}) bool {
 // goroutine can end. The result progress is true if the client requested a progress notification.
 func (w *Watch) wait() (progress bool, err error) {
 	if w.wake == nil {
-		// A paused watch does not have the state parked, so that Wake does not add it to the queue.
+		// Delay a watch whose keys change often, so that it delivers several revisions at once. Do not set its state to parked
+		// during this delay, because Wake would then add it to the queue early.
 		if w.pace.busy && w.set.woken.pause(w) {
 			return false, errParked
 		}

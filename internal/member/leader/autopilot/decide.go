@@ -16,7 +16,8 @@ type Action struct {
 	// Promote lists the learners that become voters, and Demote the voters that become learners. Remove lists
 	// the members that leave the cluster.
 	Promote, Demote, Remove []kv.MemberID
-	// Superseded is true if the removed members continue with new IDs. Otherwise they join again if they return.
+	// Superseded is true if the members in Remove have already rejoined with new IDs. If it is false, a removed member rejoins the
+	// cluster when it comes back.
 	Superseded bool
 	// Leader is the next leader, or 0. If it is set, the lists are empty.
 	Leader kv.MemberID
@@ -389,10 +390,10 @@ func (c *cluster) removeDeadLearner(d *Decision) *Action {
 	return &Action{Remove: ids(dead[0]), Reason: formatSilence(dead[:1]) + " and is not a voter: removed"}
 }
 
-// keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the
-// action as before. The joint configuration during the change needs no separate check. It needs a
-// majority of both the old and the new voters, so it tolerates as many failures as the weaker of
-// these two sets. A step towards a lower target is also accepted if all remaining voters work.
+// keepsFaultTolerance reports whether the cluster tolerates at least as many failures after the action as before. It also accepts a
+// demotion that brings the number of voters closer to TargetVoters, if all remaining voters work. The joint configuration during the
+// change needs no separate check: it needs a majority of both the old and the new voters, so it tolerates as many failures as the
+// weaker of these two sets.
 func (c *cluster) keepsFaultTolerance(a *Action) bool {
 	// Count the voters, and the working voters, after the action.
 	voters := len(c.voters)
@@ -456,9 +457,9 @@ func labels(members []*Member, singular, plural string) string {
 	return strings.Join(all[:len(all)-1], ", ") + " and " + all[len(all)-1] + " " + plural
 }
 
-// formatSilence returns a text that says for how long the members have not responded. The text
-// contains only the SilentFor value of the last member in the slice. This must be the shortest
-// value, so the caller must sort the members by SilentFor in descending order.
+// formatSilence returns a text that says for how long the members have not responded or not worked. The text contains only the
+// duration of the last member in the slice. The caller must therefore sort the members by SilentFor in descending order, so that
+// this duration is the shortest.
 func formatSilence(members []*Member) string {
 	if m := members[len(members)-1]; m.Fault != replica.NoFault && m.Fault != replica.FaultSilent {
 		return fmt.Sprintf("%s not worked for %s (%s %v)",

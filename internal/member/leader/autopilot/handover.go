@@ -29,8 +29,8 @@ func (v *View) Needs(id kv.MemberID) bool {
 	case m.Learner:
 		return false
 	}
-	// If the cluster would lose its majority by this stop, also wait for a learner with a high round-trip time, because the
-	// first measurements of that time can be too high.
+	// The departing voter m is needed while a suitable learner can replace it. If the cluster would otherwise lose its majority, a
+	// learner with a high round-trip time counts too, because the first measurements of that time can be too high.
 	return slices.ContainsFunc(c.heirs(m), func(heir *Member) bool { return c.suits(heir, m) || c.losesMajority() })
 }
 

@@ -192,9 +192,9 @@ func (v *View) bestLeader(voters []*Member) *Member {
 	return slices.MaxFunc(voters, func(a, b *Member) int { return standing(a).Compare(standing(b)) })
 }
 
-// Rank returns [replica.Standing.Rank], the part of the ranking that depends on the placement. The lowest rank
-// is the best. It prefers the leader zone, and then voters near the leader. It needs only the fields Member and
-// RoundTrip of the members.
+// Rank rates the location of a voter for the choice of a leader; see [replica.Standing.Rank]. A lower value is better. Voters in the
+// preferred zone for the leader come first, and then those near the current leader. Rank reads only the fields Member and RoundTrip
+// of the members.
 func (v *View) Rank(id kv.MemberID) int {
 	const maxDistance = 1000
 	m := cmp.Or(v.find(id), &Member{})

@@ -182,9 +182,9 @@ func (c *Checker) check(ctx context.Context) {
 	}
 }
 
-// checkMembersAhead quarantines each member that has applied entries that this cluster has never committed. Such a member has
-// kept writes that a majority has lost. The hashes cannot show this until the cluster reaches the member's index, and the terms
-// of the entries cannot if the majority has elected a leader in the same term again.
+// checkMembersAhead quarantines each member that has applied log entries that this cluster has never committed. Such a member has
+// kept writes that a majority has lost. Comparing state hashes detects this only after the cluster has reached that member's log
+// index. Comparing the terms of the entries misses it if the majority has elected a leader in the same term again.
 func (c *Checker) checkMembersAhead(ctx context.Context, members []kv.Member, responses map[kv.MemberID]Hashes) {
 	applied := c.cfg.Cluster.LastApplied()
 	ahead := slices.DeleteFunc(slices.Clone(members), func(m kv.Member) bool { return responses[m.ID].LastApplied <= applied })
@@ -243,7 +243,8 @@ func (c *Checker) trackDispute(index kv.Index, result *Comparison) {
 	}
 }
 
-// countNoMajority raises the NoMajorityAlarm after maxNoMajority consecutive rounds without a majority.
+// countNoMajority counts the consecutive comparisons in which no majority of the voters had the same state hash. It raises the
+// NoMajorityAlarm when the count reaches [maxNoMajority].
 func (c *Checker) countNoMajority(ctx context.Context, noMajority bool) {
 	if !noMajority {
 		c.noMajority = 0
