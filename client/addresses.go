@@ -23,7 +23,7 @@ const (
 
 // hostName is the host name in a configured endpoint. The endpoints of all its IP addresses share it.
 type hostName struct {
-	// Set when the endpoint is configured, then read only.
+	// These fields are set when the hostName is created, and never change.
 	client              *Client
 	address, host, port string
 
@@ -39,7 +39,7 @@ type lookup struct {
 	err  error
 }
 
-// endpoints returns the current list. The caller must not change the result.
+// endpoints returns the current list of the client's endpoints. The caller must not change the result.
 func (c *Client) endpoints() []*endpoint { return *c.all.Load() }
 
 // add appends an endpoint. The caller holds listMu.

@@ -74,7 +74,8 @@ type AutopilotChange struct {
 	Enabled   *bool
 	Voters    *int
 	DeadAfter *time.Duration
-	// These fields need feature level 3. An empty LeaderZone removes the setting.
+	// The following fields can be set only if the cluster has feature level 3 or higher. A LeaderZone that points to "" removes the
+	// preferred zone of the leader.
 	RemoveAfter *time.Duration
 	LeaderZone  *string
 }

@@ -9,20 +9,20 @@ import (
 
 // The JSON objects of GET /v1/cluster/backups, whose fields api/openapi.yaml describes. Later versions can add fields.
 type (
-	// BackupSchedule is the schedule that a cluster stores.
+	// BackupSchedule is the schedule of a cluster's automatic backups.
 	BackupSchedule = wire.BackupSchedule
-	// BackupMember describes whether a member can use the destination.
+	// BackupMember describes whether a member can use the storage location of the scheduled backups.
 	BackupMember = wire.BackupMember
 )
 
-// BackupSchedule returns the stored backup schedule. For each member, the result also reports whether that member can use the backup
-// destination.
+// BackupSchedule returns the stored backup schedule. For each member, the result also reports whether that member can use the storage
+// location of the backups.
 func (c *Client) BackupSchedule(ctx context.Context) (BackupSchedule, error) {
 	return withScheduleSupport(send(ctx, c, &wire.GetBackupSchedule, wire.None{}))
 }
 
-// ChangeBackupSchedule stores a backup schedule, and needs the role root. One member tests the destination first,
-// which can take 20 seconds. The tests of the other members can still be pending in the result.
+// ChangeBackupSchedule stores a backup schedule, and needs the role root. One member first tests the storage location of the backups, which
+// can take 20 seconds. The other members test it too, but the result can show their tests as pending.
 func (c *Client) ChangeBackupSchedule(ctx context.Context, change kv.BackupScheduleChange) (BackupSchedule, error) {
 	return withScheduleSupport(send(ctx, c, &wire.ChangeBackupSchedule, wire.FromBackupChange(&change)))
 }

@@ -24,11 +24,11 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is like alwaysRetry, for requests that do no harm if the server executes them late. The caller therefore receives the
-	// error of the last attempt, even if the outcome of an earlier attempt is unknown.
+	// harmless is the retry policy for idempotent writes that do no harm if the server executes them late. They are always retried. Unlike
+	// with alwaysRetry, the caller receives the error of the last attempt, even if the outcome of an earlier attempt is unknown.
 	harmless
-	// readOnly is like harmless, for requests that change nothing. Their error messages therefore do not say whether a change was
-	// made.
+	// readOnly is the retry policy for requests that change nothing. They are always retried, and their error messages do not say whether a
+	// change was made.
 	readOnly
 )
 
@@ -54,7 +54,8 @@ func call[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]
 	return retry.InTurn(ctx, func(ctx context.Context) (R, error) { return callNow(ctx, c, again, f) })
 }
 
-// callNow is like call, but sends the request at once. It does not queue behind other calls that wait because of a rate limit.
+// callNow sends a request with failover and retries, like the function call. Unlike call, it does not first wait behind other calls that a
+// rate limit has delayed.
 func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request[R]) (R, error) {
 	started := time.Now()
 	if _, ok := ctx.Deadline(); !ok {
@@ -103,8 +104,8 @@ func callNow[R any](ctx context.Context, c *Client, again retryPolicy, f request
 				}
 				continue
 			}
-			// A full disk affects only one member, whereas the memory limit affects all members. After a full disk, the client
-			// therefore tries each other endpoint once.
+			// A full disk affects only one member, so the client tries each other endpoint once. It does not do this if the memory limit
+			// was reached, because all members hold the same data in memory.
 			diskFull := errors.Is(err, kv.ErrNoSpace) && !errors.Is(err, kv.ErrNoMemory)
 			if diskFull && rounds == 0 {
 				continue

@@ -123,7 +123,8 @@ func (e statusError) GRPCStatus() *status.Status { return status.New(codes.Unava
 // anonymousKey marks the context of a call that is sent without a token.
 type anonymousKey struct{}
 
-// anonymousClusterID requests the cluster ID without a token. It waits only briefly, because the call needs a quorum.
+// anonymousClusterID requests the cluster ID without a token. It waits at most one second, because the server cannot answer this request
+// while the cluster has no quorum.
 func anonymousClusterID(ctx context.Context, conn grpc.ClientConnInterface) (id kv.ClusterID, ok bool) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, anonymousKey{}, true), time.Second)
 	defer cancel()

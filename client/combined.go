@@ -28,7 +28,8 @@ const (
 	// proxyStreamBytes is the maximum number of bytes that the client sends on one stream through a proxy. The limit is necessary
 	// because a proxy treats the whole stream as one request, and nginx ends a request after 1 MiB by default.
 	proxyStreamBytes = 1_000_000
-	// callOverheadBytes is an upper bound for the framing of a call and its cancellation.
+	// callOverheadBytes is an upper bound for the bytes that one call adds to a combined stream besides its request: the framing of the
+	// request, and a possible later message that cancels the call.
 	callOverheadBytes = 128
 )
 
@@ -44,7 +45,8 @@ type combinedStream struct {
 
 	// unused contains values of the type *combinedCall.
 	unused sync.Pool
-	// spent is true if the stream has ended, or if a call would have exceeded the limit proxyStreamBytes. It changes only under mu.
+	// spent is true if the stream must be replaced, because it has ended or has reached the byte limit proxyStreamBytes. It changes only
+	// while mu is held.
 	spent atomic.Bool
 
 	mu sync.Mutex
@@ -53,7 +55,7 @@ type combinedStream struct {
 	calls map[uint64]*combinedCall
 	// lastCall is the number of the newest call. The server may have received the calls up to lastSent.
 	lastCall, lastSent uint64
-	// room is the number of bytes that the stream may still carry.
+	// room is the number of bytes that the client may still send on this stream; see proxyStreamBytes.
 	room int64
 	// queue contains the unsent messages.
 	queue []queuedBatch
@@ -86,7 +88,7 @@ func newCombinedCall() any {
 	return c
 }
 
-// batchCodec receives a message into the memory of a [extension.Batch].
+// batchCodec is a gRPC codec that copies each received message into the reusable buffer of an [extension.Batch].
 type batchCodec struct{ encoding.CodecV2 }
 
 // Name is empty, so that the stream has the same content type as other calls.

@@ -10,7 +10,7 @@ import (
 // Combined puts and reads are encoded without etcd's generated types, to avoid their allocations. The field numbers
 // are those of etcd's rpc.proto and kv.proto, and from 1000 those of api/concord.proto.
 
-// appendPut appends the message that fromPut returns.
+// appendPut appends the protobuf encoding of the PutRequest for op to b. The result is the same as the encoding of fromPut's result.
 func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	b = extension.AppendBytes(b, 1, op.Key)
 	b = extension.AppendBytes(b, 2, op.Value)
@@ -29,7 +29,8 @@ func appendPut(b []byte, op *kv.Op, id kv.RequestID) []byte {
 	return b
 }
 
-// appendRange appends the message that rangeRequest returns.
+// appendRange appends the protobuf encoding of the RangeRequest for r to b. The result is the same as the encoding of rangeRequest's
+// result.
 func appendRange(b []byte, r *kv.Range) []byte {
 	b = extension.AppendBytes(b, 1, r.Key)
 	b = extension.AppendBytes(b, 2, r.End)

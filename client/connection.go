@@ -104,7 +104,7 @@ func (c *connection) expectsSmallResult(r *kv.Range) bool {
 	return !c.largeRead.Load()
 }
 
-// observeRead updates largeRead with the result of a read.
+// observeRead records in c.largeRead whether a read has returned a large value, in which case the next read is sent as a unary call.
 func (c *connection) observeRead(result []kv.KeyValue) {
 	if len(result) == 0 {
 		return
@@ -115,8 +115,8 @@ func (c *connection) observeRead(result []kv.KeyValue) {
 	}
 }
 
-// currentStream counts a call, and returns the stream for it or nil. If calls are frequent, it opens a stream in the
-// background.
+// currentStream returns the combined stream on which to send a call, or nil if the call must be sent as a unary call. It also counts the
+// calls, and opens a stream in the background once they are frequent.
 func (c *connection) currentStream() *combinedStream {
 	calls := c.calls.Add(1)
 	s := c.stream.Load()
@@ -160,7 +160,7 @@ func (c *connection) endPeriod() {
 	c.running.Go(c.open)
 }
 
-// open opens a stream and uses it for further calls.
+// open opens a new combined stream, on which the connection then sends its calls.
 func (c *connection) open() {
 	s := openCombined(c)
 	c.mu.Lock()

@@ -21,7 +21,7 @@ func fromRange(r *kv.Range) *pb.RangeRequest {
 	}
 }
 
-// rangeRequest is like fromRange, and adds Concord's fields.
+// rangeRequest converts r to etcd's RangeRequest, and adds Concord's extension fields, such as the read level [kv.Leader].
 func rangeRequest(r *kv.Range) *pb.RangeRequest {
 	req := fromRange(r)
 	ext := &extension.ReadRequest{Wanted: true}

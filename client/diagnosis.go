@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum. A member with a bad link
-// cannot collect the reports of the other members, so Diagnose prefers the endpoint that reaches the most members.
+// Diagnose returns the problems of the cluster. It needs the right [kv.ReadTelemetry], but no quorum. Diagnose prefers the endpoint whose
+// member can reach the most other members, because that member must collect diagnostic data from the others.
 func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagnosis, error) {
 	query := url.Values{"keys": {strconv.FormatBool(r.Keys)}, "files": {strconv.FormatBool(r.Files)}}
 	if r.Since > 0 {

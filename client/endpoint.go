@@ -227,7 +227,8 @@ func (e *endpoint) notSent(err error) error {
 	return failure
 }
 
-// connect opens a network connection to e, and records the result in dialError. A learned endpoint is verified first.
+// connect opens a network connection to e, and records the result in e.dialError. If the address of e came from the member list, connect
+// first verifies that the expected member responds there.
 func (e *endpoint) connect(ctx context.Context, timeout time.Duration) (conn net.Conn, err error) {
 	if e.verify != nil {
 		err = e.verify(ctx)

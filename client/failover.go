@@ -53,8 +53,8 @@ func (c *Client) untried(tried []*endpoint) *endpoint {
 	return nil
 }
 
-// awaitAddress waits until the first DNS lookup for the host name of e has ended. If another endpoint already has an IP address, it
-// waits only for lookupGrace.
+// awaitAddress waits until the first DNS lookup for the host name of e has ended. If another endpoint already has an IP address, it waits
+// at most for the duration lookupGrace, so that the caller can try that endpoint instead.
 func (c *Client) awaitAddress(ctx context.Context, e *endpoint) {
 	for e.unresolved() {
 		err := e.name.wait(ctx)
@@ -94,8 +94,8 @@ func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPoli
 			return
 		}
 		c.current.CompareAndSwap(e, other)
-		// Abandon the request only if it was not sent yet, or if it may be repeated. Any other request keeps waiting for its response,
-		// because its outcome would otherwise be unknown.
+		// Give up the request at e only if it was not sent yet, or if it is safe to send it again. Any other request keeps waiting for the
+		// response of e, because the client would otherwise not know whether it was executed.
 		waitsToSend := e.isConnecting() || c.session.isLoggingIn()
 		if waitsToSend || c.mayRepeat(limited, again) {
 			abandon(errAbandoned)

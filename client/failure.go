@@ -47,7 +47,8 @@ const (
 // Error describes the reason.
 func (f ConnectFailure) Error() string { return string(f) }
 
-// libraryFailures lists the failures that gRPC and the standard library report only as text. The first match applies.
+// libraryFailures recognizes connection errors by their message, because gRPC and the standard library have no types for these errors. The
+// first entry that matches applies.
 var libraryFailures = []struct {
 	text   string
 	reason ConnectFailure

@@ -24,7 +24,8 @@ type FindResult struct {
 	// Skipped is the number of keys whose value could not be evaluated, because it is not a JSON
 	// object, or because it is too large.
 	Skipped int64
-	// Hint describes a probable mistake in the condition, such as a misspelled field, or is empty.
+	// Hint describes a probable mistake in the condition that was passed to [Client.Find], such as a misspelled field. It is empty if none
+	// was detected.
 	Hint string
 }
 

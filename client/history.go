@@ -84,7 +84,8 @@ func (c *Client) RevisionAtTime(ctx context.Context, t time.Time) (kv.Revision, 
 	return res.Revision, err
 }
 
-// HistoryStatus implements [kv.History]. It describes the journal of the first endpoint that responds.
+// HistoryStatus implements [kv.History]. Each member stores its own journal of past changes; the result describes the journal of the first
+// member that responds.
 func (c *Client) HistoryStatus(ctx context.Context) (kv.HistoryStatus, error) {
 	status, err := sendHistory(ctx, c, &wire.GetHistoryStatus, nil, wire.None{})
 	return wire.ToHistoryStatus(&status), err

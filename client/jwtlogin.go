@@ -23,7 +23,7 @@ type jwtLogin struct {
 	source  jwtsource.Source
 	kind    string // file, env or github
 	reading singleflight.Group
-	// The result of the last read. Only readOnce uses these fields.
+	// jwt and err are the result of the last read of the JWT source, at the time readAt. Only readOnce uses these fields.
 	jwt    string
 	err    error
 	readAt time.Time

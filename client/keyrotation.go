@@ -10,8 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RotateKeys performs the next step of the rotation of the cluster's keys. The caller needs the role root. Repeat the call until the
-// step in the result is [kv.KeysInTransition] or [kv.KeysChecked]. Set r.Start only until a call has performed a step.
+// RotateKeys advances the rotation of the cluster's cryptographic keys by one step; see [kv.KeyRotation]. The caller needs the role root.
+// Repeat the call until the step in the result is [kv.KeysInTransition] or [kv.KeysChecked]. Set r.Start to begin a new rotation, and clear
+// it once a call has performed a step.
 func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotationResult, error) {
 	result, err := send(ctx, c, &wire.RotateKeys, wire.KeyRotation(r))
 	return kv.KeyRotationResult(result), err
@@ -20,9 +21,9 @@ func (c *Client) RotateKeys(ctx context.Context, r kv.KeyRotation) (kv.KeyRotati
 // authoritiesInterval is the time between two calls of learnAuthorities.
 const authoritiesInterval = 5 * time.Minute
 
-// learnAuthorities opens and closes a TLS connection, because the TLS configuration of a profile adopts a new certificate authority
-// only during a handshake. Without it, a client whose connections outlast the transition period of a key rotation would miss the new
-// authority.
+// learnAuthorities opens and closes a TLS connection, so that the client learns of a new certificate authority of the cluster. The TLS
+// configuration from a client profile learns this only during a handshake. A client that opened no new connection during a rotation of the
+// cluster's keys would otherwise never trust the new authority.
 func (c *Client) learnAuthorities(ctx context.Context) {
 	cfg := c.cfg.tls()
 	if cfg == nil || cfg.ServerName != certs.MemberName {

@@ -172,7 +172,8 @@ func (f *memberFinder) refresh(ctx context.Context) (complete bool) {
 
 func (e *endpoint) isLearned() bool { return e.learned != identity{} }
 
-// isEndpointOf reports whether e has a client address of m. A learned endpoint must also have been verified for m.
+// isEndpointOf reports whether the address of e is a client address of the member m. If e came from the member list instead of the
+// configuration, the member ID that was verified at e must also be that of m.
 func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	if e.isLearned() && e.learned.member != m.ID {
 		return false
@@ -215,8 +216,8 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	return slices.ContainsFunc(ips, remote.IP.Equal)
 }
 
-// learn adds an endpoint for the first of addrs at which the member id responds, and reports whether there was one. The endpoint uses
-// the same URL scheme as f.origin, so that a member list cannot disable TLS.
+// learn tries the addresses addrs in order, and adds an endpoint for the first one at which the member id responds. It reports whether it
+// has added one. The URL scheme comes from the configured endpoint f.origin, so that a member list from the server cannot disable TLS.
 func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {

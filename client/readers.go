@@ -16,7 +16,8 @@ func (c *Client) ReportReader(ctx context.Context, r kv.ConfigReader) error {
 	return sinceVersion(err, "0.4.0")
 }
 
-// RemoveReader removes a report that the caller has stored with [Client.ReportReader]. See [kv.ReaderRegistry].
+// RemoveReader removes the registration of a program as a reader of configuration keys, which [Client.ReportReader] has stored. See
+// [kv.ReaderRegistry].
 func (c *Client) RemoveReader(ctx context.Context, id string) error {
 	_, err := sendTo(ctx, c, &wire.RemoveReader, "", url.Values{"id": {id}}, wire.None{})
 	return sinceVersion(err, "0.4.0")

@@ -18,7 +18,8 @@ var (
 // invalid bytes.
 var errNotText = kv.Errorf(kv.InvalidArgument, "quotas and schemas must consist of valid UTF-8")
 
-// sendRule calls an HTTP route for quotas or schemas. prefix is a query parameter, and can be empty.
+// sendRule calls the HTTP route e, which manages quotas or schemas. prefix is the key prefix of the quota or schema. It is sent as a query
+// parameter, and can be empty.
 func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], prefix string, request Q) (A, error) {
 	response, err := sendTo(ctx, c, e, "", queryOf(map[string]string{"prefix": prefix}), request)
 	ruleNotFound := errors.Is(err, kv.ErrQuotaNotFound) || errors.Is(err, kv.ErrSchemaNotFound)

@@ -79,7 +79,7 @@ func checkToken(token string) error {
 	return nil
 }
 
-// setToken replaces the metadata. An empty token means that authentication is disabled.
+// setToken sets the token that further calls send in their gRPC metadata. An empty token means that authentication is disabled.
 func (s *session) setToken(token string) {
 	headers := map[string]string{}
 	if token != "" {
@@ -182,9 +182,9 @@ func (s *session) replaceToken(ctx context.Context, old *map[string]string) bool
 // the new token, so without this limit a call might never end.
 const maxLogins = 5
 
-// retryAfterLogin logs in again if a new token can fix err. The parameter old is the gRPC metadata
-// that the failed call has sent. retryAfterLogin returns true if the call must be repeated.
-// Otherwise it returns the error for the caller.
+// retryAfterLogin handles err, the error of a call. If a new token can fix the error, it logs in again or reloads the token. The parameter
+// old is the gRPC metadata that the failed call has sent. retryAfterLogin returns true if the call must be repeated. Otherwise it returns
+// the error for the caller.
 func (s *session) retryAfterLogin(ctx context.Context, e *endpoint, old *map[string]string, err error) (again bool, failed error) {
 	if s == nil {
 		return false, err

@@ -22,14 +22,15 @@ type stateWatch struct {
 	filter *eventFilter
 	yield  func(kv.WatchBatch, error) bool
 
-	// known contains the matching keys as they were last yielded to the caller.
+	// known contains the keys that match the watch's filter, each in the version that was last yielded to the caller.
 	known map[string]keyVersion
 	// previous contains the last yielded value of each known key. It supplies the previous values for events that come from a range
 	// read instead of a watch. It is nil if the caller has not requested previous values.
 	previous map[string]*kv.KeyValue
 }
 
-// keyVersion identifies one state of a key. With [FilteredWatch.Changed], revision is always 0.
+// keyVersion identifies the content of a key by its modification revision and the hash of its value. With [FilteredWatch.Changed], revision
+// is always 0, so that a put of the same value does not count as a change.
 type keyVersion struct {
 	revision kv.Revision
 	value    [sha256.Size]byte
@@ -96,7 +97,8 @@ func (s *stateWatch) Apply(ctx context.Context, b kv.WatchBatch, listing bool) e
 	return nil
 }
 
-// omits reports whether NoPut or NoDelete excludes ev. NoPut does not exclude the initial state.
+// omits reports whether the options NoPut or NoDelete of the watch request exclude ev. NoPut does not exclude the put events that list the
+// existing keys at the start of the watch.
 func (s *stateWatch) omits(ev kv.Event) bool {
 	switch ev.Type {
 	case kv.DeleteEvent:
@@ -107,7 +109,8 @@ func (s *stateWatch) omits(ev kv.Event) bool {
 	return false
 }
 
-// record applies ev to the known keys, and adds a missing previous value to ev.
+// record updates s.known and s.previous with the event ev. If ev lacks the previous value of its key, record adds the value from
+// s.previous.
 func (s *stateWatch) record(ev *kv.Event) {
 	key := string(ev.KV.Key)
 	ev.Prev = cmp.Or(ev.Prev, s.previous[key])
@@ -130,8 +133,9 @@ func (s *stateWatch) record(ev *kv.Event) {
 // that batch tells the caller that the initial keys are complete.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched corrects the events that result from reading all matching keys again. Such a read reports a key as deleted even if the
-// key still exists and only no longer matches. findUnmatched changes these delete events into put events.
+// findUnmatched corrects the events in b, which come from comparing a new read of all matching keys with the known keys. This comparison
+// produces a delete event even for a key that still exists but no longer matches the filter. findUnmatched changes such events into put
+// events.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

@@ -18,7 +18,7 @@ type (
 	ClusterAlarm = wire.Alarm
 	// ClusterBackups is the state of the scheduled backups.
 	ClusterBackups = wire.Backups
-	// ClusterZones describes how the voters are spread over the zones.
+	// ClusterZones describes how the voting members are spread over failure zones, such as data centers.
 	ClusterZones = wire.Zones
 	// ClusterZone is one zone of ClusterZones.
 	ClusterZone = wire.Zone
@@ -36,7 +36,7 @@ type (
 	MemberCopy = wire.Copy
 	// MemberProblem is a health condition that a member does not meet.
 	MemberProblem = wire.Problem
-	// MemberLoad contains counters since the start of a member, and current values.
+	// MemberLoad describes the load of a member: counters that have accumulated since its start, and gauges.
 	MemberLoad = wire.Load
 	// CallCounts counts the finished calls of a member's clients.
 	CallCounts = wire.Calls

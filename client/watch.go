@@ -88,7 +88,8 @@ type watch struct {
 // errStopped ends the stream of a watch after the caller has left the loop over the watch.
 var errStopped = errors.New("the watch cannot be used any more: the loop over its events has ended")
 
-// run watches at one endpoint after another, until the caller ends the watch or an error is final.
+// run runs the watch, and moves it to the next endpoint after each temporary failure. It returns when the caller ends the watch, or after a
+// permanent error.
 func (f *watch) run(ctx context.Context) error {
 	pause := f.client.newBackoff()
 	for {
@@ -108,7 +109,8 @@ func (f *watch) run(ctx context.Context) error {
 	}
 }
 
-// runAt watches at one endpoint. It returns an error only if no other endpoint can help.
+// runAt runs the watch at the endpoint e until it stops or fails there. It returns nil if the watch has stopped or can be retried, and an
+// error only if the failure is permanent.
 func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 	for logins := 0; ; logins++ {
 		before := f.next
@@ -147,8 +149,8 @@ func (f *watch) waitsForRate(ctx context.Context, err error) bool {
 	if retry.WaitsForRate(ctx, err) {
 		return true
 	}
-	// After a cluster outage or a suspension, all watches of a caller reconnect at once, and can exceed the caller's rate limit. A
-	// watch that was already running therefore retries instead of ending.
+	// After a cluster outage, or after their token was suspended, all watches of a caller reconnect at once, and can exceed the caller's
+	// rate limit. A watch that was already running therefore retries instead of ending.
 	return f.opened && errors.Is(err, kv.ErrRateLimited)
 }
 

@@ -112,7 +112,7 @@ func Register(ctx context.Context, s kv.Store, key, value string, opts ...Option
 	}
 }
 
-// register keeps a key until ctx ends or the lease of the key is lost.
+// register puts the key with a new lease, and puts it again whenever it is deleted, until ctx ends or the lease is lost.
 func register(ctx context.Context, s kv.Store, key, value string, o *options) error {
 	l, err := NewLease(ctx, s, o.ttl)
 	if err != nil {

@@ -197,8 +197,8 @@ func (l *jobLister) listDead(ctx context.Context, yield func(JobInfo) bool) erro
 	return err
 }
 
-// each calls f for each key with the prefix NAME+kind, where kind is a constant such as [queuekey.Claims]. It stops when f returns
-// false.
+// each calls f for each key that starts with the queue's name followed by kind, where kind is a constant such as [queuekey.Claims]. It
+// stops when f returns false.
 func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, k kv.KeyValue) bool) error {
 	prefix := len(l.queue.name + kind)
 	for page, err := range l.pages(ctx, kind) {
@@ -215,7 +215,8 @@ func (l *jobLister) each(ctx context.Context, kind string, f func(entry string, 
 	return nil
 }
 
-// pages yields, page by page, the keys with the prefix NAME+kind, where kind is a constant such as [queuekey.Claims].
+// pages yields, page by page, the keys that start with the queue's name followed by kind, where kind is a constant such as
+// [queuekey.Claims].
 func (l *jobLister) pages(ctx context.Context, kind string) iter.Seq2[[]kv.KeyValue, error] {
 	return func(yield func([]kv.KeyValue, error) bool) {
 		r := pager.Prefix(l.queue.name + kind)

@@ -255,9 +255,9 @@ func (q *Queue) claim(ctx context.Context, try func(context.Context, string) (*J
 	}
 }
 
-// unclaimed returns the entries (the last parts of the keys) of the jobs that have no claim key. jobs and claims are one page of job
-// keys and one page of claim keys, which start at the same entry. next is the entry at which the next pages start, or "" at the end of
-// the queue.
+// unclaimed finds the jobs that no worker has claimed, and returns the last parts of their keys. jobs is one page of the queue's job keys,
+// and claims is one page of the keys with which workers claim jobs; both pages start at the same job. next is the last part of the key at
+// which the next pages start, or "" at the end of the queue.
 func (q *Queue) unclaimed(ctx context.Context, jobs, claims *kv.RangeResult) (free []string, next string) {
 	jobPrefix, claimPrefix := len(q.name)+len(queuekey.Jobs), len(q.name)+len(queuekey.Claims)
 	claimed, lastClaim := map[string]bool{}, ""

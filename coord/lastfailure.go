@@ -24,9 +24,9 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns the put that stores the failure reason for a job that moves to the new entry next. It returns nil if there is no
-// reason to store. If the argument reason is empty, for example because the worker has stopped, the job keeps the reason of its
-// previous failure.
+// keepFailure returns the put that stores why the job has failed. It is called when the job moves to a new key, whose last part is next. It
+// returns nil if there is no reason to store. If the argument reason is empty, for example because the worker has stopped, the job keeps
+// the reason of its previous failure.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

@@ -95,7 +95,8 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Use a separate lease: callers with different permissions cannot share a lease.
+		// Create a lease only for this lock. A shared lease is not possible if ctx names a caller, because callers can have different
+		// permissions, or if s cannot be a map key.
 		l.owned = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:

@@ -150,8 +150,8 @@ func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 		if len(keys) < n {
 			continue
 		}
-		// The client that owns keys[i] allows at most n holders, and at least n keys precede this client. Wait until keys[i] or one of
-		// n-1 other keys is deleted.
+		// The client that owns keys[i] allows at most n holders of the lock, and at least n clients are ahead of this client in the queue.
+		// This client must therefore wait until keys[i] or one of n-1 other keys is deleted.
 		if i < n {
 			return keys[:n]
 		}

@@ -123,8 +123,8 @@ func (p Proxy) acquire(ctx context.Context, name string, value []byte) (Holder, 
 	return Holder{}, err
 }
 
-// enter creates the lock key for p.Lease. Unlike [place.enter], it sends at most one write, so that the whole call needs only one
-// request ID.
+// enter adds p.Lease to the wait queue of a lock by creating its key. Unlike [place.enter], it sends at most one write request, so that the
+// whole call of the Proxy needs only one request ID.
 func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	own.limit = limit(value)
 	if p.Wait == 0 {

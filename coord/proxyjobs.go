@@ -54,8 +54,8 @@ func (p Proxy) StopClaims(ctx context.Context, name string) error {
 	return err
 }
 
-// workerKey returns the key that records which job of q the lease has claimed. The lease ID has the prefix "lease-", because a key
-// that ends with a slash and the ID of its lease would count as the key of a lock.
+// workerKey returns the key that records which job of q was claimed with the lease p.Lease. In this key, "lease-" precedes the lease ID,
+// because a key that ends with a slash and the ID of its lease would be mistaken for the key of a lock.
 func (p Proxy) workerKey(q *Queue) []byte {
 	return []byte(q.name + queuekey.Workers + "lease-" + p.Lease.String())
 }

@@ -65,7 +65,8 @@ type Config struct {
 	Clients ClientLimits
 	// Auth configures authentication.
 	Auth AuthConfig
-	// JoinKeys returns the current keys for machines that join with a token; nil means that none can join.
+	// JoinKeys returns the current secrets and certificates that the server sends to a machine with a valid join token. If JoinKeys is nil,
+	// no machine can join with a token.
 	JoinKeys func() (JoinKeys, error)
 	// HTTP configures the HTTP pages and the JSON gateway.
 	HTTP HTTPConfig

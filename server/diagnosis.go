@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// attach gives the member the functions that return the server's statistics, callers and findings, so that the member can
-// report them.
+// attach registers the functions through which the member reads this server's request statistics, its recent callers, and its problems for
+// 'concord doctor'.
 func (s *Server) attach() {
 	m := &s.member
 	if m.Caps.ServerStats != nil {

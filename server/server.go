@@ -158,7 +158,8 @@ func findMember(store kv.Store, cluster kv.Cluster, log *slog.Logger) pages.Memb
 	return pages.Member{Store: store, Cluster: cluster, Caps: found.Capabilities, Wiring: found}
 }
 
-// newOIDC returns the service for external identities, or nil if a wrapper around the member hides the management of tokens.
+// newOIDC returns the service for logins with OpenID Connect. It returns nil if m does not provide the management of users and tokens, for
+// example because the embedding program has wrapped the member in its own type.
 func newOIDC(m pages.Member, cfg Config) *oidc.Service {
 	if m.Wiring.Access == nil || m.Caps.Auth == nil || m.Caps.AccessTokens == nil {
 		return nil

@@ -24,7 +24,8 @@ type conn struct {
 	serving   Serving
 	account   *limits.Account
 	closeOnce sync.Once
-	// traffic and parser are nil for HTTP/1. They are set before several goroutines use the connection.
+	// traffic and parser are set only for gRPC connections. They need no lock, because they are set before other goroutines use the
+	// connection.
 	traffic *traffic
 	parser  *grpcwire.Parser
 }
@@ -75,7 +76,8 @@ func (c *conn) Close() error {
 
 func (c *conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
 
-// localAddr is a local address that refers to its connection; see [gate.ConnOf].
+// localAddr is the local address of a client connection, with a pointer to that connection. It lets request handlers, which receive only
+// the addresses, find the connection; see [gate.ConnOf].
 type localAddr struct {
 	net.Addr
 	conn *conn

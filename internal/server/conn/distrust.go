@@ -10,9 +10,9 @@ import (
 // After an aborted TLS handshake, a successful handshake from the same address within retryTime counts as a retry.
 const retryTime = time.Second
 
-// distrust contains the addresses whose client has just aborted a TLS handshake. If the user of a browser has accepted an
-// unknown certificate, the browser aborts each handshake and repeats it at once. Such a browser works, so the diagnosis must
-// not report its connections as refused.
+// distrust contains the IP addresses of clients that have just aborted a TLS handshake. If the user of a browser has accepted an unknown
+// certificate, the browser aborts each handshake and repeats it at once. Such a browser works, so 'concord doctor' must not report its
+// connections as refused.
 type distrust struct {
 	mu      sync.Mutex
 	retries map[string]*bool // by IP address: whether a handshake has succeeded after the aborted one

@@ -9,7 +9,7 @@ import (
 // Serving selects the protocols and pages that a listener serves.
 type Serving uint8
 
-// The values of Serving; package server documents them.
+// These constants select what a listener serves. Package server exports and documents them under the same names.
 const (
 	Everything Serving = iota
 	OnlyGRPC

@@ -78,7 +78,8 @@ func (s *anonymousStream) RecvMsg(m any) error {
 // announcements counts the request messages of one call whose length prefix has arrived. Parser.mu guards it.
 type announcements struct {
 	count int64
-	// next is closed when another length prefix arrives, or when the client has finished sending. It is nil if no handler waits.
+	// next wakes a waiting handler: it is closed when the length prefix of another message arrives, or when the client has finished
+	// sending. It is nil if no handler waits.
 	next chan struct{}
 }
 

@@ -59,8 +59,7 @@ func newBoundedCodec(ops int) *boundedCodec {
 
 func (c *boundedCodec) Marshal(v any) (mem.BufferSlice, error) {
 	data, err := c.marshal(v)
-	// Memory can be reserved even for a small encoded response, because the result in memory can be
-	// larger than its encoding.
+	// Look for a memory reservation even if the encoded response is small, because the result that it was built from can be larger.
 	release := c.releaseFunc(v)
 	switch {
 	case release == nil:
@@ -88,7 +87,7 @@ func (releasePool) Get(n int) *[]byte { return new(make([]byte, n)) }
 
 func (release releasePool) Put(*[]byte) { release() }
 
-// encodedKeeper is a message that its receiver decodes later.
+// encodedKeeper is a request message that stores its encoded bytes instead of being decoded by the codec. The handler decodes them later.
 type encodedKeeper interface{ KeepEncoded(mem.BufferSlice) }
 
 func (c *boundedCodec) Unmarshal(data mem.BufferSlice, v any) error {

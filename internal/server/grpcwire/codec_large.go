@@ -16,7 +16,7 @@ const (
 	// 1<<maxPooledBits bytes large. For each message in this range, gRPC's own pool would fill a
 	// buffer of 1 MiB with zeros.
 	minPooledBits, maxPooledBits = 15, 20
-	// minSharedValue is the minimum size of values that are sent without a copy.
+	// minSharedValue is the size in bytes from which a response refers to the memory of a key's value instead of copying the value.
 	minSharedValue = 8 << 10
 )
 

@@ -24,8 +24,8 @@ const (
 // starts with it.
 const Preface = "PRI "
 
-// parserOf returns the parser for the connection of a call, or nil. The local address of a client
-// connection has a method Parser.
+// parserOf returns the HTTP/2 frame parser for the connection of a call, or nil. It finds the parser through the call's local address, to
+// which package conn has added a method Parser.
 func parserOf(ctx context.Context) *Parser {
 	if p, ok := peer.FromContext(ctx); ok {
 		if a, ok := p.LocalAddr.(interface{ Parser() *Parser }); ok {

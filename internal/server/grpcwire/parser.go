@@ -97,7 +97,8 @@ type Parser struct {
 
 	fromClient, fromServer frameReader
 	registered             bool // only used by the goroutine that reads the connection
-	// hasStreams becomes true when a queuedStream first reports a change of its queues.
+	// hasStreams becomes true when the queued messages of a gRPC stream on this connection are counted for the first time; see
+	// queuedStream.
 	hasStreams atomic.Bool
 
 	large atomic.Int64 // number of calls with a large message

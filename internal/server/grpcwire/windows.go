@@ -54,7 +54,8 @@ func (i *Parser) sendWindows() error {
 	return err
 }
 
-// delayWindows returns p without the WINDOW_UPDATE frames of messages that must wait for memory.
+// delayWindows returns the outgoing HTTP/2 frames p, without those WINDOW_UPDATE frames that would let the client send a large message for
+// which there is no memory yet. The removed frames are sent later.
 func (i *Parser) delayWindows(p []byte) []byte {
 	var kept []byte
 	done := 0 // number of bytes of p that were examined and copied to kept

@@ -13,7 +13,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// logTime is the time of the last log line about one subject, in seconds since 1970.
+// logTime limits repeated log lines, for example about one caller. It contains the time of the last line, in seconds since 1970.
 type logTime struct{ atomic.Int64 }
 
 // due returns true at most once per minute.
@@ -30,7 +30,7 @@ func (l *Limits) mayLog() bool {
 	return ok
 }
 
-// reject counts and logs a request that has failed because of a limit or a suspension. It returns err.
+// reject counts and logs a request that was rejected because of a limit, or because its access token is suspended. It returns err.
 func (l *Limits) reject(s sender, err error) error {
 	if n := s.rejected.Add(1); s.lastRejection.due() && l.mayLog() {
 		l.log.Warn("rejected a request", "caller", s.name, "cause", err, "rejected", n, "remote", s.address())

@@ -33,8 +33,8 @@ func newMinRateBody(r *http.Request, c *http.ResponseController) io.ReadCloser {
 
 func (b *minRateBody) clearDeadline() { _ = b.control.SetReadDeadline(time.Time{}) }
 
-// extendDeadline sets the read deadline for the next part of the body. It ignores the error of
-// an in-process connection, which does not support deadlines.
+// extendDeadline sets the read deadline for the next part of the body. It ignores errors, because an in-process connection does not support
+// deadlines and works without them.
 func (b *minRateBody) extendDeadline() {
 	grace := bodyGrace
 	if l, ok := b.ReadCloser.(*largeBody); ok {

@@ -188,7 +188,8 @@ type limitedStream struct {
 	from         sender
 	pendingWrite pendingWrite
 	metered      bool // false if each call's handler, not the stream, adds responses to the caller's cost
-	// receivedFirst is true after the first message has arrived. That message is not counted as a separate request.
+	// receivedFirst is true after the first message of the stream has arrived. That message does not count towards the rate limit, because
+	// the opening of the stream was already counted as a request.
 	receivedFirst bool
 }
 

@@ -10,8 +10,8 @@ import (
 // requestCopies estimates the memory of a small request: the request needs this many times its encoded size.
 const requestCopies = 4
 
-// CallMemory returns the memory account for the calls on a stream of the method KVStream.Combined. ctx is the context of the
-// stream.
+// CallMemory returns the object with which a stream of the method KVStream.Combined reserves memory for the calls that it carries. ctx is
+// the context of the stream.
 func (l *Limits) CallMemory(ctx context.Context) kvstream.Memory {
 	return callMemory{l.open.get(etcdapi.OriginOf(ctx).Conn)}
 }

@@ -36,8 +36,8 @@ type cost struct {
 	refusals map[string]int64
 }
 
-// noteOrigin records the connection of a request in s.origins. It overwrites an entry only for a newer connection, or once
-// in 1021 requests, because an atomic write in each request would be slow.
+// noteOrigin records the connection of a request in s.origins, so that the caller's recent addresses can be reported. Because an atomic
+// write in each request would be slow, it overwrites an existing entry only for a newer connection, or once in 1021 requests.
 func (s sender) noteOrigin(requests int64) {
 	slot := &s.origins[s.from.Conn%maxAddresses]
 	if known := slot.Load(); known == nil || known.Conn < s.from.Conn || requests%1021 == 0 {
@@ -55,8 +55,8 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the cost of the caller for a report. It copies the argument measured, which can be nil, and adds the caller's
-// total time and bytes, recent addresses, and counts of refused requests.
+// report returns the resources that the caller has used. The result starts as a copy of measured, the last periodic measurement, which can
+// be nil. report then sets the caller's total time and bytes, recent addresses, and counts of refused requests.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
@@ -82,8 +82,8 @@ func (c *cost) measure(before *kv.CallerCost, passed time.Duration) *kv.CallerCo
 // clock returns a monotonic time for measuring durations. It is faster than [time.Now].
 func (l *Limits) clock() time.Duration { return time.Since(l.requestRate.epoch) }
 
-// charge adds the duration and the bytes of a request to the cost of its caller, and reports large and slow responses. Do not call
-// it for a request that waits for another client, such as a request for a lock.
+// charge adds the duration and the bytes of a request to the usage statistics of its caller, and records large or slow responses for
+// 'concord doctor'. Do not call it for a request that waits for another client, such as a request for a lock.
 func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64) {
 	s.nanos.Add(int64(took))
 	if bytes > 0 {
@@ -104,7 +104,7 @@ func (l *Limits) charge(s sender, method string, took time.Duration, bytes int64
 		Time: time.Now().UnixMilli(), Caller: s.name, Address: s.address(), Method: method, Millis: took.Milliseconds(), Bytes: bytes,
 	})
 	l.episodes.add("slow_requests", "", "", 0, func(e *episode) bool {
-		// The finding does not name the caller of the slow request, because another caller may have caused the load.
+		// This message for 'concord doctor' does not name the caller of the slow request, because another caller may have caused the load.
 		e.Problem = fmt.Sprintf("%d requests took more than %v", e.count, l.slowAfter)
 		e.Next = "'concord top --callers' shows who causes the load, and 'concord doctor --slow' the requests"
 		return e.count >= 5 && e.last.Sub(e.first) > l.slowAfter
@@ -144,7 +144,8 @@ func dataBytes(message any) (bytes int64) {
 	return bytes
 }
 
-// countDecoded adds the values in a request to the bytes of the caller.
+// countDecoded wraps the function decode, so that the size of the keys and values in each decoded request is added to the caller's byte
+// count.
 func (c *cost) countDecoded(decode func(any) error) func(any) error {
 	return func(request any) error {
 		err := decode(request)
@@ -157,7 +158,8 @@ func (c *cost) countDecoded(decode func(any) error) func(any) error {
 // for a long time on purpose.
 var meteredPaths = []string{"/v1/keys", "/v1/txn", "/v1/history", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/kv/deleterange"}
 
-// MeterHTTP serves a request, and charges its caller the size of the response and the time until its first byte.
+// MeterHTTP passes a request to next. If the request accesses keys, MeterHTTP adds its bytes, those of its response, and the time until the
+// first byte of the response to the usage statistics of its caller.
 func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Request, c gate.Client) {
 	i := slices.IndexFunc(meteredPaths, func(path string) bool { return strings.HasPrefix(r.URL.Path, path) })
 	if i < 0 || strings.Contains(r.URL.RawQuery, "wait=") || r.Header.Get("Upgrade") != "" {

@@ -23,7 +23,7 @@ const (
 
 type elementCounter struct {
 	pool *Pool
-	// most is the maximum number of operations and conditions. It is derived from the memory limit.
+	// most is the maximum number of operations and conditions in one transaction. It is derived from the member's memory limit.
 	most int64
 	// nested is true if the JSON format allows nested transactions. In this case, every
 	// JSON object and array counts as an operation.
@@ -35,7 +35,8 @@ type elementCounter struct {
 	memory            *Reservation
 }
 
-// countElements returns a counter for the operations of r, or nil if r is not a large transaction.
+// countElements returns a counter for the operations and conditions in the JSON body of r. It returns nil if r is not a transaction, or if
+// the body is too small to need a memory reservation.
 func (l *Limits) countElements(r *http.Request) *elementCounter {
 	path := r.URL.Path
 	gateway := strings.HasPrefix(path, "/v3") && strings.HasSuffix(path, "/kv/txn")

@@ -48,7 +48,7 @@ type Source struct {
 	since atomic.Int64
 }
 
-// NewSource returns the source for the incomplete gRPC messages of the connection.
+// NewSource returns a [Source] that counts the memory of the partly received gRPC messages on this connection.
 func (c *Account) NewSource() *Source {
 	return &Source{limit: c.limits.incomplete, closeSource: c.pendingWrite.abort}
 }
@@ -61,10 +61,12 @@ func (a *Source) Count(n int64) (full bool) {
 	return a.setLocked(n)
 }
 
-// Register allows the limit to close this source. Call it once, when the source has buffered bytes for the first time.
+// Register makes this connection or request a candidate for being closed when partly received messages exceed their memory limit. Call it
+// once, when the source has buffered bytes for the first time.
 func (a *Source) Register() { a.limit.add(a) }
 
-// Enforce closes sources, possibly also a, until the incomplete messages are within the limit.
+// Enforce closes connections and requests until the partly received messages of all clients are within their memory limit. It can also
+// close the connection or request of the receiver a.
 func (a *Source) Enforce() { a.limit.closeLargest() }
 
 func (a *Source) set(n int64) {
@@ -109,7 +111,8 @@ func (l *incompleteLimit) add(a *Source) {
 	}
 }
 
-// closeLargest closes connections and requests until the incomplete messages are within the limit.
+// closeLargest closes connections and requests until the partly received messages of all clients are within their memory limit. It starts
+// with the one that has the highest product of buffered bytes and their age.
 func (l *incompleteLimit) closeLargest() {
 	var late []*Source
 	l.mu.Lock()

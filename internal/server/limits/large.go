@@ -17,7 +17,7 @@ const (
 	// RequestCopies is the memory of a large gRPC request relative to its size: the server holds
 	// both the received bytes and the decoded message.
 	RequestCopies = 2
-	// requestCopiesJSON is the same factor for HTTP requests.
+	// requestCopiesJSON is the memory that a large HTTP request needs, as a multiple of the size of its body.
 	requestCopiesJSON = 4
 )
 

@@ -43,7 +43,7 @@ type Options struct {
 	// size of its data, and is required with Stats.
 	Stats   kv.StatsReporter
 	Cluster kv.Cluster
-	// TokenLimits is [kv.Capabilities.TokenLimits]. It may be nil.
+	// TokenLimits returns the limits of the access token that mark identifies; see [kv.Capabilities.TokenLimits]. It may be nil.
 	TokenLimits func(mark uint64) (kv.TokenLimits, bool)
 	// Doctor may be nil.
 	Doctor wiring.Doctor
@@ -131,8 +131,8 @@ type Usage struct {
 	Connections int64
 	// IncompleteBytes is the memory of partly received messages.
 	IncompleteBytes int64
-	// ConnectionBytes is the memory that counts towards the budget of all clients, such as watches
-	// and queued messages. Without a memory limit, it omits the connections and calls themselves.
+	// ConnectionBytes is the memory that counts towards the memory budget of all clients, for example for watches and queued messages. The
+	// fixed estimates for each connection and each call are included only if the member has a memory limit.
 	ConnectionBytes int64
 }
 
@@ -156,8 +156,8 @@ func (l *Limits) connectionRejected(c Conn, cause string, limit int64) {
 	}
 }
 
-// callerShed logs that the server has closed connections because a limit for all clients was reached. s describes their owner,
-// which is the caller that used the most connections or memory.
+// callerShed logs that the server has closed connections because all clients together had reached a connection or memory limit. s describes
+// the caller that owned these connections; it was chosen because it used the most.
 func (l *Limits) callerShed(s *callerShare, cause string, closed int) {
 	if who := s.largest.owner.Load(); who == nil || who.lastShed.due() {
 		l.log.Warn("closed connections of the caller that uses the most", "cause", cause, "caller", s.largest.callerName(),

@@ -83,8 +83,8 @@ func (p *Pool) Waiting() int64 { return p.waiting.Load() }
 // the client.
 func (r *Reservation) Transferred() { r.transferred.Store(true) }
 
-// shareOf returns the amount that a reservation of size bytes acquires from p.free. If the stored data leaves less memory
-// than the size of the pool, shareOf scales the amount up, which in effect makes the pool smaller.
+// shareOf returns the number of units that a reservation of size bytes takes from the semaphore p.free. Normally a unit is one byte. If the
+// stored data leaves less free memory than the size of the pool, each byte takes more units, so that fewer reservations fit.
 func (p *Pool) shareOf(size int64) int64 {
 	if left := p.largest.Load(); left > 0 && left < p.max {
 		size = int64(float64(size) * float64(p.max) / float64(left))

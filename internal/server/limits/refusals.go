@@ -20,11 +20,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// maxEpisodes limits the number of separate episodes, so that failing requests from many addresses cannot use much memory.
+// maxEpisodes limits the number of problems (see [episode]) that are tracked separately for 'concord doctor', so that failing requests from
+// many addresses cannot use much memory.
 const maxEpisodes = 256
 
-// episode is a series of similar problems, such as the refused requests of one caller. It ends after a pause of
-// [wiring.Linger].
+// episode groups repeated occurrences of one problem for 'concord doctor', such as the refused requests of one caller. It is discarded when
+// the problem has not occurred for the duration [wiring.Linger].
 type episode struct {
 	kv.Finding
 	first, last time.Time
@@ -43,8 +44,8 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts one occurrence of a problem in its episode. The callback describe sets the texts of the episode, and reports
-// whether [Limits.Findings] should report the episode.
+// add counts one occurrence of a problem. Recent occurrences with the same kind, subject and reason form one [episode]. The callback
+// describe sets the episode's problem text and advice, and returns true if [Limits.Findings] should include the episode.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +65,8 @@ func (s *episodes) add(kind, subject, reason string, amount int64, describe func
 	}
 }
 
-// Findings returns the problems of the callers, the most frequent first.
+// Findings returns the problems that 'concord doctor' reports about the callers of this server, such as repeatedly refused requests. The
+// most frequent problem is first.
 func (l *Limits) Findings() (found []kv.Finding) {
 	s := &l.episodes
 	s.mu.Lock()
@@ -146,8 +148,8 @@ func (l *Limits) refuse(s sender, token string, err error) {
 	}
 }
 
-// RefusedConnection records for the diagnosis that a connection was refused, because of a limit or a failed TLS handshake. cause
-// describes the problem, and next is advice for the operator.
+// RefusedConnection records for 'concord doctor' that a connection was refused, because of a limit or a failed TLS handshake. The argument
+// cause describes the problem, and the argument next is advice for the operator.
 func (l *Limits) RefusedConnection(from net.Addr, cause, next string) {
 	s := l.recognize(gate.Client{Origin: gate.Origin{Addr: from}})
 	l.countRefusal(s, "connections", "CONNECTION", kv.Finding{Kind: "refusals", Subject: s.name, Problem: cause, Next: next})

@@ -55,7 +55,8 @@ type sender struct {
 	from  gate.Origin
 }
 
-// verifiedToken contains the key of the caller that a token identifies, and the value for sender.mark.
+// verifiedToken is the cached result of verifying a token. key identifies the token's caller in the callerRegistry. mark identifies an
+// access token (see [kv.TokenID.Mark]), and is 0 for other tokens.
 type verifiedToken struct{ key, mark uint64 }
 
 // callerRegistry contains the recent callers of a server.
@@ -130,7 +131,8 @@ func (r *callerRegistry) addToken(hash uint64, s sender) {
 	r.tokens[hash] = verifiedToken{s.key, s.mark}
 }
 
-// measure computes the rates and removes inactive callers, if rateInterval has passed since it last did so.
+// measure computes the request rate of each caller, and removes callers that have long been inactive. It does nothing if less than
+// rateInterval has passed since the previous measurement.
 func (r *callerRegistry) measure(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,7 +157,7 @@ func (r *callerRegistry) measure(now time.Time) {
 	}
 }
 
-// Callers returns the requests, streams and watches of the recent callers, in any order.
+// Callers returns the usage statistics of each recent caller, such as its numbers of requests, streams and watches, in any order.
 func (l *Limits) Callers() []kv.CallerUsage {
 	l.callers.mu.RLock()
 	defer l.callers.mu.RUnlock()

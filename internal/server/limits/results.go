@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// The results of all calls together may use 1/resultShare of the member's memory limit. A single result may be larger than
-	// that. Results may make the process exceed its memory limit by at most 1/singleShare of the limit.
+	// The results of all calls together may use 1/resultShare of the member's memory limit, but a single result may be larger than that.
+	// For such a result, the process may exceed its memory limit by at most 1/singleShare of the limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -54,8 +54,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for a result. next is advice for the client. It is added to
-// the error if the result is too large.
+// reserve reserves memory for the result of a read. If the result is too large for the member's memory limit, the error includes next,
+// which is advice for the client.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
 	size := bytes * resultCopies
@@ -96,8 +96,8 @@ func (m clientMemory) AfterDelivery(f func()) {
 	}
 }
 
-// ResponseSentFunc returns a function that releases the memory of the responses that the JSON gateway
-// has sent on a connection so far.
+// ResponseSentFunc returns a function to call after the JSON gateway has sent a response on the connection id. The function releases the
+// memory that was reserved for the responses of this connection.
 func (l *Limits) ResponseSentFunc(id gate.ConnID) func() {
 	c := l.open.get(id)
 	if c == nil {
@@ -112,8 +112,8 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add stores f, so that run calls it later. After the last call of run (with last set to
-// true), add does not store f and returns false.
+// add stores f for the next call of the method run. If the final call, run(true), has already happened, add does not store f and returns
+// false.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

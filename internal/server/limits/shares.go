@@ -139,8 +139,8 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	return closed
 }
 
-// shed closes connections of one caller to free size bytes. If the caller has many small connections, shed closes the newest
-// ones. Otherwise it closes the largest one.
+// shed closes connections of the caller s, in order to free size bytes of memory. If the caller has many small connections, shed closes the
+// newest ones. Otherwise it closes the connection that uses the most memory.
 func (t *connTable) shed(s *callerShare, size int64) (closed int) {
 	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
 		closed = t.closeBusy(s.conns, size)
@@ -160,7 +160,7 @@ func (t *connTable) reportShed(s *callerShare, cause string, closed int) int {
 // scarcity identifies the callers that use the most memory while memory is scarce. connTable.admit restricts their new streams and
 // watches. A scarcity is immutable.
 type scarcity struct {
-	// threshold is half of the highest memory use of any single caller, in bytes.
+	// threshold is the memory use, in bytes, from which a caller counts as a heavy user. It is half of the highest use of any caller.
 	threshold int64
 	// heavy contains the callers that use at least threshold bytes. It maps each caller's key to the memory use of the caller's
 	// largest connection.

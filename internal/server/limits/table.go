@@ -43,9 +43,11 @@ type connTable struct {
 	budget atomic.Int64
 	// used is the number of bytes that all clients together use. limitMemory recomputes it.
 	used atomic.Int64
-	// scarce is nil unless memory was scarce at the last call of limitMemory.
+	// scarce identifies the callers that use the most memory. It is nil unless the last call of limitMemory found that clients had almost
+	// used up their memory budget.
 	scarce atomic.Pointer[scarcity]
-	// onShed is called after connections with calls were closed. It may be nil.
+	// onShed is called after the server has closed connections with calls in progress in order to enforce a limit. s describes the caller
+	// that owned them. onShed may be nil.
 	onShed func(s *callerShare, cause string, closed int)
 	// exceeded wakes up watchMemory when clients use more memory than the budget.
 	exceeded chan struct{}
@@ -114,7 +116,7 @@ func (u *connUsage) add(counter *atomic.Int64, n int64) {
 }
 
 func (t *connTable) markChanged() {
-	// Read before writing, because a write in every call would move the variable back and forth between CPU caches.
+	// Store the flag only if it is not set yet, because a store in every call would move it back and forth between CPU caches.
 	if !t.changed.Load() {
 		t.changed.Store(true)
 	}
@@ -124,7 +126,8 @@ func (u *connUsage) bytes() int64 {
 	return connMemory + u.calls.Load()*CallMemory + u.watches.Load()*watchMemory + u.other.Load()
 }
 
-// needsDescriptor reports whether c uses a file descriptor that is reserved for other purposes.
+// needsDescriptor reports whether file descriptors are scarce. That is the case if the descriptor of the client connection c is one of
+// those that are reserved for files and for connections to other members.
 func (t *connTable) needsDescriptor(c Conn) (scarce bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok || t.descriptors <= 0 {
@@ -219,8 +222,8 @@ func (t *connTable) limitMemory(budget int64) (closed int) {
 	return t.shed(heaviest, total-budget)
 }
 
-// abort closes c because of a limit, unless c is already closed. The server of c's protocol then
-// releases the memory.
+// abort closes c because of a limit, and returns false if c was already closed. The memory of c is released later, when the gRPC or HTTP
+// server notices that the connection is closed.
 func (t *connTable) abort(c *Account) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

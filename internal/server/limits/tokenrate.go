@@ -34,7 +34,7 @@ const (
 	probeClass          // checks the connection, the members or the quorum
 )
 
-// methodClasses contains the gRPC methods outside workClass.
+// methodClasses maps gRPC methods to their rate limit class. Methods that are not listed have the default class, workClass.
 var methodClasses = map[string]class{
 	"/etcdserverpb.Lease/LeaseKeepAlive": leaseClass,
 	"/etcdserverpb.Lease/LeaseRevoke":    leaseClass,
@@ -46,8 +46,8 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns a copy of s whose rate limit class matches the content of a gRPC request. For most requests, the class depends only on
-// the method and remains unchanged.
+// of returns a copy of s with the rate limit class that applies to the decoded gRPC request. The class changes only for a count of a single
+// key and for a watch progress request; for other requests, the gRPC method has already determined it.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -69,7 +69,7 @@ func classOfHTTP(r *http.Request) class {
 			return leaseClass
 		}
 	case "watch":
-		// A watch with the parameter initial also reads keys, and therefore belongs to workClass.
+		// A watch with the URL parameter "initial" also reads the existing keys, so the rate limit for reads and writes applies to it.
 		if q := r.URL.Query(); !q.Has("initial") || q.Get("initial") == "false" {
 			return watchClass
 		}
@@ -81,7 +81,8 @@ func classOfHTTP(r *http.Request) class {
 	return workClass
 }
 
-// rate returns the requests per second of the class, for a token with the given rate.
+// rate returns how many requests of the class c an access token may send per second. The argument token is the rate limit that is
+// configured for the token.
 func (c class) rate(token int64) int64 {
 	if c == workClass {
 		return token

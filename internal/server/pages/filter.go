@@ -20,12 +20,13 @@ import (
 
 // FilterConfig configures [NewFilter].
 type FilterConfig struct {
-	// Origins, Hosts and Names are the fields of the type HTTPConfig of package server.
+	// Origins lists the web page origins that may call the server. Hosts and Names list the allowed host names. The type HTTPConfig of
+	// package server documents all three.
 	Origins, Hosts, Names []string
 	// AuthEnabled reports whether requests need credentials.
 	AuthEnabled func() bool
-	// IsEventPath reports whether a path belongs to an event stream of the HTTP API. The filter
-	// treats requests to these paths like websocket requests.
+	// IsEventPath reports whether a URL path belongs to an event stream of the HTTP API. [NewFilter] checks the origin of requests to these
+	// paths as it does for websocket requests.
 	IsEventPath func(path string) bool
 }
 

@@ -83,7 +83,8 @@ func NewReadiness(m Member) *Readiness {
 		result := resultOf(err)
 		// A restart would start the copy of the data again.
 		isCopying := kv.CodeOf(err) == kv.Unavailable && copiesData(m)
-		// These errors must not fail /livez: a restart does not end them, and the other members may need this member's vote.
+		// The following errors cause only a warning on /livez. A failure would make a supervisor restart the member, which does not fix
+		// these errors, and the other members may need this member's vote.
 		mayBeWrong := errors.Is(err, kv.ErrCorrupt) || errors.Is(err, kv.ErrQuarantined)
 		waitsForOthers := errors.Is(err, kv.ErrNoLeader)
 		result.warning = isCopying || mayBeWrong || waitsForOthers
@@ -138,8 +139,8 @@ func copiesData(m Member) bool {
 	return s.Member != 0 && s.Cluster == 0
 }
 
-// RequireAuth adds a check to /readyz that fails until authentication is on. Until then, the server
-// rejects all calls except health and version.
+// RequireAuth adds a check to /readyz that fails until authentication is on. It is for a server that rejects all calls except health checks
+// and version requests until then.
 func (r *Readiness) RequireAuth(guard kv.Authorizer) {
 	r.ready = append(r.ready, check{"authentication", func(context.Context) checkResult {
 		if guard.Auth().Enabled {

@@ -48,7 +48,8 @@ type StartingConfig struct {
 	Logger    *slog.Logger
 }
 
-// Starting responds to clients until the member is open. Only /livez, /version and the files of the console succeed.
+// Starting is a temporary server that responds to clients while the member is still starting. Only requests for /livez, /version and the
+// files of the console succeed.
 type Starting struct {
 	reason    atomic.Pointer[string]
 	http      *http.Server
@@ -211,7 +212,7 @@ type startingListener struct {
 	kept keepOpen
 }
 
-// keepOpen is a listener that remains usable after Close.
+// keepOpen wraps a listener. Closing the wrapper leaves the underlying listener open, so that the regular server can take it over.
 type keepOpen struct {
 	net.Listener
 	setDeadline func(time.Time) error

@@ -51,7 +51,7 @@ func httpOrigin(r *http.Request) gate.Origin {
 	return gate.Origin{Addr: gate.TextAddr(r.RemoteAddr), Conn: gate.ConnOfRequest(r.Context()), Interface: gate.HTTP}
 }
 
-// withAuthor returns the context of r with the author of its changes.
+// withAuthor returns the context of r, extended by the author that the history shows for the changes that r makes.
 func withAuthor(r *http.Request) context.Context {
 	author := httpOrigin(r).Author(wire.StatedAuthor(r.Header.Values))
 	if len(r.Header[wire.CookieHeader]) > 0 {
@@ -60,8 +60,8 @@ func withAuthor(r *http.Request) context.Context {
 	return kv.WithAuthor(r.Context(), author)
 }
 
-// client returns the client whose limits apply to r. A page of another site cannot use up the limits of the
-// browser's user, because its cookies and certificates do not count as credentials.
+// client identifies the sender of r, whose limits apply to the request. If a browser sent r for a page of another site, client ignores the
+// cookie and the certificate, so that such a page cannot use up the limits of the browser's user.
 func (p *Router) client(r *http.Request) gate.Client {
 	// Ignore the cookie in a login request, so that a user can replace a cookie that contains a suspended token.
 	if r.URL.Path == wire.LogIn.Path {

@@ -1,5 +1,5 @@
-// Package router passes HTTP requests to the pages of a member and to the routes of its HTTP API.
-// A request passes the gate before its parameters are parsed or its body is read.
+// Package router passes HTTP requests to the pages of a member and to the routes of its HTTP API. The credentials and rights of the caller
+// are checked before the parameters of a request are parsed or its body is read.
 package router
 
 import (
@@ -27,7 +27,8 @@ type Router struct {
 	streams *httpapi.Streams
 	member  *httpapi.Member
 	mux     *http.ServeMux
-	// rest contains the routes that end with a parameter, such as a key, by the path before this parameter.
+	// rest contains the routes whose path ends with a parameter that can contain slashes, such as a key. The map key is the part of the
+	// path before this parameter.
 	rest map[string]restRoutes
 	// eventPaths contains the paths of event streams, which accept the login token in a cookie.
 	eventPaths   map[string]bool

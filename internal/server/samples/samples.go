@@ -22,14 +22,14 @@ const (
 	shortest = time.Second
 )
 
-// Source provides the counters of a member. Member may be nil.
+// Source provides the status and the counters that a [Recorder] samples. The field Member may be nil.
 type Source struct {
 	Status func() kv.Status
 	Member kv.StatsReporter
 	Server func() kv.ServerStats
 }
 
-// Recorder contains the samples. Its methods are safe for concurrent use.
+// Recorder stores periodic samples of a member's load. Its methods are safe for concurrent use.
 type Recorder struct {
 	source Source
 
@@ -68,7 +68,8 @@ func (r *Recorder) record() {
 	r.records, r.served = append(r.records, next), served
 }
 
-// measure returns the load since the last record. The caller holds mu.
+// measure returns a new sample of the member's load, which covers the time since the newest recorded sample. It also returns the server's
+// current counters. The caller holds mu.
 func (r *Recorder) measure() (record, kv.ServerStats) {
 	served := r.source.Server()
 	out := record{time.Now(), wire.Sample{StateBytes: r.source.Status().MemoryBytes, ResidentBytes: -1, FreeBytes: -1}}
@@ -84,14 +85,16 @@ func (r *Recorder) measure() (record, kv.ServerStats) {
 	return out, served
 }
 
-// load returns the calls per second between two readings of the counters, and their latency.
+// load compares two readings of the call counters, between which the time took has passed. It returns all calls per second, the failed
+// calls per second, and the 99th percentile of their latency in microseconds.
 func load(now, before *kv.CallStats, took time.Duration) (all, failed float64, p99Micros int64) {
 	rate := func(n float64) float64 { return math.Round(100*n/took.Seconds()) / 100 }
 	calls := now.Took.Since(&before.Took)
 	return rate(float64(calls.Count())), rate(float64(now.Failed - before.Failed)), calls.Quantile(0.99).Microseconds()
 }
 
-// Recent returns the recorded samples, and a sample for the time since the last one.
+// Recent returns the recorded samples of the member's load, oldest first. Unless the newest one was just recorded, it appends a sample that
+// covers the time since then.
 func (r *Recorder) Recent() wire.Samples {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 
 // Options are the options of [Write].
 type Options struct {
-	// Access defaults to a file that only the current user can read.
+	// Access is the mode and the owner of the written file. By default, only the current user can read the file.
 	Access Access
 	// Suffix, if set, gives the temporary file a fixed name: the path of the target plus Suffix. The next attempt then deletes
 	// a file that a crash has left. By default, the name is hidden and random, and patterns such as *.conf do not match it.

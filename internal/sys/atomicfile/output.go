@@ -14,9 +14,10 @@ import (
 
 // Output is a file for another program, which is replaced only if its content changes.
 type Output struct {
-	// Path can be a symbolic link; its target is then replaced.
+	// Path is the path of the file. If it is a symbolic link, the target of the link is replaced.
 	Path string
-	// Access defaults to that of the existing file. A new file has the mode 0644, without the bits of the umask.
+	// Access is the mode and the owner of the file. By default, an existing file keeps them, and a new file gets the mode 0644 minus the
+	// umask.
 	Access Access
 }
 

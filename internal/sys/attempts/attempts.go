@@ -15,7 +15,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A task counts as failing after minFailures consecutive failed attempts that span at least minDuration. minDuration is longer than an
+// A task counts as failing after minFailures consecutive failed attempts that span at least minDuration. minDuration is longer than a Raft
 // election, so an election alone does not make a task count as failing.
 const (
 	minFailures = 2

@@ -22,10 +22,11 @@ type Options struct {
 	// result may increase until the context ends. A guard process enforces the deadline while this
 	// process is suspended, and kills the program and its descendants if this process is killed.
 	Deadline func() time.Time
-	// WholeGroup means that Run waits for all processes in the process group also after a normal exit of the program.
-	// Otherwise, these background processes continue.
+	// WholeGroup makes Run wait for all processes in the program's process group, even after the program has exited normally. Without it,
+	// these background processes keep running after Run has returned.
 	WholeGroup bool
-	// CleanAfterFailure ends the descendants of a program that has failed, so that the next program can use their ports.
+	// CleanAfterFailure makes Run end the descendants of a program that has failed. They could otherwise keep network ports that the next
+	// program needs.
 	CleanAfterFailure bool
 	// OnStart, if not nil, is called in the goroutine of Run after the program has started. It must not block.
 	OnStart func()
@@ -46,8 +47,8 @@ type Options struct {
 	// Finish, if not nil, is called instead of forwarding the first SIGINT or SIGTERM, so that the program can finish its work. It runs in
 	// another goroutine, and has an effect only if BeforeStop is set too.
 	Finish func()
-	// Reloads means that the program decides what SIGHUP and SIGQUIT mean, as servers do. While the
-	// program runs, these signals do not end the context of [NotifyContext].
+	// Reloads is for programs that handle SIGHUP and SIGQUIT themselves, such as a server that reloads its configuration. If it is true,
+	// these signals do not end the context of [NotifyContext] while the program runs.
 	Reloads bool
 	// Signals is an optional channel. Run sends each signal from it to the program, but not to the program's children.
 	Signals <-chan os.Signal

@@ -49,8 +49,8 @@ func exitBy(s syscall.Signal) {
 // blockedOutputTime is how long an interrupted command waits for the reader of its output.
 const blockedOutputTime = time.Second
 
-// exitIfOutputBlocks ends this process with s if no program runs and the standard output or standard
-// error accepts no data. The command would otherwise remain in its write. It returns when ctx ends.
+// exitIfOutputBlocks is called after the signal s has interrupted a command. It ends this process with s if standard output or standard
+// error stays blocked while no child program runs, because the command would otherwise hang in its write. It returns when ctx ends.
 func exitIfOutputBlocks(ctx context.Context, s syscall.Signal) {
 	ticker := time.NewTicker(blockedOutputTime / 10)
 	defer ticker.Stop()

@@ -79,8 +79,8 @@ func (f *family) allEnded() bool {
 	return ok && len(members) == 0 || !ok && f.groupEmpty()
 }
 
-// hidesSuspension reports whether a process of the group is suspended while the program itself ignores or
-// catches SIGTTIN. The system does not report such a suspension to this process.
+// hidesSuspension reports whether a process in the program's process group is suspended, while the program itself ignores or catches
+// SIGTTIN and so keeps running. wait4(2) does not report this case, because it reports only the children of this process.
 func (f *family) hidesSuspension() bool {
 	if program, ok := readProcess(strconv.Itoa(f.group)); !ok || !program.handlesTTIN {
 		return false

@@ -28,7 +28,8 @@ type guard struct {
 }
 
 const (
-	// markerVariable is the environment variable that passes family.marker to the guard process.
+	// markerVariable is the name of an environment variable of the guard process. Its value is family.marker, by which the guard recognizes
+	// the descendants of the program that it must kill.
 	markerVariable = "MARKER"
 	// messageSize is the size in bytes of a message to the guard, which contains the process group and the deadline. A write of
 	// this size to a pipe is atomic.
@@ -58,8 +59,8 @@ func RunGuard() {
 // after their parent has ended. Its name is unique, so that a nested 'concord lock' does not overwrite it.
 func newMarker() string { return "LOCK_GUARD_" + rand.Text() + "=1" }
 
-// startGuard returns nil if the guard cannot be started, for example without /proc. The program then
-// runs without a guard.
+// startGuard starts the guard process, which kills the program if this process cannot. It returns nil if the start fails, for example
+// without /proc. The program then runs without a guard.
 func startGuard(f *family) *guard {
 	if !guardAvailable.Load() {
 		return nil
@@ -93,7 +94,7 @@ func (g *guard) send(group int, deadline time.Time) {
 	_, _ = unix.Write(g.pipe, message) // fails only if the guard was killed or suspended
 }
 
-// stop ends the guard process, but not the program or its descendants. g can be nil.
+// stop kills the guard process. The program that it guards and the program's descendants keep running. g can be nil.
 func (g *guard) stop() {
 	if g != nil {
 		_ = g.cmd.Process.Kill()
@@ -121,8 +122,8 @@ func guardFamily() {
 	}
 }
 
-// awaitDeadline reads messages from standard input until the last deadline has passed or the pipe is
-// closed. It returns the process group.
+// awaitDeadline runs in the guard process. It reads messages with a deadline and a process group from standard input, until the most recent
+// deadline has passed or the input is closed. It returns the process group to kill.
 func awaitDeadline() int {
 	group, deadline := noGroup, time.Duration(math.MaxInt64)
 	for {

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Signals and child processes belong to the whole process, so this state is global.
+// These variables are global, because signal handlers and child processes belong to the whole operating system process.
 var (
-	// command is set by NotifyContext. From then on, only this package starts child processes, so this process
-	// can adopt orphans and wait for any child.
+	// command is nil until the main function calls NotifyContext. After that call, only this package starts child processes, so this
+	// process can adopt orphans and wait for any child.
 	command atomic.Pointer[interruption]
 	// running is locked during Run if command is set.
 	running sync.Mutex
@@ -26,9 +26,11 @@ type interruption struct {
 	// signal is the signal that has ended ctx, or 0.
 	signal atomic.Int32
 	always chan os.Signal // SIGINT and SIGTERM
-	// A send on idle succeeds only while await waits for the first signal. canceled is closed once ctx and its children are canceled.
+	// idle lets another goroutine check that no signal is being handled: a send on it succeeds only while the method await still waits for
+	// the first signal. canceled is closed once ctx and its child contexts are canceled.
 	idle, canceled chan struct{}
-	// optional receives optionalSignals, except while a program with [Options.Reloads] runs, and after [ReleaseHangup].
+	// optional receives the signals in optionalSignals. It does not receive them while a program with [Options.Reloads] runs, or while
+	// [ReleaseHangup] is in effect.
 	optional        chan os.Signal
 	optionalSignals []os.Signal
 }
@@ -106,8 +108,8 @@ func (i *interruption) notifyOptional() {
 	}
 }
 
-// ReleaseHangup keeps SIGHUP and SIGQUIT from ending the context of [NotifyContext], until restore is called.
-// It is for a caller that handles SIGHUP itself.
+// ReleaseHangup prevents SIGHUP and SIGQUIT from ending the context of [NotifyContext], until restore is called. Use it in a command that
+// handles SIGHUP itself.
 func ReleaseHangup() (restore func()) {
 	i := command.Load()
 	if i == nil {

@@ -128,7 +128,8 @@ func printLine(cmd *exec.Cmd, format string, args ...any) {
 	}
 }
 
-// killReason returns why Run or the guard has sent SIGKILL, or "" if all processes have ended without it.
+// killReason returns the reason why Run or the guard process has sent SIGKILL to the program or its descendants. It returns "" if they have
+// all ended without SIGKILL.
 func (p *process) killReason() string {
 	expired := p.Deadline != nil && time.Until(p.Deadline()) < guardPrecision
 	endedByForce := p.kill != nil || p.status.Code == 128+int(syscall.SIGKILL)
@@ -173,7 +174,7 @@ func withShell(cmd *exec.Cmd) *exec.Cmd {
 	}
 }
 
-// wait returns after the program has ended, and also all descendants that must not outlive it.
+// wait blocks until the program has ended. If the program's descendants must end too, it also waits for them.
 func (p *process) wait(ctx context.Context) {
 	canceled := ctx.Done()
 	for {
@@ -209,7 +210,7 @@ func (p *process) wait(ctx context.Context) {
 	}
 }
 
-// collect handles the child processes that have ended or were suspended.
+// collect reaps the child processes that have ended, and handles the end or the suspension of the program. It does not block.
 func (p *process) collect(ctx context.Context) {
 	for {
 		target := p.group
@@ -330,7 +331,7 @@ func (p *process) finished(ctx context.Context) bool {
 	return false
 }
 
-// report calls write in another goroutine, because a write to the output can block.
+// report calls write, a function that prints a message for the user, in another goroutine, because the output can block.
 func (p *process) report(write func()) {
 	p.reports.Go(func() {
 		// Catch SIGPIPE here, because Run may have removed its signal handlers before the write happens.
@@ -341,8 +342,8 @@ func (p *process) report(write func()) {
 	})
 }
 
-// terminate sends SIGTERM to the program and its descendants, and sets the time of SIGKILL. Further
-// calls have no effect.
+// terminate sends SIGTERM to the program and its descendants, and starts the timer after which they receive SIGKILL. Further calls have no
+// effect.
 func (p *process) terminate() {
 	if p.kill != nil {
 		return

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	// endSignals end a Go program by default. Run does not forward SIGPIPE. It catches that signal only so that
-	// a write to a closed pipe does not end this process before the program.
+	// endSignals are the signals that end a Go program by default. Run forwards them to the child program, except SIGPIPE. It catches
+	// SIGPIPE only so that a write to a closed pipe does not end this process while the child still runs.
 	endSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE}
 	// quietSignals have no effect on a Go program by default.
 	quietSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGCONT}
@@ -86,7 +86,7 @@ func (p *process) forward(ctx context.Context, s syscall.Signal) {
 	}
 }
 
-// forwardEnd forwards a signal that asks the program to end.
+// forwardEnd sends s, a terminating signal such as SIGINT or SIGTERM, to the program's process group.
 func (p *process) forwardEnd(s syscall.Signal) {
 	if p.ended {
 		p.endRemaining()
@@ -103,9 +103,9 @@ func (p *process) forwardEnd(s syscall.Signal) {
 	}
 }
 
-// endRemaining handles a request to stop that arrives after the program has ended, while other processes of its group
-// still run. The first request sends only SIGTERM, and a later request also schedules SIGKILL. A request within
-// remainingTime of the first one counts as a duplicate, as from timeout(1), and does not shorten the shutdown.
+// endRemaining handles a stop signal, such as SIGINT, that arrives after the program has ended while other processes of its group still
+// run. At the first signal, it sends them SIGTERM; at a later one, it also schedules SIGKILL. A signal within remainingTime of the first
+// one is treated as a duplicate, because timeout(1) sends its signal twice.
 func (p *process) endRemaining() {
 	p.setStopping()
 	if time.Since(p.stoppingSince) < remainingTime {
@@ -120,7 +120,7 @@ func (p *process) endRemaining() {
 func (p *process) forwardSuspension(s syscall.Signal) {
 	switch {
 	case s != syscall.SIGTSTP && p.terminal.isLent():
-		// Another process of the job needs the terminal, for example a pager.
+		// Another process of the same shell job, for example a pager, needs the terminal. Take the terminal back from the program.
 		p.foreground = false
 		p.terminal.reclaim()
 		_ = syscall.Kill(0, syscall.SIGCONT)
@@ -145,7 +145,8 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	case p.suspending:
 		p.suspendSelf(by)
 	case p.terminal == nil, by == syscall.SIGSTOP && !p.terminal.isLent():
-		// In this case, do not suspend this process. Whoever has suspended the program is responsible for resuming it.
+		// There is no terminal, or someone has sent SIGSTOP to a program that does not control the terminal. Do not suspend this process
+		// too: whoever has suspended the program is responsible for resuming it.
 	case needsTerminal && p.terminal.isForeground():
 		p.foreground = true
 		p.continueProgram(ctx)
@@ -155,8 +156,9 @@ func (p *process) suspend(ctx context.Context, by syscall.Signal) {
 	}
 }
 
-// inspectGroup gives the terminal to the process group if one of its processes waits for it. The system
-// does not report this if the program itself ignores SIGTTIN, as timeout(1) does.
+// inspectGroup gives control of the terminal to the program's process group if one of its processes was suspended for using the terminal.
+// This needs polling, because the operating system does not report that suspension if the program itself ignores SIGTTIN, as timeout(1)
+// does.
 func (p *process) inspectGroup(ctx context.Context) {
 	if !p.foreground && !p.halted && p.terminal.isForeground() && p.hidesSuspension() {
 		p.suspend(ctx, syscall.SIGTTIN)
@@ -175,8 +177,8 @@ func (p *process) suspendSelf(by syscall.Signal) {
 		p.extendGuard()
 		suspendProcess(by, !p.suspending, p.signals)
 	}
-	// Also resume the program after a short delay. If no shell can resume this process, the system has not suspended
-	// it, and no SIGCONT will arrive.
+	// Resume the program after a short delay even without SIGCONT. This is necessary if there is no shell with job control: the operating
+	// system then does not suspend this process, and so nobody sends SIGCONT to it.
 	p.resume = time.After(maxPoll)
 }
 

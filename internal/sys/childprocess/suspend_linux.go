@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suspendable reports whether Ctrl-Z may suspend this process. A shell that could not resume a command,
-// as in a command substitution, starts it with SIGTSTP ignored.
+// suspendable reports whether Ctrl-Z may suspend this process. It may not if the process was started with SIGTSTP ignored. Shells do that
+// when they could not resume the command, for example in a command substitution.
 var suspendable = sync.OnceValue(func() bool {
 	const ignore = 1 // SIG_IGN
 	return swapHandler(syscall.SIGTSTP, nil) != ignore
@@ -42,7 +42,7 @@ func restoreDefault(s syscall.Signal) {
 	swapHandler(s, &action{})
 }
 
-// action has room for the struct sigaction of any architecture. The zero value means SIG_DFL.
+// action is a buffer that is large enough for the struct sigaction of any architecture. The zero value means SIG_DFL.
 type action [8]uintptr
 
 // swapHandler sets the action of s, unless next is nil, and returns the previous handler.

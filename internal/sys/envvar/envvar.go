@@ -26,7 +26,8 @@ var (
 	BackupIdentity      = define("CONCORD_BACKUP_IDENTITY")
 )
 
-// The settings file of a member, and the settings that other commands also read. [OfSetting] names all settings.
+// These variables set the path of a member's settings file, and the member settings that other commands read too. For the variable of any
+// other setting, use [OfSetting].
 var (
 	Config              = define("CONCORD_CONFIG")
 	Cluster             = define("CONCORD_CLUSTER")

@@ -14,7 +14,7 @@ func useFrame(use bool) byte {
 	return 0
 }
 
-// touch uses frame, so that the compiler does not remove it.
+// touch writes and reads the buffer frame, so that the compiler cannot remove the buffer from the caller's stack.
 func touch(frame []byte) byte {
 	for i := range frame {
 		frame[i] = byte(i) ^ frame[i/2]

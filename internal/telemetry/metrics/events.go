@@ -88,8 +88,8 @@ const (
 	timestampCount
 )
 
-// maxLimitNames is the maximum number of request limits that have their own counter in limitHits.
-// All other limits share the counter "other".
+// maxLimitNames limits the label values of the metric that counts how often clients have reached a limit. Only this many limits are counted
+// under their own name; all further limits are counted together as "other".
 const maxLimitNames = 32
 
 // Observer returns an observer that counts all events except finished calls. Call CountCall for

@@ -32,7 +32,7 @@ type Family struct {
 	Name, Help string
 	Kind       Kind
 	Labels     []string
-	// Topic is the section of the documentation that describes the metric.
+	// Topic is the title of the section of the manual that lists the metric.
 	Topic string
 
 	// Exactly one of these functions is set: value for a metric with one value, values for a metric

@@ -80,7 +80,7 @@ func (v *Value) Set(text string) error {
 	return err
 }
 
-// String returns "0" instead of "0s", which the help would print as a default.
+// String formats the duration. For zero, it returns "0" instead of "0s", because the help text of a flag would show "0s" as a default.
 func (v *Value) String() string {
 	if *v == 0 {
 		return "0"

@@ -30,7 +30,8 @@ func Local() (*time.Location, error) {
 	return unloadedZone(os.Getenv("TZ"))
 }
 
-// unloadedZone returns the zone for a value of TZ for which package time has found no file.
+// unloadedZone returns the time zone for tz, the value of the environment variable TZ. It is called if package time has found no zone file
+// with this name, and accepts names of UTC and POSIX rules.
 func unloadedZone(tz string) (*time.Location, error) {
 	switch strings.TrimPrefix(strings.ToUpper(strings.TrimPrefix(tz, ":")), "ETC/") {
 	case "", "UTC", "GMT", "/ETC/LOCALTIME":

@@ -17,7 +17,7 @@ import (
 // maxLength is the maximum length of a time in bytes.
 const maxLength = 100
 
-// Each error completes the message "invalid value X for Y: ".
+// The text of each of these errors is written to follow the prefix "invalid value X for Y: ".
 var (
 	errSyntax = errors.New("must be a duration before now, for example 90s or 1d, or a time, " +
 		"for example 14:05, 'yesterday 17:00', '2026-01-31 12:00' or 2026-01-31T12:00:00Z")
@@ -122,7 +122,7 @@ func parseClock(hour, minute, second, fraction, half string) (time.Duration, err
 	return time.Duration(h*3600+m*60+s)*time.Second + time.Duration(number((fraction + "000000000")[:9])), nil
 }
 
-// parseDay returns the start of a day as if its zone were UTC.
+// parseDay parses a date, "today" or "yesterday". It returns midnight of that day in UTC; the caller applies the real time zone later.
 func parseDay(text string, now time.Time) (time.Time, error) {
 	today := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, time.UTC)
 	switch text {

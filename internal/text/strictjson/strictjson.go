@@ -72,7 +72,7 @@ type field struct {
 	nonzero, nonnull bool
 }
 
-// check reads the next value, which is decoded into f.
+// check reads the next JSON value. It returns an error if the value is not acceptable for the destination field f.
 func (r *Reader) check(f field) error {
 	for f.Kind() == reflect.Pointer {
 		f.Type = f.Elem()
