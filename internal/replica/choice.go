@@ -136,8 +136,9 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The snapshot conflicts with the log if it differs from a committed entry, or if its term is lower, because terms never decrease
-	// in a log. Loading a snapshot with a lower term would undo a recovery of the cluster, and all later writes.
+	// The snapshot conflicts with the log in two cases: its last entry differs from a committed entry, or its term is lower than the
+	// term of the last committed entry, although terms never decrease in a log. Loading a snapshot with such a lower term would undo a
+	// recovery of the cluster, and all later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}

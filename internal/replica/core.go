@@ -227,8 +227,9 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// ReadyForGroup must learn of a commit before Take proposes the forwarded commands. Otherwise the commands of this leader
-	// would miss every entry for as long as the followers keep forwarding.
+	// Pass the new commit index to c.flow now, so that ReadyForGroup accepts the leader's own commands before Take proposes the
+	// commands that followers have forwarded. Otherwise, the leader's own commands would not get into any log entry for as long as the
+	// followers keep forwarding.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}

@@ -23,9 +23,9 @@ func (c *Core) omitRepeatedEntries(m *raftpb.Message) {
 	c.appends[m.GetTo()] = position
 }
 
-// appendAnswered processes a MsgAppResp. If the follower has acknowledged the last MsgApp, omitRepeatedEntries lets entries at that
-// position pass again. A rejection does not have this effect, because the follower may reject every empty MsgApp, and each rejection
-// would cause another copy. After a rejection, raft tries another log position anyway.
+// appendAnswered processes a MsgAppResp. If the follower has acknowledged the last MsgApp, the leader may again send entries at the log
+// position of that message; see omitRepeatedEntries. A rejection does not allow this, because the follower may reject every empty
+// MsgApp, and the leader would resend the entries each time. After a rejection, raft tries another log position anyway.
 func (c *Core) appendAnswered(m *raftpb.Message) {
 	sent := c.appends[m.GetFrom()]
 	if !m.GetReject() && m.GetTerm() == sent.term && m.GetIndex() >= sent.index {

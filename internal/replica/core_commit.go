@@ -27,9 +27,8 @@ type commitMessages struct {
 	delayed []*raftpb.Message // at most one per follower
 	sendAt  int64             // time at which the delayed messages are sent, or 0
 
-	// lastCommit is the time of the last commit message. The field sequential is true if a client
-	// seems to send one write after another: the last MsgApp with entries came less than
-	// commitDelay/2 after a commit message.
+	// lastCommit is the time of the last commit message (a MsgApp that carries only a new commit index). sequential is true if a client
+	// seems to send one write after another: the last MsgApp with entries came less than commitDelay/2 after a commit message.
 	lastCommit int64
 	sequential bool
 	// forwardedUntil is the end of the forwardingTime.

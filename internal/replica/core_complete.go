@@ -16,8 +16,8 @@ import (
 // has written a new commit index to disk. Such a follower starts the write after one interval, and does not report when it is done.
 const olderStoreTime = 3
 
-// addCompletion adds the index from which the receiver learns whether a configuration change is complete. A heartbeat gets
-// State.Complete, and a heartbeat response gets the commit index on this member's disk.
+// addCompletion adds a log index to the heartbeat or heartbeat response m, from which the receiver learns whether a configuration
+// change is complete. In a heartbeat, this index is [State.Complete]. In a response, it is the commit index on this member's disk.
 func (c *Core) addCompletion(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		m.Index = new(max(c.state.Complete, 1))

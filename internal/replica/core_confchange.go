@@ -181,9 +181,9 @@ func (c *Core) votersAfter(cc *raftpb.ConfChangeV2) (voters []uint64, takesVote 
 	return voters, takesVote
 }
 
-// isConfirmed reports whether a majority of the voters that result from the change p has stored an entry that was appended after p was
-// accepted. It proposes an empty entry for this test, because older acknowledgements would not reveal a connection or disk that has
-// just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
+// isConfirmed tests whether the cluster could still commit after the configuration change p. It proposes an empty log entry, and
+// reports whether a majority of the future voters has stored that entry. A new entry is needed because older acknowledgements would not
+// reveal a connection or disk that has just failed. A member that p adds has no log yet, and counts as if it had stored the entry.
 func (c *Core) isConfirmed(p *changeProposal) bool {
 	voters, _ := c.votersAfter(p.change)
 	if c.options.UncheckedRemovals || slices.Equal(voters, c.conf.state.GetVoters()) {
@@ -211,14 +211,14 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	}
 	d := c.detector
 	majorityStores := len(filter(voters, d.storesInTime)) > len(voters)/2
-	// If the working voters already lack a fully connected majority, allow a change that does not make this worse, because a repair
-	// can need several changes.
+	// If the cluster already has no majority of working voters that can all reach each other, allow a configuration change that does
+	// not make this worse, because a repair can need several changes.
 	requiredMargin := min(0, d.margin(c.conf.state.GetVoters()))
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// If most voters may be running, return an error after which the caller retries. After a start or an election, the voters need a
-	// moment to connect and to test their connections.
+	// If a majority of the future voters may be running, return ErrChangePending, so that the caller retries. After a start or an
+	// election, the voters need a moment to connect and to test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending
@@ -288,10 +288,10 @@ func (c *Core) retryLeaveJoint() {
 	}
 }
 
-// isLosingVote reports whether this leader has appended, but not yet applied, a change that removes or demotes the leader itself. It
-// must then append no commands. Voters that miss the commit of the change still need its vote, and it would refuse that vote if its
-// log were longer than theirs. Current versions of Concord learn the commit index from such a refusal, but older ones do not; see
-// addAppliedEntry.
+// isLosingVote reports whether this leader has appended, but not yet applied, a configuration change that removes or demotes the leader
+// itself. The leader must then append no commands: voters that miss the commit of the change still need its vote, and it would refuse
+// that vote if its log were longer than theirs. This matters for voters with an older version of Concord, which do not learn the commit
+// index from a refused vote; see addAppliedEntry.
 func (c *Core) isLosingVote() bool { return c.conf.takesOwnVote && c.state.Applied < c.conf.lastChange }
 
 // checkProposedChange is called after entries were appended to the log. It fails the proposed

@@ -83,7 +83,7 @@ func (r *roster) isVoter(id uint64) bool {
 	return slices.Contains(r.voters, id) || slices.Contains(r.outgoingVoters, id)
 }
 
-// The unit of these time limits is the election timeout.
+// Time limits of the failure detector. Each value is a number of election timeouts.
 const (
 	workLimit  = 2  // time allowed for a member's messages to arrive, and for it to store a committed entry
 	applyLimit = 3  // time allowed for a member to apply a committed entry
@@ -122,8 +122,8 @@ type contact struct{ at, realAt int64 }
 // lagMeter measures for how long an index of a member, such as its acknowledged or applied index, has been behind the commit index. It
 // is not enough to check that the index rises, because the commit index can rise faster.
 type lagMeter struct {
-	// target is the value that the commit index had at the time targetAt. Both fields stay unchanged until the measured index reaches
-	// target.
+	// target is the commit index that the member has to reach: the value that the commit index had at the time targetAt. Both fields
+	// stay unchanged until the member's index reaches target.
 	target   uint64
 	targetAt int64
 	// currentAsOf is the latest time for which the measured index is known to include all entries that were committed by then.
@@ -204,8 +204,8 @@ func (d *detector) faultOf(id uint64) Fault {
 	if !d.responds(id) {
 		return FaultSilent
 	}
-	// The member has reported a fault of its own. The leader needs this report, because in an idle cluster it could not detect a full
-	// disk from missing acknowledgements.
+	// Use the fault that the member has reported about itself. The leader depends on this report, because an idle cluster writes no
+	// entries, so no missing acknowledgement would reveal a full disk.
 	if notice, ok := d.noticeOf(id); ok && notice.fault != NoFault {
 		return notice.fault
 	}
@@ -223,9 +223,9 @@ func (d *detector) faultOf(id uint64) Fault {
 // works reports whether a member has no fault. Only the leader can call it.
 func (d *detector) works(id uint64) bool { return d.faultOf(id) == NoFault }
 
-// responds reports whether any message has arrived from a member within the last workLimit election timeouts. Messages that arrive
-// within one heartbeat interval after the connection was closed do not count, because the member probably sent them before it was
-// closed.
+// responds reports whether any message has arrived from a member within the last two election timeouts ([workLimit]). Messages that
+// arrive within one heartbeat interval after the connection was closed do not count, because the member probably sent them before the
+// connection was closed.
 func (d *detector) responds(id uint64) bool {
 	last, ok := d.contacts[id]
 	if !ok || !d.within(workLimit, last.at) {
@@ -234,9 +234,9 @@ func (d *detector) responds(id uint64) bool {
 	return last.at-d.peer(id).closedAt >= int64(d.heartbeatInterval)
 }
 
-// storesInTime reports whether a member has stored the entries that this leader had committed workLimit election timeouts ago. If this
-// process was suspended for that long, the result is false until the member's next message, because the member may have stopped in the
-// meantime.
+// storesInTime reports whether a member has stored the entries that this leader had committed two election timeouts ago ([workLimit]).
+// If this process was suspended for that long, the result is false until the member's next message, because the member may have stopped
+// in the meantime.
 func (d *detector) storesInTime(id uint64) bool {
 	if id == d.id {
 		return true
@@ -246,8 +246,8 @@ func (d *detector) storesInTime(id uint64) bool {
 	return isCurrent && sentRecently
 }
 
-// noticeOf returns the condition that another member has stated in its last health notice. isRecent is true if that notice arrived
-// within the last workLimit election timeouts.
+// noticeOf returns the health that another member has stated in its last [noticeMessage]. isRecent is true if that message arrived
+// within the last two election timeouts ([workLimit]).
 func (d *detector) noticeOf(id uint64) (notice condition, isRecent bool) {
 	p := d.peer(id)
 	return p.notice, d.within(workLimit, p.noticeAt)
@@ -330,9 +330,9 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether a different leader would also have to wait for a busy voter. That is the case if another voter is
-// busy, and the other voters that are not busy do not form a majority. Changing the leader would then only add an election to the
-// overload.
+// othersAreSlow reports whether a different leader would also have to wait for a busy voter, such as one with slow log writes. That is
+// the case if another voter is busy, and the remaining voters, without this member, do not form a majority. Changing the leader would
+// then only add an election to the overload.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {

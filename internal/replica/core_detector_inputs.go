@@ -48,8 +48,8 @@ func (d *detector) connectionOpened(id uint64) {
 	d.sendSoon()
 }
 
-// connectionClosed discards the evidence that a member works, because its process has probably ended. Otherwise, the member would
-// count as working for another workLimit election timeouts.
+// connectionClosed is called when the connection to a member was closed. It discards the evidence that the member works, because the
+// member's process has probably ended. Otherwise, the member would count as working for two more election timeouts ([workLimit]).
 func (d *detector) connectionClosed(id uint64) {
 	p := d.peer(id)
 	p.closedAt = d.now
@@ -58,7 +58,8 @@ func (d *detector) connectionClosed(id uint64) {
 	d.checkSoon()
 }
 
-// hasJustClosed reports whether a message that arrives now was probably sent before the connection was closed.
+// hasJustClosed reports whether the connection to the member p was closed less than one heartbeat interval ago. A message that arrives
+// during this time was probably sent before the connection was closed.
 func (d *detector) hasJustClosed(p *peerHealth) bool {
 	return d.now-p.closedAt < int64(d.heartbeatInterval)
 }

@@ -7,8 +7,8 @@ import "slices"
 // through a member that has a link to the leader.
 
 // isOlderProgram reports whether a member seems to run a version of Concord before 0.4.0: it sends messages, but has sent no health
-// notice or report for workLimit election timeouts. The detector assumes that the connections of such members work, because otherwise
-// they would all count as failed during an upgrade.
+// notice or health report for two election timeouts ([workLimit]). The failure detector assumes that the connections of such members
+// work, because otherwise these members would all count as failed during an upgrade.
 func (d *detector) isOlderProgram(id uint64) bool {
 	p := d.peer(id)
 	if id == d.id || !d.responds(id) {
@@ -18,8 +18,8 @@ func (d *detector) isOlderProgram(id uint64) bool {
 	return d.contacts[id].at-lastEvidence >= d.timeouts(workLimit)
 }
 
-// reportOf returns the latest health report that a member has created, or nil if there is none from the last workLimit election
-// timeouts.
+// reportOf returns the latest health report that a member has created. It returns nil if that report is missing or older than two
+// election timeouts ([workLimit]).
 func (d *detector) reportOf(id uint64) *report {
 	if id == d.id {
 		return &d.self.report
@@ -41,7 +41,8 @@ func (d *detector) linked(a, b uint64) bool {
 	return d.isOlderProgram(a) || d.isOlderProgram(b)
 }
 
-// reportsReceipt reports whether the member receiver has recently stated that the probes and pings of the member sender reach it.
+// reportsReceipt reports whether one member (receiver) has recently stated that it receives the test messages (probes and pings) of
+// another member (sender).
 func (d *detector) reportsReceipt(receiver, sender uint64) bool {
 	r := d.reportOf(receiver)
 	return r != nil && slices.Contains(r.receivesFrom, sender)
@@ -90,17 +91,17 @@ func largestClique(ids []uint64, linked func(a, b uint64) bool) int {
 	return size
 }
 
-// margin returns how many voters could fail before no majority remains. It counts only the largest set of working voters that are all
-// linked to each other, without the voters that have announced that they will stop. The result is negative if this set is already
-// smaller than a majority. Only the leader can call it.
+// margin returns how many voters could fail before no majority remains. It counts only the largest set of working voters that can all
+// exchange large messages with each other, without the voters that have announced that they will stop. The result is negative if this
+// set is already smaller than a majority. Only the leader can call margin.
 func (d *detector) margin(voters []uint64) int {
 	dependable := filter(voters, func(id uint64) bool { return d.works(id) && d.departureOf(id) != Stopping })
 	majority := len(voters)/2 + 1
 	return largestClique(dependable, d.linked) - majority
 }
 
-// tolerance returns [Peers.Tolerance]. stuck is [State.Stuck]. In a joint configuration, it returns the lower of the results for the
-// previous and the new voters.
+// tolerance returns how many voters can fail while the others can still commit entries; see [Peers.Tolerance]. The argument stuck is
+// [State.Stuck]. In a joint configuration, the result is the lower of the numbers for the previous and the new voters.
 func (d *detector) tolerance(stuck bool) int {
 	tolerance := len(d.roster.members)
 	storesEntries := func(id uint64) bool { return d.storesInTime(id) && d.faultOf(id) != FaultNoDirectory }
@@ -112,8 +113,8 @@ func (d *detector) tolerance(stuck bool) int {
 		if stuck || !majorityStores {
 			return -1
 		}
-		// Use at least 0, because the status must not report a lost majority while this leader still commits entries. The result of
-		// margin can be negative in that case.
+		// d.margin can be negative although this leader still commits entries. Use 0 in that case, because a negative tolerance would
+		// wrongly report that the cluster has lost its majority.
 		tolerance = min(tolerance, max(0, d.margin(voters)))
 	}
 	return tolerance

@@ -68,7 +68,8 @@ func (d *detector) observeSize(bytes int) {
 // checkSoon makes a check due.
 func (d *detector) checkSoon() { d.nextCheckAt = never }
 
-// sendSoon schedules an immediate health check, after which this member sends its notice, ping and probe to the other members.
+// sendSoon schedules an immediate health check, after which this member sends the three messages of the failure detector (notice, ping
+// and probe) to the other members.
 func (d *detector) sendSoon() {
 	d.nextCheckAt = never
 	d.nextSendAt = never
@@ -134,7 +135,8 @@ func (d *detector) findOwnFault(f ownFacts) Fault {
 	if f.isLeader && d.within(applyLimit, d.self.appliedAt) {
 		return NoFault
 	}
-	// A member that stores entries but does not apply them can serve no client.
+	// Report a fault if this member is far behind in applying entries, because it can then serve no client, even if it stores the
+	// entries.
 	if f.replaying || !d.within(applyLimit, d.self.applied.currentAsOf) {
 		return FaultApply
 	}
@@ -157,7 +159,7 @@ func (d *detector) checkIncomingLinks() {
 	}
 }
 
-// receivesAllFrom reports whether the probes of a member arrive, and its channel for log entries is not blocked.
+// receivesAllFrom reports whether the large test messages (probes) of a member arrive, and its channel for log entries is not blocked.
 func (d *detector) receivesAllFrom(id uint64) bool {
 	p := d.peer(id)
 	if !d.within(workLimit, p.probeAt) {
@@ -172,8 +174,8 @@ func (d *detector) isReceivingFromLeader(leader uint64) bool {
 	return leader != d.id && d.isReceiving(leader)
 }
 
-// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. Applying entries slowly
-// does not make the result false, because that only delays writes.
+// hasRoom reports whether this member has the disk space and memory for more data, and is not about to stop. A member that only applies
+// entries too slowly (FaultApply) still has room, because that fault only delays writes.
 func (d *detector) hasRoom(memoryScarce bool) bool {
 	fault := d.self.report.fault
 	storesEntries := fault == NoFault || fault == FaultApply

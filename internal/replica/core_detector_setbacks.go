@@ -9,7 +9,8 @@ import (
 // This file computes how long a leader waits before an optional leadership transfer: to a voter with a faster disk, or with a better
 // placement.
 
-// The unit of these durations is the election timeout.
+// Durations for the wait before an optional leadership transfer to a voter; see [setbacks]. Each value is a number of election
+// timeouts.
 const (
 	firstPause    = 10 // the wait without setbacks; it doubles with each setback
 	maxPause      = 600

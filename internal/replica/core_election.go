@@ -144,7 +144,8 @@ func (c *Core) campaignOrder(lost uint64) (position int64) {
 	return position
 }
 
-// checkCampaign starts the planned early campaign when it is due. The only voter does not wait.
+// checkCampaign starts an election if one was planned before the end of the election timeout, and its time (campaignAt) has come. If
+// this member is the only voter, it does not wait for that time.
 func (c *Core) checkCampaign() {
 	if c.election.campaignAt == 0 || c.replaying() {
 		return
@@ -168,7 +169,7 @@ func (c *Core) checkCampaign() {
 	c.planRetry()
 }
 
-// The unit of these durations is the election timeout.
+// Durations that keep an unsuitable voter from becoming the leader. Each value is a number of election timeouts.
 const (
 	campaignDelay = 4  // how long a voter that would be a bad leader waits before it campaigns
 	resignMemory  = 20 // how long a member counts as a bad leader after it has stepped down

@@ -23,8 +23,8 @@ type groupQueue struct {
 	lastStream, streamTerm uint64
 	resendAt               int64  // when to ask the leader which group it expects
 	lastSeq                uint64 // sequence of the last accepted group
-	// lastAbandoned is the sequence number of the last abandoned group of commands. The callers of
-	// such a group have received an error, but its commands may still be applied.
+	// lastAbandoned is the sequence number of the last group of commands whose result this member has stopped waiting for. The callers
+	// of such a group have received an error, but its commands may still be applied.
 	lastAbandoned uint64
 }
 

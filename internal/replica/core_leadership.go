@@ -9,7 +9,7 @@ import (
 
 // This file decides when a leader gives up the leadership. Raft itself keeps a leader for as long as its heartbeats are answered.
 
-// The unit of these durations is the election timeout.
+// Time limits with which a leader decides whether to give up the leadership. Each value is a number of election timeouts.
 const (
 	commitLimit   = 3 // time allowed for a leader to commit an entry
 	stallLimit    = 2 // time allowed for a leader's log write: one timeout to detect the stall, one to transfer the leadership
@@ -77,8 +77,9 @@ func (c *Core) checkLeadership() {
 	}
 	cutOffTooLong := cutOff && !d.within(cutOffLimit, t.unchallengedAt)
 	cannotCommit := !d.within(commitLimit, t.progressAt)
-	// Wait for one election timeout before a transfer, unless the fault is local. The health reports of the members about one failure
-	// arrive at different times, so acting on the first report could select the wrong voter.
+	// Wait for one election timeout before a leadership transfer, unless this leader has found a fault in itself (see hasLocalFault).
+	// The members' health reports about one failure arrive at different times, so acting on the first report could select the wrong
+	// voter as the next leader.
 	isCertain := c.hasLocalFault() || !d.within(1, t.unchallengedAt)
 	mayTryAgain := !d.within(retryInterval, t.transferAt)
 
@@ -101,8 +102,8 @@ func (c *Core) checkLeadership() {
 	}
 }
 
-// updateTenure records when this leader last committed an entry or had a valid reason not to. It also records a failed leadership
-// transfer.
+// updateTenure records the last time at which this leader committed an entry, or had a reason for committing none: it was idle, it
+// waited for its own disk, or the other voters were slow. updateTenure also records a failed leadership transfer.
 func (c *Core) updateTenure() {
 	t := &c.tenure
 	hasCommitted := c.state.Commit != t.commit
@@ -124,8 +125,9 @@ func (c *Core) updateTenure() {
 // these cannot be the effect of high load or of a delayed health report.
 func (c *Core) hasLocalFault() bool { return c.detector.externalFault() != NoFault || c.state.Paused }
 
-// isOutranked reports whether the best other voter would be a better leader than this member: it has a higher [grade]. The result is
-// false if the other voters are slow too and this member has no local fault, because high load alone can lower a grade.
+// isOutranked reports whether another voter would be a better leader than this member, because it has a higher [grade]. High load alone
+// can lower a grade. The result is therefore false while the other voters are slow too, unless this member has a fault that load cannot
+// cause; see hasLocalFault.
 func (c *Core) isOutranked() bool {
 	own := c.detector.gradeOf(c.id)
 	mayBeLoad := !c.hasLocalFault() && c.detector.othersAreSlow()

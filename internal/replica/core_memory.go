@@ -24,8 +24,8 @@ type Memory struct {
 	Size, Limit int64
 	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
 	Full, Scarce bool
-	// Room is the largest value of Size at which Scarce is still false. MaxSize is the largest value of Size that is safe for a short
-	// time.
+	// Room is the largest size of the state at which the member is not yet nearly full (Scarce). MaxSize is the largest size of the
+	// state that the member can safely hold for a short time.
 	Room, MaxSize int64
 }
 
@@ -62,8 +62,8 @@ type memoryState struct {
 type peerMemory struct {
 	size int64 // see Memory.Size; known only while the member is not paused
 	room int64 // see Memory.Room; known only while the member is paused
-	// snapshotFrom is the applied index at which the leader has requested a snapshot that fits into this member's memory, or 0 if
-	// there is no such request. Snapshots with a lower index may be too large.
+	// snapshotFrom is the leader's applied index at the time when it requested a new snapshot that fits into the memory of the other
+	// member, or 0 if there is no such request. Snapshots with a lower index may be too large for that member.
 	snapshotFrom uint64
 	requestedAt  int64 // when the leader last requested such a snapshot, in run time
 }
@@ -75,9 +75,9 @@ func (c *Core) setMemory(m Memory) {
 	c.memory.Memory = m
 }
 
-// snapshotRefused is called when this member has refused a snapshot that exceeds its memory limit. It pauses the member (see
-// [State.Paused]), because otherwise the leader would send the same snapshot again and again, even after the state has shrunk. The
-// member does not pause if the leader runs an older version of Concord, which announces no state size and would never send a smaller
+// snapshotRefused is called when this member has refused a snapshot that exceeds its memory limit. The member then stops applying
+// entries (see [State.Paused]), because otherwise the leader would send the same snapshot again and again, even after the state has
+// shrunk. The exception is a leader with an older version of Concord, which announces no state size and would never send a smaller
 // snapshot.
 func (c *Core) snapshotRefused(size int64) {
 	leader := c.state.Leader
@@ -110,8 +110,8 @@ func (c *Core) room() int64 {
 	return room
 }
 
-// announcedMemory returns the number of bytes that this member states in its health notice: the available memory if the member is
-// paused, otherwise the size of its state.
+// announcedMemory returns the number of bytes that this member states in its [noticeMessage]. If the member has stopped applying
+// entries for lack of memory, this is its available memory. Otherwise, it is the size of its state.
 func (c *Core) announcedMemory() uint64 {
 	if c.state.Paused {
 		return uint64(max(c.room(), 0))
@@ -133,9 +133,9 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	}
 }
 
-// followLeaderSize is used after a change of the leader: it takes the size of the new leader's state from that leader's last health
-// notice, because entries can arrive before the next notice. Only the leader's size may pause this member for lack of memory. A paused
-// member does not campaign, so if other sizes counted, a learner with a large state could prevent every election.
+// followLeaderSize detects a change of the leader, and then takes the size of the new leader's state from its last [noticeMessage],
+// because entries can arrive before the next one. Only the size of the leader's state may make this member pause for lack of memory: a
+// paused member does not campaign, so if other sizes counted, a learner with a large state could prevent every election.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -191,11 +191,11 @@ func (c *Core) checkRoom() {
 	}
 }
 
-// checkPause decides whether this member applies entries. It pauses in three cases:
+// checkPause decides whether this member pauses, that is, stops applying entries for lack of memory. It pauses in three cases:
 //
-//   - It is full, and a majority has room without it. Otherwise it would make all members reject puts.
-//   - The state of the leader exceeds its memory limit.
-//   - It is already paused, and applying the log would build a state that is too large.
+//   - Its memory is full, and a majority of the voters has space without it. Otherwise, it would make all members reject puts.
+//   - The leader's state exceeds this member's memory limit.
+//   - It is already paused, and applying the log would build a state that is too large for its memory.
 func (c *Core) checkPause() {
 	m := &c.memory
 	if m.Limit == 0 {
@@ -223,8 +223,8 @@ func (c *Core) commitsWithoutPaused() bool {
 	return isNewLeader || c.isMajority(storesWithoutPause)
 }
 
-// withhold drops entries and snapshots for a member that is paused for lack of memory, unless commits need that member. It reports
-// whether it has dropped m. Raft sends the dropped data again later.
+// withhold drops the message m if it carries entries or a snapshot to a member that has stopped applying entries for lack of memory,
+// unless the leader cannot commit without that member. It reports whether it has dropped m. Raft sends the dropped data again later.
 func (c *Core) withhold(m *raftpb.Message) bool {
 	to := m.GetTo()
 	isSnapshot := m.GetType() == raftpb.MsgSnap
@@ -261,9 +261,9 @@ func (c *Core) checkPausedPeers() {
 	}
 }
 
-// sendFittingSnapshot takes a new snapshot when the state fits into the memory of a paused member, and sends it. An existing snapshot
-// is not used, because it could be larger. To tell the member that this snapshot fits, the message has the snapshot's index in the
-// field Index, which raft leaves unused there.
+// sendFittingSnapshot sends a snapshot to a member that has stopped applying entries for lack of memory, once the state fits into that
+// member's memory. It first takes a new snapshot, because an existing one could be larger. To tell the member that the snapshot fits,
+// it puts the snapshot's index into the field Index of the MsgSnap, which raft leaves unused.
 func (c *Core) sendFittingSnapshot(id uint64) {
 	p := c.peer(id)
 	s := c.storage.snapshot

@@ -31,8 +31,8 @@ type Peers struct {
 // Peer is the state of another member, as known to the leader.
 type Peer struct {
 	ID uint64
-	// SilentFor is the time since the last message from the member. Pauses of this process do not count, and
-	// the time before this member became leader counts only up to a total of one election timeout.
+	// SilentFor is the time since the last message from the member, without the time for which this process was suspended. It is at
+	// most the time since this member became leader, or one election timeout if that is longer.
 	SilentFor time.Duration
 	// Lag is the number of committed entries that the member has not acknowledged.
 	Lag uint64
@@ -48,7 +48,7 @@ type Peer struct {
 	// Unlinked lists the working voters with which this member cannot exchange large messages in both directions. It is empty if this
 	// member has a fault.
 	Unlinked []uint64
-	// CanLead means that the member would be as good a leader as this one.
+	// CanLead means that the member would be at least as good a leader as the current leader.
 	CanLead  bool
 	Standing Standing
 }

@@ -33,7 +33,8 @@ func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key converts all fields except match to numbers for a comparison, in their order of precedence. A higher number is better.
+// key converts the properties of a voter to a list of numbers for a comparison, most important first. A higher number means a better
+// leader. The field match is not included.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),
@@ -59,7 +60,7 @@ func (c *Core) standing(id uint64, pr *tracker.Progress) Standing {
 	}
 }
 
-// successor returns the best of the other voters, or raft.None if there is no other voter.
+// successor returns the other voter that is best suited as the next leader, or raft.None if there is no other voter.
 func (c *Core) successor() (best uint64, standing Standing) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == c.id || pr.IsLearner || !c.conf.isVoter(id) {
@@ -77,8 +78,8 @@ func (c *Core) successor() (best uint64, standing Standing) {
 	return best, standing
 }
 
-// observeLeader detects a change of the leader. It counts the change as a failure of the previous leader (see setbacks), unless that
-// member has announced that it stops or leaves.
+// observeLeader detects a change of the leader. It counts the change as a failure of the previous leader (see [setbacks]), unless that
+// member has announced that it will shut down or leave the cluster.
 func (c *Core) observeLeader() {
 	previous, current := c.election.lastLeader, c.state.Leader
 	if current == raft.None || current == previous {

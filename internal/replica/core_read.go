@@ -112,11 +112,11 @@ func (c *Core) receiveRead(m *raftpb.Message) {
 	}
 }
 
-// answerRead sends the commit index to a follower after a quorum has confirmed this leader.
+// answerRead responds to a follower's ReadIndex request with the commit index, after a quorum has confirmed this leader.
 //
-// If the follower and this leader are a quorum, no heartbeats are needed. Both are in this term after the read
-// has started, because the follower ignores the response if it is in a later term. No leader of a later term can
-// therefore have been elected before the read.
+// If the follower and this leader together are a quorum, no heartbeats are needed for the confirmation. Both are known to be in the
+// current term after the read has started, because the follower ignores the response if it is in a later term. No leader of a later
+// term can therefore have been elected before the read.
 func (c *Core) answerRead(m *raftpb.Message) {
 	bothAreQuorum := c.conf.voters.VoteResult(map[uint64]bool{c.id: true, m.GetFrom(): true}) == quorum.VoteWon
 	if !bothAreQuorum {

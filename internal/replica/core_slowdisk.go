@@ -21,9 +21,10 @@ type diskComparison struct {
 	took   time.Duration // of the last timed write
 }
 
-// The score of a voter rises if it acknowledges a write at least slowDiskFactor times as fast as the leader's disk completes it. The
-// leader's write must also take at least a tenth of the election timeout (100 ms by default), because shorter writes do not affect
-// clients noticeably. At the score slowDiskScore, the voter's disk counts as faster.
+// These constants decide when a voter's disk counts as faster than the leader's. A voter gains a point if it acknowledges a log write
+// at least slowDiskFactor times as fast as the leader's disk completes that write. Only writes that take the leader at least a tenth of
+// the election timeout (100 ms by default) earn points, because shorter ones do not affect clients noticeably. With slowDiskScore
+// points, the voter's disk counts as faster.
 const (
 	slowDiskFactor = 8
 	slowDiskScore  = 8

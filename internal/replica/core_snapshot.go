@@ -31,9 +31,9 @@ type outgoingSnapshot struct{ to, index uint64 }
 // maxReceived is the maximum number of received snapshots that the core remembers.
 const maxReceived = 8
 
-// beginSnapshotIfDue reports whether the caller must take a snapshot now, and then records its start. A removed member
-// takes no snapshots. A snapshot would record the removal as committed on its disk, and
-// logWrites.storableCommit explains why that must not happen.
+// beginSnapshotIfDue reports whether the caller must take a snapshot now, and if so, records that a snapshot is in progress. A member
+// that was removed from the cluster takes no snapshots, because a snapshot would store its removal as committed. After a restart, the
+// member could then no longer replicate entries that only it has; see logWrites.storableCommit.
 func (c *Core) beginSnapshotIfDue() bool {
 	s := &c.snapshots
 	if s.taking || c.writes.removal != 0 {
@@ -84,10 +84,10 @@ func (c *Core) snapshotsRemoved(index uint64) {
 	}
 }
 
-// catchUpBytes returns [Options.CatchUpBytes], or its default, which lets a follower catch up after a snapshot transfer. When the
-// transfer starts, the log after the snapshot can be as large as the snapshot. If the network is faster than the clients write, the
-// log grows by less than that size during the transfer. It grows further while the follower stores the snapshot. After that, the
-// follower's lag shrinks.
+// catchUpBytes returns how many bytes of the log are retained for slow followers: [Options.CatchUpBytes], or its default. The default
+// lets a follower catch up after a snapshot transfer. It covers the log that follows the snapshot when the transfer starts, which can
+// be as large as the snapshot; the growth of the log during the transfer, which is less than that if the network is faster than the
+// clients write; and the growth while the follower stores the snapshot.
 func (c *Core) catchUpBytes() int64 {
 	o := &c.options
 	return cmp.Or(o.CatchUpBytes, 2*max(o.SnapshotBytes, c.snapshots.lastSize)+o.SnapshotBytes)

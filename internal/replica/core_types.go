@@ -14,7 +14,7 @@ import (
 // InputKind is the type of an [Input].
 type InputKind uint8
 
-// Each comment names the fields that an Input of this kind uses, in addition to Now.
+// The kinds of an [Input]. The comment of each kind names the fields of the Input that it uses, in addition to Input.Now.
 const (
 	// InputTick only advances the time. Send it at the time that [Core.NextTick] returns, because the core checks its timers only
 	// when an input arrives.
@@ -285,11 +285,11 @@ type State struct {
 	// OthersHaveRoom means that a majority of the voters has the memory and disk space for more data, not counting this member. It is
 	// false without a memory limit.
 	OthersHaveRoom bool
-	// NeededPaused is the ID of a voter that is paused for lack of memory, if this leader cannot commit without such voters. Otherwise
-	// it is 0.
+	// NeededPaused is the ID of a voter that has stopped applying entries for lack of memory. It is set only if this leader cannot
+	// commit without the voters in that condition, and is 0 otherwise.
 	NeededPaused uint64
-	// PausedRoom is the largest [Memory.Room] among the voters that are paused for lack of memory. It is 0 if there are none, or if
-	// this member is not the leader.
+	// PausedRoom is the size in bytes of the largest state that any paused voter could hold; see [Memory.Room]. A paused voter has
+	// stopped applying entries for lack of memory. PausedRoom is 0 if there is no such voter, or if this member is not the leader.
 	PausedRoom int64
 	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
 	LostIndex uint64
@@ -309,9 +309,9 @@ func (s *State) HasVote(id uint64) bool {
 	return slices.Contains(s.confState.GetVoters(), id) || slices.Contains(s.confState.GetVotersOutgoing(), id)
 }
 
-// FailedAsLeader reports whether the disk is stalled, or whether this member has recently lost the leadership. The member must report
-// this itself, because a leader that has just started, or runs an older version of Concord, has no record of it. now is the current
-// time on the clock of Input.Now.
+// FailedAsLeader reports whether this member's disk is stalled, or whether this member has recently lost the leadership. The member
+// must report such a loss itself, because the current leader has no record of it if that leader has just started or runs an older
+// version of Concord. now is the current time on the clock of Input.Now.
 func (s *State) FailedAsLeader(now int64) bool { return s.DiskStalled || now < s.LeadAfter }
 
 // Role is a member's role in Raft.

@@ -36,8 +36,9 @@ func (c *Core) receiveRaft(from uint64, header raftHeader, encoded []byte) error
 	if fromLostLeader && m.GetTerm() <= c.state.Term {
 		return nil
 	}
-	// Call appendAnswered before checkMessage, which rejects the response of a follower whose log is longer than the leader's. The
-	// leader must still send entries to such a follower, so that the follower's checkCommitted detects that the logs differ.
+	// Call appendAnswered before checkMessage, because checkMessage rejects the response of a follower whose log is longer than the
+	// leader's. The leader must still send entries to such a follower, so that the follower can detect that the two logs differ; see
+	// checkCommitted.
 	if m.GetType() == raftpb.MsgAppResp {
 		c.appendAnswered(m)
 	}
@@ -213,7 +214,8 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 	}
 }
 
-// contradictsLog reports whether the log of this member has, or had, another entry at the index of p.
+// contradictsLog reports whether the log of this member has an entry with the index of p but a different term, or must have had such an
+// entry before the log was compacted.
 func (c *Core) contradictsLog(p LogPosition) bool {
 	own, err := c.storage.Term(p.Index)
 	if errors.Is(err, raft.ErrCompacted) {

@@ -12,8 +12,8 @@ import (
 // Each of the two therefore states its last applied entry, in two fields that raft leaves unused in vote requests and responses:
 // Commit is the index of the entry, and RejectHint is its term. Older versions of Concord ignore these fields.
 
-// addAppliedEntry adds the index and term of this member's last applied entry to m, if m is a vote request, or a rejection from a
-// member that is not a voter. The receiver learns from them that the entry is committed.
+// addAppliedEntry adds the index and term of this member's last applied entry to m, so that the receiver learns that this entry is
+// committed. It does so only if m requests a vote, or if m refuses a vote and this member is not a voter.
 func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	isRequest := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 	refusesAsLearner := m.GetReject() && !c.conf.isVoter(c.id)
@@ -42,8 +42,8 @@ func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	if err != nil || term != m.GetRejectHint() {
 		return
 	}
-	// Adopt the term of the sender. Otherwise, this member could still follow a leader of a term before the commit, whose log may have
-	// different entries.
+	// Adopt the term of the sender. Otherwise, this member could still follow the leader of an older term than the one in which the
+	// entry was committed, and that leader's log may have different entries.
 	newTerm := max(status.GetTerm(), senderTerm(m))
 	// raft accepts a commit index only from a leader. Pass it an empty MsgApp as if the sender were the leader, and then make it
 	// forget that leader.

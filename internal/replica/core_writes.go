@@ -99,7 +99,7 @@ func removesMember(cc *raftpb.ConfChangeV2, id uint64) bool {
 	})
 }
 
-// maxCommit returns the commit index for the next log write.
+// maxCommit returns the commit index that the next log write stores on disk.
 func (w *logWrites) maxCommit() uint64 { return max(w.storableCommit(), w.savedCommit) }
 
 // storableCommit returns the highest index that is committed, durable, and may be written to disk as the commit index.

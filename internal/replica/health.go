@@ -6,8 +6,8 @@ import "fmt"
 // leader in time, and has its data directory. The comment of the type detector has the exact rules.
 type Fault uint8
 
-// The faults from FaultStalled to FaultApply, and FaultMemory, are detected by the member itself and sent to other members, so their
-// numbers must not change. The leader detects the other faults.
+// The faults of a member. A member detects FaultStalled to FaultApply, and FaultMemory, by itself and sends their numbers to other
+// members, so these numbers must not change. The leader detects the other faults.
 const (
 	NoFault Fault = iota
 	FaultStalled

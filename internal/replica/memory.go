@@ -8,9 +8,9 @@ func (r *Replica) SetMemory(m Memory) {
 	r.inbox.put(Input{Kind: InputMemory, Memory: &m})
 }
 
-// checkSnapshotSize returns an error if a snapshot from the leader needs more memory than this member's limit, because the member
-// could not restart with it. As an exception, a paused member accepts the snapshot if the other voters lack a majority with space for
-// more data.
+// checkSnapshotSize returns an error if a snapshot from the leader needs more memory than this member's limit, because the member could
+// not restart with it. There is one exception: the member has already stopped applying entries for lack of memory, and too few other
+// voters have space for more data to form a majority. The cluster then needs this member, so the snapshot is accepted.
 func (r *Replica) checkSnapshotSize(announced SnapshotInfo) error {
 	s := r.state.Load()
 	limit := r.memoryLimit.Load()

@@ -179,8 +179,8 @@ func (p *proposals) reuse(groups []*Group) {
 	}
 }
 
-// openCount returns the number of commands in the group that currently collects new commands, or 0 while that group deliberately waits
-// for more commands.
+// openCount returns the number of commands in the group that currently collects new commands. It returns 0 while the batching timer of
+// that group runs; see the argument delay of [Replica.ProposeTimed].
 func (p *proposals) openCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -35,9 +35,9 @@ func (r *Replica) sendSnapshot(s SnapshotTransfer) {
 	r.inbox.put(Input{Kind: InputSnapshotSent, Peer: s.To, OK: err == nil})
 }
 
-// replaceLostSnapshot is called when the snapshot at index could not be sent. If that snapshot was the newest one and was discarded as
-// damaged, it requests a new snapshot, because the follower would otherwise have to wait for the next regular one. A quarantined
-// member takes no snapshot, because its data in memory may be wrong.
+// replaceLostSnapshot is called when the snapshot at index could not be sent to a follower. If that snapshot was the newest one and was
+// discarded as damaged, replaceLostSnapshot requests a new one, because the follower would otherwise have to wait for the next regular
+// snapshot. A member with [FaultQuarantined] takes no snapshot, because its data in memory may be wrong.
 func (r *Replica) replaceLostSnapshot(index uint64) {
 	list := r.cfg.Snapshots.List()
 	isLost := len(list) == 0 || list[0].Index < index

@@ -158,10 +158,11 @@ func decodeRaftHeader(e envelope) raftHeader {
 	return raftHeader{kind: e.kind}
 }
 
-// forwardMessage carries a [Group] from a follower to the leader of a term.
+// forwardMessage carries a [Group] of commands from a follower to the leader of a term. The field stream numbers these groups
+// consecutively.
 //
-// A message without commands has a special meaning. If its stream number is 0, it asks which number the leader expects
-// next. Otherwise, it cancels all groups up to its stream number.
+// A message without commands has a special meaning. If stream is 0, the message asks which number the leader expects next. Otherwise,
+// it cancels all groups with numbers up to stream.
 type forwardMessage struct {
 	term        uint64
 	incarnation uint64 // of the follower

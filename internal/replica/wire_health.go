@@ -31,11 +31,12 @@ const (
 	jumboProbeBytes = 8900 // fits into one jumbo frame, because virtual switches check no MTU for offloaded segments
 )
 
-// isHealthMessage reports whether a message of the kind wireForward belongs to the failure detector.
+// isHealthMessage reports whether a message of the kind wireForward is a message of the failure detector instead of forwarded commands.
+// The failure detector marks its messages with the term 0.
 func isHealthMessage(e envelope) bool { return e.readUint64() == healthTerm }
 
-// readHealthKind reads the first two fields of a health message: the term 0 and the kind. The functions that decode each kind read the
-// remaining fields.
+// readHealthKind reads the first two fields of a message of the failure detector: the term, which is always 0, and the kind of the
+// message. The function that decodes this kind of message reads the remaining fields.
 func (e *envelope) readHealthKind() healthKind {
 	e.readUint64() // healthTerm
 	return healthKind(e.readUint64())

@@ -26,13 +26,12 @@ type Settings struct {
 	Addrs []string
 	// ClientAddrs are the client addresses of this process.
 	ClientAddrs []string
-	// Keep is true if an operator has decided to keep the data of this process, although another
-	// cluster has the same name.
+	// Keep is true if an operator has decided that this process keeps its data if a second cluster with the same name is found.
 	Keep bool
 	// Lineage contains the current and the previous IDs of the cluster. Two clusters whose lineages share an ID have diverged from the
 	// same cluster. The bootstrap does not report them as a [DuplicateCluster], because their members detect this case separately.
 	Lineage []uint64
-	// History is true if this process wants a new cluster to record its history; see [Proposal.History].
+	// History is true if this process wants a new cluster to record the history of its key changes; see [Proposal.History].
 	History bool
 	// Level is the highest feature level that this process accepts for a new cluster; see [Proposal.Level].
 	Level uint32
@@ -47,7 +46,7 @@ type Timeouts struct {
 	// Search is how long a process without a member list searches for an existing cluster before it
 	// makes a proposal. Default: 3 s if Expect is 1, otherwise 500 ms.
 	Search time.Duration
-	// Stragglers is how long a process waits for the other listed members after a majority has
+	// Stragglers is how long a process waits for the remaining members in [Settings].Peers after a majority of these members has
 	// responded; default 2 s.
 	Stragglers time.Duration
 	// Lost is the time without a response after which another process counts as unreachable; default 5 s.
@@ -149,8 +148,9 @@ type Input struct {
 	// Delayed means that this process may have missed an existing cluster, because the process was suspended or a query has timed out.
 	// The search for an existing cluster then starts again, at most maxDelays times.
 	Delayed bool
-	// SeedsPending means that a seed address has neither responded nor failed yet. With Expect = 1, the search time [Timeouts].Search
-	// starts only when no seed is pending, so that a slow seed does not cause a second cluster.
+	// SeedsPending means that a query to a seed address (a configured address of another process) has neither succeeded nor failed yet.
+	// If [Settings].Expect is 1, the timeout [Timeouts].Search starts only when no such query is pending. Otherwise, this process could
+	// form a second cluster only because the existing cluster responds slowly.
 	SeedsPending bool
 }
 
@@ -186,9 +186,11 @@ type Machine struct {
 	startedAt, proposedAt, enoughSince time.Duration
 	// proposerSeenAt is the last time at which this process had a sign of life from the process whose proposal it has accepted.
 	proposerSeenAt time.Duration
-	// started is true after the first Step. enough is true while this process is Free and has found enough other processes.
+	// started is true after the first call of Step. enough is true while this process is in the phase Free and has found enough other
+	// processes to propose a cluster.
 	started, enough bool
-	// delays counts the restarts of the search because of [Input.Delayed]. delayedAt is when the search last started again.
+	// delays counts how often [Input.Delayed] has restarted the search for an existing cluster. delayedAt is the time of the last
+	// restart of that search.
 	delays    int
 	delayedAt time.Duration
 	// conflictAt is when this process last observed another process with the same name.
@@ -223,8 +225,8 @@ func NewMachine(set Settings, rec Record, random func() uint64) (*Machine, error
 	return &Machine{settings: set, names: slices.Sorted(maps.Keys(set.Peers)), random: random, rec: rec, peers: map[string]*peer{}}, nil
 }
 
-// maxDelays limits how often the search for an existing cluster starts again. Without a limit, an address that always drops
-// packets would prevent the bootstrap forever.
+// maxDelays limits how often a process restarts its search for an existing cluster; see [Input.Delayed]. A query that times out causes
+// such a restart, so without a limit, an address that always drops packets would prevent the bootstrap forever.
 const maxDelays = 3
 
 // anyCluster is a placeholder for a cluster ID. A process with [Settings].JoinOnly sends it in [Status].Joins until it has found a
@@ -299,8 +301,8 @@ func (m *Machine) Step(in Input) (out Output) {
 	return out
 }
 
-// advance makes at most one change to the bootstrap record, and reports whether it has done so. The
-// caller then increments the field Seq of the record.
+// advance makes at most one change to the persistent bootstrap state m.rec, and reports whether it has made one. After a change, the
+// caller increments the sequence number m.rec.Seq.
 func (m *Machine) advance(out *Output) bool {
 	if m.rec.Phase != Formed && m.checkExistingCluster(out) {
 		return false

@@ -20,10 +20,9 @@ import (
 // This is the quorum-based termination protocol of Skeen ("A Quorum-Based Commit
 // Protocol", 1982). The quorum is all members except one.
 
-// abandon records that this process will never accept a certain proposal again. It abandons at most
-// one proposal per call, and reports whether it did. There are two reasons to abandon a proposal.
-// Either this process has accepted it and a new process has replaced the proposer, or another
-// member has abandoned it.
+// abandon records that this process will never again accept a certain proposal of a new cluster. It abandons at most one proposal per
+// call, and reports whether it did. It abandons a proposal in two cases: this process has accepted the proposal and a new process has
+// replaced the proposer, or another member of the proposed cluster has abandoned the proposal.
 func (m *Machine) abandon() bool {
 	if len(m.rec.Abandoned) >= maxAbandoned {
 		return false

@@ -188,13 +188,13 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If this process has abandoned the proposal p, it ignores the proposer's claim that the cluster was formed, because the other
-	// members may already have ended their promises to join that cluster.
+	// If this process has abandoned the proposal p, it ignores the proposer's claim that the proposed cluster was formed, because the
+	// other members may already have withdrawn their acceptance of p.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }
 
-// provesFailure reports whether the status of o shows that the proposal p can never form a cluster.
+// provesFailure reports whether the last status message from the process o shows that the proposed cluster p can never be formed.
 func (m *Machine) provesFailure(o *peer, p *Proposal) bool {
 	if o.status == nil {
 		return false

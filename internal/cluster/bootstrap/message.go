@@ -31,11 +31,11 @@ type Proposal struct {
 	Seq      uint64 `json:"seq"`
 	// Members are all members, ordered by ID.
 	Members []Member `json:"members"`
-	// History is true if the cluster records its history from the start. It is true only if all members that responded to the proposer
-	// have set [Settings.History]. Versions of Concord with feature level 1 never set it.
+	// History is true if the new cluster records the history of its key changes from the start. It is true only if all members that
+	// responded to the proposer have set [Settings.History]. Versions of Concord with feature level 1 never set this field.
 	History bool `json:"history,omitempty"`
-	// Level is the lowest [Status.Level] of the members that have responded. The cluster starts with this feature level, or with a
-	// higher one if the field History requires that.
+	// Level is the feature level with which the new cluster starts, unless the field History requires a higher one. It is the lowest
+	// [Status.Level] among the members that have responded to the proposer.
 	Level uint32 `json:"level,omitempty"`
 }
 
@@ -64,7 +64,7 @@ func (p *Proposal) memberNames() []string {
 	return names
 }
 
-// memberAddrs returns the peer addresses of all members except placeholders.
+// memberAddrs returns the peer addresses of the proposed members, except those that did not respond to the proposer (placeholders).
 func (p *Proposal) memberAddrs() []string {
 	var addrs []string
 	for _, m := range p.Members {
@@ -114,8 +114,8 @@ func (r *Record) isFormedIn(cluster uint64) bool {
 	return r.Phase == Formed && r.Proposal.Cluster == cluster
 }
 
-// newerThan reports whether r is newer than an earlier Record with the sequence number seq. A
-// Record in phase Formed never changes, so it always counts as newer.
+// newerThan reports whether r is newer than the version of the same Record that had the sequence number seq. A Record in the phase
+// Formed is final, so it always counts as newer.
 func (r *Record) newerThan(seq uint64) bool { return r.Seq > seq || r.Phase == Formed }
 
 // Status is the only message of the bootstrap protocol. It contains the state of the sender.
@@ -132,17 +132,16 @@ type Status struct {
 	// Available is the number of processes that the sender could propose as members of a new
 	// cluster. The number includes the sender.
 	Available int `json:"free,omitempty"`
-	// Joins is the ID of the existing cluster that the sender tries to join.
+	// Joins is the ID of the existing cluster that the sender of this status message tries to join.
 	Joins uint64 `json:"joins,omitempty,string"`
 	// PeerAddrs and ClientAddrs are the addresses of the sender.
 	PeerAddrs   []string `json:"peer_addrs,omitempty"`
 	ClientAddrs []string `json:"client_addrs,omitempty"`
-	// Keep is true if two clusters have the same name, and an operator has decided to keep the data
-	// of the sender.
+	// Keep is true if an operator has decided that the sender keeps its data if a second cluster with the same name is found.
 	Keep bool `json:"keep,omitempty"`
 	// Lineage is [Settings.Lineage]. Older versions of Concord do not send it.
 	Lineage []uint64 `json:"lineage,omitempty"`
-	// History is true if the sender wants a new cluster to record its history.
+	// History is true if the sender wants a new cluster to record the history of its key changes.
 	History bool `json:"history,omitempty"`
 	// Level is the highest feature level that the sender accepts for a new cluster. Versions of Concord below feature level 3 do not
 	// send it.

@@ -30,9 +30,8 @@ type hello struct {
 	purpose  uint8
 	cluster  uint64
 	from, to uint64 // to is 0 in a call
-	// The field incarnation identifies the sender's process from its start to its end. The field
-	// link identifies the set of three connections (one per [Channel]) that this connection belongs
-	// to. It is 0 for streams and calls.
+	// incarnation is a number that identifies one run of the sender's process. link is a number that the three connections to a peer
+	// (one per [Channel]) have in common; it is 0 if the connection carries a stream or a call.
 	incarnation, link uint64
 	scope             uint32 // see scopeChecksum
 }
@@ -76,8 +75,8 @@ const (
 	// Superseded: the member that opened the connection has already opened a newer one to the same
 	// process.
 	Superseded
-	// OtherHistory: the process at the address belongs to a recovered cluster, which does not include the member
-	// that opened the connection.
+	// OtherHistory: the process at the address belongs to a cluster that was recovered from a single member, and the member that opened
+	// the connection is not part of that recovered cluster.
 	OtherHistory
 	// OtherScope: the two processes have different values of [Config].Scope.
 	OtherScope

@@ -56,8 +56,8 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed tells connEnded which link to report as lost when this link ends: it is the sequence number of that link, or 0 for no
-	// report. Once a message or ping has arrived on this link, lastUsed is the number of this link. Until then, it is the number of
+	// lastUsed is the sequence number of the inbound link that connEnded reports as lost when this link ends, or 0 if no loss is to be
+	// reported. Once a message or ping has arrived on this link, lastUsed is this link's own number. Until then, it is the number of
 	// the working link that this link has replaced, if there was one.
 	lastUsed atomic.Uint64
 
@@ -79,9 +79,9 @@ func (l *inboundLink) excludes(h hello) bool {
 	return l.incarnation != h.incarnation && !l.closed && l.conns[Control] != nil
 }
 
-// recordRival records that a second process with the member ID of the peer was rejected. It logs a warning only if the rejections
-// continue for twice PeerTimeout, because they are normal after a restart of the peer, until the link of the old process times out.
-// t.mu must be held.
+// recordRival records that this member has rejected a second process with the same member ID as the connected peer. Such rejections are
+// normal after a restart of the peer, until the connections of its old process time out. recordRival therefore logs a warning only if
+// the rejections continue for more than twice PeerTimeout. t.mu must be held.
 func (l *inboundLink) recordRival(conn net.Conn) {
 	if l.contested.IsZero() {
 		l.contested = time.Now()

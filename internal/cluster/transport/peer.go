@@ -257,9 +257,9 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp reports to the handler that the peer is reachable through the outbound link l. If l was opened
-// before the last PeerDown, l may be broken too. reportUp then does nothing until the peer has
-// responded to a ping that was sent after that PeerDown.
+// reportUp calls Handler.PeerUp to report that the peer is reachable through the outbound link l. If l was opened before the last call
+// of Handler.PeerDown, l may be broken too. reportUp then does nothing until the peer has responded to a ping that was sent after that
+// call.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

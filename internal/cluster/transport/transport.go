@@ -324,8 +324,8 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether this member must reject the member id because [Transport.Separate] was called: id was passed to
-// Separate, or is unknown. mu must be held.
+// inOtherHistory reports whether this member must reject the member id because its own cluster was recovered without that member. That
+// is the case if [Transport.Separate] was called, and id was passed to it or is unknown. mu must be held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false

@@ -48,9 +48,9 @@ func markOf(cluster, successor uint64) string {
 	return fmt.Sprintf("%s%016x-%016x", markPrefix, cluster, successor)
 }
 
-// MarkAutomatic creates a marker file in the directory aside, which contains automatically discarded data. The marker allows
-// the member to delete this directory after a later automatic discard. A directory without a marker is never deleted.
-// successor is the new ID of the member.
+// MarkAutomatic creates a marker file in the directory at the path aside, which contains data that the member has discarded
+// automatically. The marker allows the member to delete this directory after a later automatic discard; a directory without a marker is
+// never deleted. successor is the new ID that the member uses after the discard.
 func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	f, err := fsys.OpenFile(filepath.Join(aside, markOf(cluster, successor)), os.O_RDWR|os.O_CREATE)
 	if err != nil {
@@ -59,11 +59,11 @@ func MarkAutomatic(fsys vfs.FS, aside string, cluster, successor uint64) error {
 	return errors.Join(f.Close(), fsys.SyncDir(aside))
 }
 
-// OlderCopies returns the directories with discarded data of dir that may be deleted. These are the copies that [MarkAutomatic] has
-// marked for this cluster, except the copy that was discarded when the member got its current ID.
+// OlderCopies returns the directories with discarded data of dir that may be deleted. These are the directories that [MarkAutomatic]
+// has marked for this cluster, except the one that was discarded when the member got its current ID.
 //
-// If no copy names this member as its successor, the current data has another origin, such as a recovery. The copies
-// may then still be needed, and the result is empty.
+// If no marker contains the current ID of the member, the current data has another origin, such as a recovery of the cluster. The
+// discarded data may then still be needed, and the result is empty.
 func OlderCopies(fsys vfs.FS, dir string, cluster, member uint64) (older []string) {
 	own := markOf(cluster, member)
 	inCluster := fmt.Sprintf("%s%016x-", markPrefix, cluster)

@@ -22,9 +22,9 @@ const RecoveryDir = "recover"
 // application can have its own directory with that name.
 var stagedName = regexp.MustCompile(`^([0-9a-f]{16}\.snap|[0-9]+\.tmp)$`)
 
-// FinishRecovery completes an interrupted recovery if that recovery has already reset the log. Otherwise, it removes the
-// files of the recovery. It must be called before member.json is read. It may be repeated after a crash. dir must be
-// locked, and its log must be closed.
+// FinishRecovery cleans up after an interrupted recovery of the cluster from this member. If the recovery has already reset the log,
+// FinishRecovery completes it. Otherwise, it removes the files that the recovery has written. It must be called before member.json is
+// read, and may be repeated after a crash. dir must be locked, and its log must be closed.
 func FinishRecovery(fsys vfs.FS, dir string) error {
 	staging := filepath.Join(dir, RecoveryDir)
 	names, err := fsys.ReadDir(staging)
@@ -46,15 +46,16 @@ func FinishRecovery(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// If a recovery has reset the log, the log has no entries after its snapshot. Other logs can look the same, so installRecovered
-	// also checks that RecoveryDir contains this snapshot.
+	// If a recovery of the cluster has reset the log, the log ends at its snapshot. An ordinary log can end there too, so
+	// installRecovered also checks that RecoveryDir contains this snapshot.
 	endsAtSnapshot := log.Last != 0 && log.Last == log.Snapshot.Index
 	if endsAtSnapshot {
 		if err := installRecovered(fsys, dir, log.Snapshot); err != nil {
 			return err
 		}
 	}
-	// The remaining files belong to a recovery that has not taken effect, or are no longer needed.
+	// Remove the files that remain in RecoveryDir. Either their recovery has not taken effect, or it is complete and no longer needs
+	// them.
 	for _, name := range staged {
 		if err := RemoveAll(fsys, filepath.Join(staging, name)); err != nil {
 			return err
@@ -93,8 +94,8 @@ func installRecovered(fsys vfs.FS, dir string, at wal.Position) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	// Clear the flags in member.json before the snapshot is moved. Once the snapshot is moved, a call after a crash returns early, and
-	// would never clear the flags.
+	// Clear the flags in member.json before the recovered snapshot is moved out of RecoveryDir. In the opposite order, a crash between
+	// the two actions would leave the flags set forever, because this function returns early once the snapshot has been moved.
 	if err := clearOldClusterFlags(fsys, dir); err != nil {
 		return err
 	}

@@ -77,10 +77,9 @@ func Replace(fsys vfs.FS, dir string) (aside string, err error) {
 	return FinishReplace(fsys, dir)
 }
 
-// renameStage renames the subdirectory with the new data, and syncs the rename to disk. The name
-// records the current step, so call renameStage before moving the files of that step. Otherwise, a
-// power failure could leave moved files and the old name, and FinishReplace would run the wrong
-// step.
+// renameStage renames the subdirectory with the new data, and syncs the rename to disk. The name of that subdirectory records how far
+// the replacement of the data has progressed (see [BuildingDir]), so call renameStage before moving the files of the next step.
+// Otherwise, a power failure could leave moved files and the old name, and FinishReplace would continue with the wrong step.
 func renameStage(fsys vfs.FS, dir, from, to string) error {
 	if err := fsys.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 		return err
@@ -88,11 +87,11 @@ func renameStage(fsys vfs.FS, dir, from, to string) error {
 	return fsys.SyncDir(dir)
 }
 
-// FinishReplace executes the remaining steps of a replacement of the data in dir. It does nothing if there is no
-// replacement, or if the new data is incomplete. It may be repeated after a crash. dir must be locked.
+// FinishReplace completes a replacement of the data in dir that [Replace] has begun. It does nothing if there is no replacement, or if
+// the new data is incomplete. It may be repeated after a crash. dir must be locked.
 //
-// It returns the new path of the old data, or "" if there is none. It returns an error if dir has no data because a
-// restore was interrupted in step 1.
+// It returns the new path of the old data, or "" if there is none. It returns an error if dir has no data because the restore of a
+// backup was interrupted while it wrote [BuildingDir].
 func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
@@ -115,7 +114,8 @@ func FinishReplace(fsys vfs.FS, dir string) (aside string, err error) {
 			"repeat that command, or delete %s to start without data", dir, filepath.Join(dir, BuildingDir))
 	}
 	if mustMoveOld {
-		// Old and new files have the same names. While CompleteDir exists, all data in dir is old; after the rename, it is new.
+		// Old and new files have the same names, so only CompleteDir tells them apart: while it exists, all data files directly in dir
+		// are old. After it has been renamed to InstallingDir, they are new.
 		if err := moveFiles(fsys, dir, filepath.Join(dir, replacedDir), data); err != nil {
 			return "", err
 		}

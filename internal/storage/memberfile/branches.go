@@ -18,16 +18,17 @@ const BranchesName = "branches.json"
 // starts a new line. A conflict means that members of another line are still running. The file branches.json exists only after
 // a recovery or a conflict.
 type Branches struct {
-	// Recoveries are the recoveries that have led to the history of this member, oldest first.
+	// Recoveries lists the recoveries of the cluster (each from a single member) from which this member's data descends, oldest first.
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 	// Others lists the members that have responded to this member, but that a recovery has separated from it. Each such member is a
 	// conflict, because two parts of the cluster continue independently.
 	Others []Other `json:"others,omitempty"`
-	// Discardable is set if the member has detected the conflict while the option to rejoin was off. A start with that
-	// option discards the data only if Discardable is set. Otherwise, an option that was set before the conflict existed
+	// Discardable is set if the member has detected a conflict (see Others) while it ran without --rejoin. A start with --rejoin
+	// discards the conflicting data only if Discardable is set. Otherwise, an option that an operator had set earlier and forgotten
 	// would decide which data is discarded.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable is like Discardable, for the option to keep the data.
+	// Keepable is set if the member has detected a conflict (see Others) while it ran without --keep-data. Only then does a start with
+	// --keep-data resolve the conflict in favor of this member's data.
 	Keepable bool `json:"keepable,omitempty"`
 }
 

@@ -20,8 +20,8 @@ type Facts struct {
 
 	// The caller of Inspect adds the following facts.
 
-	// OtherOwner is true if the directory belongs to someone else: member.json names a different cluster than the settings do, or it
-	// names a different member from the list of peers.
+	// OtherOwner is true if the data directory belongs to another cluster or member: member.json names a different cluster than the
+	// settings do, or it names a different member from the list of peers.
 	OtherOwner bool
 	// HealedRecently is true if the member has automatically discarded damaged data within the last day. If the data is damaged again,
 	// the disk is probably broken.
@@ -88,12 +88,12 @@ type Action uint8
 const (
 	// Refuse ends the start with an error, and leaves the log and the snapshots in place.
 	Refuse Action = iota
-	// Run continues with the stored ID and data. A new member forms or joins a cluster.
+	// Run starts the member with its stored ID and data. If the member is new, it forms or joins a cluster.
 	Run
 	// Wait means that the member needs the other members first. In the state [Joining], it waits until they admit it, and
 	// never forms a new cluster. In all other states, it requests [Facts].Answer from them and calls [Decide] again.
 	Wait
-	// Discard moves the data aside. The directory is then in the state [Joining], with a new member ID.
+	// Discard moves the member's data to another directory. The data directory is then in the state [Joining], with a new member ID.
 	Discard
 )
 
@@ -124,9 +124,9 @@ const (
 type Decision struct {
 	Action Action
 	State  State
-	// Automatic is true if the action is a Discard that no operator has requested, and the directory records neither a data mismatch
-	// nor a conflict. After a mismatch or a conflict, the data may contain writes that the cluster lacks. If Automatic is true, the
-	// member may delete the discarded data after the next automatic Discard. Otherwise, that data stays until an operator deletes it.
+	// Automatic is true if the member discards its data without an operator's request, and nothing suggests that this data contains
+	// writes that the cluster lacks (neither File.DataMismatch nor Conflict is set in [Facts]). The member may then delete the
+	// discarded data after its next automatic Discard. Otherwise, discarded data stays until an operator deletes it.
 	Automatic bool
 }
 
@@ -185,7 +185,7 @@ func stateOf(f Facts, o Options) State {
 // hasDiscarded reports whether file was written by a member that has discarded its data, or is about to, in order to join again.
 func hasDiscarded(file memberfile.File) bool { return file.JoinOnly || len(file.RejoinAt) > 0 }
 
-// actionFor returns the action for a directory in the state s.
+// actionFor returns what a starting member does if its data directory is in the state s.
 func actionFor(s State, f Facts, o Options) Action {
 	switch s {
 	case New, Intact:
@@ -193,7 +193,7 @@ func actionFor(s State, f Facts, o Options) Action {
 	case OtherOwner:
 		return Refuse // also with Rejoin, which would discard the intact data of another member
 	}
-	// In all remaining states, the data must come from another member.
+	// In all remaining states of the data directory, the member cannot use its own data and must get the data from another member.
 	if !o.HasPeers {
 		return Refuse
 	}

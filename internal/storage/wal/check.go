@@ -100,9 +100,9 @@ func (l *Log) Check(dir string, w io.Writer) error {
 	return nil
 }
 
-// Overwritten reports whether the current segment lacks a recent write, which happens if an older copy is written over the file. It
-// reads only two samples: the oldest of the writes since the previous call of Overwritten, and the start of the newest write. If it
-// finds such damage, the log continues in an intact segment, as after [Log.Check].
+// Overwritten reports whether the current segment file lacks a recent write, which happens if someone copies an older version over the
+// file. It checks only two places: the oldest write since the previous call of Overwritten, and the start of the newest write. If a
+// write is missing, the log continues in an intact segment, as after [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {

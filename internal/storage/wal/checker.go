@@ -15,7 +15,8 @@ type writeChecker struct {
 	lowest, highest     uint64 // lowest and highest index in this write
 }
 
-// endEntries appends an op that updates the last index of the log. It does nothing if no entries were added since its previous call.
+// endEntries appends to ops the index change that records the new last entry of the log. It does nothing if no entries were added since
+// its previous call.
 func (w *writeChecker) endEntries(ops []op) []op {
 	if w.lastPending {
 		ops = append(ops, op{kind: kindCommit, position: Position{Index: w.last}})

@@ -11,7 +11,7 @@ const (
 	maxBufferSize = 4 << 20
 )
 
-// encoder encodes the records of one write into sectors, and collects the changes of the index.
+// encoder encodes the records of one log write into sectors. It also collects the changes that the write causes in the [entryIndex].
 type encoder struct {
 	segment     *segment
 	seq         uint64

@@ -105,8 +105,8 @@ func (f *recovery) checkEnd(record *endRecord) error {
 	return &CorruptError{File: f.segments[i].path, Offset: f.segments[i].used.Load() * sectorSize, Reason: missing}
 }
 
-// checkLength returns an error if the log could not have created a segment with this length. The check needs no end record,
-// so it also protects logs of releases that write no such record.
+// checkLength returns an error if the segment file has a length that the log never produces, which means that the file was shortened.
+// The check does not use the end record (the file DIR/end), so it also protects logs of releases that write no such file.
 func (f *recovery) checkLength(seg *segment) error {
 	length, err := seg.file.Size()
 	if err != nil {
@@ -115,8 +115,8 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// The first write of a segment is an exception, because the file is extended if this write is large. A crash can undo the
-	// extension, so the file can end in the middle of that write, or exactly at its end.
+	// A segment normally ends with an unwritten sector, but not necessarily after its first write, because the file is extended if that
+	// write is large. A crash can undo the extension, so the file can end in the middle of that write, or exactly at its end.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1
@@ -183,8 +183,8 @@ func (l *Log) openEndFile() error {
 			return err
 		}
 	}
-	// If the current segment was also deleted or replaced, the directory may now contain a different log. Write no end record in that
-	// case, because a record of this log would make the other log look damaged.
+	// If the current segment was deleted or replaced, the directory may now contain a different log. Do not write the end record (the
+	// file that states where this log ends) in that case, because it would make the other log look damaged.
 	err := l.findFile(l.current.path, l.current.file)
 	if lostName(err) {
 		return nil

@@ -16,8 +16,7 @@ type entryLocation struct {
 	segment     *segment
 	offset      int64  // in the payload of the segment
 	seq         uint64 // number of the write that contains the entry
-	// discontinuous is false if this entry directly follows the entry with the previous index, in
-	// the same file. Otherwise it is true.
+	// discontinuous is true unless the log entry with the previous index is stored directly before this entry, in the same file.
 	discontinuous bool
 }
 
@@ -42,8 +41,8 @@ type entryIndex struct {
 type op struct {
 	// kind is the kind of the log record. It selects the fields that are used.
 	kind byte
-	// position is the index and term from a log record of the kind base, reset, position or snapshot. For kindCommit, position.Index
-	// is the new last index of the log.
+	// position is the Raft index and term in a log record of kindBase, kindReset, kindPosition or kindSnapshot. For kindCommit,
+	// position.Index is the new last index of the log.
 	position      Position
 	oldestSegment uint64        // for kindBase
 	state         State         // for kindState
@@ -96,7 +95,7 @@ func (x *entryIndex) startEntries(i, term uint64) {
 	}
 }
 
-// dropThrough removes the entries up to and including base.
+// dropThrough removes from x all log entries up to and including the one at the position base.
 func (x *entryIndex) dropThrough(base Position) {
 	if base.Index <= x.base.Index {
 		return

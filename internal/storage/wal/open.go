@@ -39,8 +39,8 @@ func Open(fs vfs.FS, dir string, o Options) (_ *Log, err error) {
 	}
 	l := &Log{fs: fs, dir: dir, options: o, readBuffers: make(chan []byte, pooledBuffers), index: f.index}
 	if f.lastUsed >= 0 {
-		// Compute the end record before repair runs, because the record needs the size of the segment file, and
-		// repair can reduce segment.size.
+		// Compute the end record (which states where the log ends) before repair runs, because the record needs the size of the segment
+		// file, and repair can reduce segment.size.
 		l.end = endAt(f.segments[f.lastUsed], f.seq)
 	}
 	if err := f.repair(); err != nil {

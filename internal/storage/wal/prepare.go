@@ -62,7 +62,8 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// The method throttle waits until the used fraction of the current segment exceeds zeroAt.
+	// zeroAt is a fraction of the current segment. The method throttle delays writing more zeros to the next segment until more than
+	// this fraction of the current segment is used.
 	zeroAt float64
 }
 
@@ -338,14 +339,14 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether the current segment is still so empty that writing more zeros to the next
-// segment can wait. The caller holds mu.
+// canWait reports whether so little of the current segment is used that the preparer can delay filling the next segment with zeros. The
+// caller holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt
 }
 
-// setCurrent records how much of the current segment is used. The method throttle needs this value.
-// The argument written is the size of the last write in bytes.
+// setCurrent records how much of the current segment is used, which determines how fast the next segment is filled with zeros; see
+// throttle. The argument written is the size of the last write in bytes.
 func (p *preparer) setCurrent(seg *segment, written int64) {
 	p.mu.Lock()
 	p.currentUsed = seg.used.Load() * sectorSize

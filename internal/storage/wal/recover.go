@@ -36,8 +36,8 @@ type recovery struct {
 	lastWriteStart int64
 	// torn is true if an incomplete write has left sectors on disk.
 	torn bool
-	// lastTouched is the index of the last segment that contains sectors of an incomplete write. If there is no incomplete
-	// write, it equals lastUsed.
+	// lastTouched is the position in the slice segments of the last segment that contains sectors of an incomplete write. If there is
+	// no incomplete write, it equals lastUsed.
 	lastTouched int
 	hasReserve  bool   // the reserve file exists
 	hasEndFile  bool   // the file of the end record exists; its content can be invalid

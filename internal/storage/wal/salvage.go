@@ -34,8 +34,8 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true if the log, as of the last intact write, is known to end with the last collected entry, or with start if no entry
-	// was collected. The next entry that the scan finds is then the direct successor of that entry.
+	// inSync is true if the next entry that the scan finds is known to directly follow the last collected entry, or the position start
+	// if no entry was collected. That is the case if the log is known to end there after the last intact write.
 	inSync bool
 	// logCommit is the highest commit index in an intact write.
 	logCommit uint64
@@ -53,8 +53,8 @@ type intactWrite struct {
 	commit      uint64 // the highest commit index in the write; its record comes after the entries
 }
 
-// intactRecord is a record from a write with valid checksums. It contains a log entry, the position from a reset or snapshot record,
-// or the commit index from a state record.
+// intactRecord is a log record from a write with valid checksums. Depending on its kind, it contains a log entry, a snapshot position
+// (kindReset and kindSnapshot), or the commit index (kindState).
 type intactRecord struct {
 	kind byte
 	Entry
@@ -161,8 +161,8 @@ func (s *salvage) add(r intactRecord) {
 	case r.kind == kindState:
 		s.addCommit(r.Index)
 	case r.kind == kindSnapshot:
-		// A snapshot record at the position start proves that the log contained that entry. The next entry in the log is therefore the
-		// successor of start, whichever term it has.
+		// A snapshot record with the position s.start proves that the log contained the entry at this position. The next entry in the
+		// log therefore directly follows s.start, whichever term it has.
 		if isStart && len(s.entries) == 0 {
 			s.inSync = true
 		}
@@ -181,8 +181,8 @@ func (s *salvage) add(r intactRecord) {
 	}
 }
 
-// addReset handles a record that has reset the log to a snapshot at the position at, which is after s.start. It drops the collected
-// entries that the reset has removed, or that conflict with the snapshot.
+// addReset handles a log record that has reset the log to a snapshot. The argument at is the position of that snapshot, which is after
+// s.start. addReset drops the collected entries that the reset has removed, or that conflict with the snapshot.
 func (s *salvage) addReset(at Entry) {
 	count := at.Index - s.start.Index
 	s.inSync = false
@@ -219,8 +219,8 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// If writes are missing, one of them may have replaced the last collected entry, and e would then be the successor of a different
-	// entry. This is impossible if e has the same term as the collected entry, or if the collected entry was committed.
+	// If damaged writes were skipped, one of them may have replaced the last collected entry, and the new entry e would then follow a
+	// different entry. This is impossible if e has the same term as the collected entry, or if the collected entry was committed.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {

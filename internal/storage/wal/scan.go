@@ -156,7 +156,7 @@ func (r *record) position() Position { return Position{Index: r.numbers[0], Term
 // oldestSegment returns the number of the first needed segment in a base record.
 func (r *record) oldestSegment() uint64 { return r.numbers[2] }
 
-// lastIndex returns the index of the last entry in a base record.
+// lastIndex returns the index of the log's last entry, as stored in a record of kindBase.
 func (r *record) lastIndex() uint64 { return r.numbers[3] }
 
 // state returns the content of a state record.
@@ -170,7 +170,7 @@ func (r *record) writeNumber() uint64 { return r.numbers[0] }
 // sectorCount returns the number of sectors of the write in a commit record.
 func (r *record) sectorCount() uint64 { return r.numbers[0] }
 
-// chain returns the running hash of all earlier sectors of the log, as stored in a begin or a commit record.
+// chain returns the running hash of all earlier sectors of the log, as stored in a record of kindBegin or kindCommit.
 func (r *record) chain() uint64 { return r.numbers[1] }
 
 // nextRecord reads the next record. For an entry, it does not read the data.

@@ -19,12 +19,13 @@ type segment struct {
 	lastLocation int64 // payload offset of the last entryLocation; -1 if there is none
 	// The lowest and the highest entry index in the file. Only recovery sets these fields.
 	lowest, highest uint64
-	// suspect is set before the removal of a file that may be damaged or missing. Such a file is never reused.
+	// suspect is true if the segment file, which is about to be removed, may be damaged or missing. Such a file is never reused for a
+	// new segment.
 	suspect bool
 
 	// used is the number of sectors that contain data, including the header.
 	used atomic.Int64
-	// newestWrite is the first sector of the last write since Open, or 0.
+	// newestWrite is the number of the sector at which the newest write to this segment starts, or 0 if there was no write since Open.
 	newestWrite atomic.Int64
 	// sampledWrite is the value of newestWrite at the last call of Log.Overwritten.
 	sampledWrite atomic.Int64

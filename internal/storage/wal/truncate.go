@@ -59,8 +59,8 @@ func (f *recovery) truncateAfterLastWrite(damage *CorruptError) error {
 	keep := uint64(0) // last segment to retain
 	damaged, _ := parseSegmentName(filepath.Base(damage.File))
 	writesWereRead := f.lastUsed >= 0
-	// If the damage is a missing segment before the oldest existing one, the start of the log is lost. The remaining
-	// writes then cannot be kept.
+	// If the damage is that the first segment of the log is missing, the start of the log is lost, and the writes in the later segments
+	// cannot be kept either.
 	hasBeginning := writesWereRead && damaged >= f.segments[0].header.number
 	switch {
 	case hasBeginning && f.segments[f.lastUsed].hasWrites():

@@ -42,8 +42,8 @@ type Options struct {
 	// has 4 MiB, and each further segment is twice as large, up to this maximum. A segment exceeds
 	// the maximum only if a single Append needs more space.
 	SegmentSize int64
-	// Reserve is the size in bytes of a reserve file, which the log uses when the disk
-	// is full. 0 means SegmentSize; a negative value disables the file.
+	// Reserve is the size in bytes of a preallocated file whose space the log uses when the disk is full. 0 means SegmentSize; a
+	// negative value disables the file.
 	Reserve int64
 	// Synchronous makes the methods of the log prepare new segments themselves, without
 	// a background goroutine. Simulations use it.
