@@ -83,8 +83,8 @@ func (a Access) Continues(earlier Access) bool {
 	return a.revision > minClock && knowsCredential
 }
 
-// TakeAccess replaces the users, roles, tokens, issuers and rules of the state with those of newest. Afterwards, no log entry
-// can be applied.
+// TakeAccess replaces the users, roles, tokens, issuers and rules of the state with those of newest. After this call, [State.Apply] must
+// not be used.
 func (s *State) TakeAccess(newest Access) error {
 	if level := s.machine.ClusterLevel(); newest.level > level { // the snapshot would omit limits and suspensions
 		return kv.Errorf(kv.FailedPrecondition, "the newest access needs feature level %d, but the restored state has level %d",
@@ -94,8 +94,8 @@ func (s *State) TakeAccess(newest Access) error {
 	return nil
 }
 
-// Lacks returns one line of text for each credential or role that grants more in newest than in the state. It omits the tokens of
-// machines, and tokens that have expired at the time now.
+// Lacks describes the access that the newer state newest grants and that s does not grant, as one line of text per credential or role. It
+// omits the tokens of machines, and tokens that have expired at the time now.
 func (s *State) Lacks(newest Access, now time.Time) []string {
 	if !s.machine.AuthTables().Enabled() {
 		return nil
@@ -127,7 +127,7 @@ type Ending struct {
 	Recipients uint32
 }
 
-// EndAccess removes the credentials and permissions that e selects from the state. Afterwards, no log entry can be applied.
+// EndAccess removes the credentials and permissions that e selects from the state. After this call, [State.Apply] must not be used.
 func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	ended := s.machine.EndAccess(auth.Ending{Now: e.Now.UnixMilli(), Machines: e.Machines}, nil)
 	own, _ := archive.ParseRecipients(s.machine.BackupSchedule().Recipients) // invalid ones count as none
@@ -168,7 +168,8 @@ func (s *State) EndAccess(e Ending) (auth.Ended, error) {
 	return ended, s.recordRevoked(revoked)
 }
 
-// recordRevoked adds the missing keys that mark tokens as revoked. Without them, --root-token-file would add a revoked token again.
+// recordRevoked writes each of the given keys to the store, unless it already exists. Each key marks one token as revoked. Without such a
+// key, the option --root-token-file would add the revoked token again.
 func (s *State) recordRevoked(keys []string) error {
 	slices.Sort(keys)
 	var puts []kv.Op
@@ -183,7 +184,7 @@ func (s *State) recordRevoked(keys []string) error {
 	return s.machine.ApplyOffline(machine.EncodeTxn(nil, &kv.Txn{Success: puts}))
 }
 
-// AddRootToken adds an access token with the role root. Afterwards, no log entry can be applied.
+// AddRootToken adds an access token with the role root. After this call, [State.Apply] must not be used.
 func (s *State) AddRootToken(id kv.TokenID) error {
 	token := kv.NewAccessToken{ID: id, Name: "restore-" + id.String(), Roles: []string{kv.RootName}}
 	return s.machine.ApplyOffline(machine.EncodeCreateAccessToken(nil, &token))

@@ -30,7 +30,7 @@ type Report struct {
 	Status kv.Status
 	// Damage contains all damage, in the order in which Check found it.
 	Damage []error
-	// Journal describes the files of the history. Their damage does not prevent a start.
+	// Journal is the result of checking the journal (the record of changes on disk). A member can start even if these files are damaged.
 	Journal journal.Report
 }
 

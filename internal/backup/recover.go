@@ -255,8 +255,8 @@ func promotionOf(member kv.Member) (changes []machine.MemberChange) {
 	if !member.Learner {
 		return nil
 	}
-	// This change clears NeverVote. The member sets the flag again when it starts, but remains a voter until another member
-	// can replace it.
+	// A member with the flag NeverVote cannot be promoted, so clear the flag first. The member sets the flag again when it starts, but
+	// remains a voter until another member can replace it.
 	if member.NeverVote {
 		changes = append(changes, machine.MemberChange{Op: machine.PlaceMember, Member: kv.Member{ID: member.ID, Zone: member.Zone}})
 	}

@@ -76,7 +76,8 @@ type salvage struct {
 	done Salvaged
 }
 
-// run reads the directory. If replace is true, it also replaces the data by that of a new cluster.
+// run recovers the state from the readable files of the data directory. If replace is true, it then replaces the directory's content by the
+// data of a new cluster that has this state.
 func (s *salvage) run(replace bool) (_ Salvaged, err error) {
 	defer func() {
 		if err != nil {
@@ -171,7 +172,7 @@ func (s *salvage) load(o *overlay, snaps *snapshot.Store) (err error) {
 	return state.Apply(entries...)
 }
 
-// replace builds the data of a new cluster from s.m, and exchanges the damaged data for it.
+// replace builds the data files of a new cluster from the recovered state machine s.m, and puts them in the place of the damaged files.
 func (s *salvage) replace() (err error) {
 	name := s.done.Member.Name
 	if name == "" {

@@ -39,7 +39,7 @@ func (r Recipients) Fingerprint() uint32 {
 	return max(1, binary.BigEndian.Uint32(sum[:]))
 }
 
-// Texts returns the sorted keys, without repetitions.
+// Texts returns the public keys in text form, sorted and without duplicates.
 func (r Recipients) Texts() (keys []string) {
 	for _, key := range r {
 		keys = append(keys, fmt.Sprint(key))

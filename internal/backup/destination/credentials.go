@@ -102,7 +102,8 @@ func (c *credentialSource) find(cc *credentials.CredContext) (credentials.Value,
 		return v, errors.New("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set; set both")
 	}
 	v, err := fromFile("", cc)
-	// If the user has provided a file, its error is reported instead of trying the role of the machine.
+	// If the user has selected or configured an AWS credentials file, report the error from that file instead of falling back to the
+	// machine's IAM role.
 	fileSelected := os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != ""
 	if err == nil || fileSelected || hasDefaultProfile() {
 		return v, err

@@ -67,8 +67,8 @@ func (d *directory) makeDirs(name string) (access atomicfile.Access, err error) 
 			return access, err
 		}
 		if err := os.Chmod(dir, groupDir); err != nil {
-			// Continue without permissions for the group. If another member then cannot access the directory, its periodic test of the
-			// destination reports that.
+			// Create the directory without access for the owner's group. If another member then cannot access the directory, its periodic
+			// test of the destination reports that.
 			return access, vfs.OS().MkdirAll(filepath.Dir(d.path(name)))
 		}
 	}

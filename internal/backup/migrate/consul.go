@@ -57,7 +57,7 @@ func ConsulURL(address string, secure bool) (_ *url.URL, ok bool) {
 	return u, true
 }
 
-// Consul is a [Source] with the keys of Consul at one index, in memory.
+// Consul is a [Source] that holds in memory a copy of Consul's keys, as they were at one Consul index (Consul's equivalent of a revision).
 type Consul struct {
 	// Flagged lists the keys that have Consul flags, and Locked lists the keys that a Consul session has locked. The values of these
 	// keys are copied, but the flags and the locks are not.

@@ -21,8 +21,8 @@ type Plan struct {
 	// Delete enables the deletion of keys that exist only in the target store. Keys that Concord
 	// reserves for its own data are not deleted.
 	Delete bool
-	// KeepLeased exempts keys with a lease from Delete. If the source has no leases, such keys belong to running clients of the
-	// target, for example as locks.
+	// KeepLeased prevents the option Delete from deleting keys that have a lease. This is meant for a source without leases: such keys then
+	// belong to running clients of the target store, for example as locks.
 	KeepLeased bool
 	// OnExtra, if not nil, receives each key that exists only in the target store.
 	OnExtra func(key []byte, deleted bool)
@@ -96,7 +96,7 @@ func (c *Copier) Run(ctx context.Context) error {
 		if !c.hasQuota(ctx) {
 			return c.merge(ctx, mergePass{extraKeys: true, sourceKeys: true})
 		}
-		// The old and the new data may not fit into the quota together, so a first pass only frees space.
+		// The old and the new data together may exceed the target's quota, so a first pass over the keys only deletes and shrinks keys.
 		if err := c.merge(ctx, mergePass{extraKeys: true}); err != nil {
 			return err
 		}
@@ -119,7 +119,7 @@ func (c *Copier) hasQuota(ctx context.Context) bool {
 
 // mergePass selects the work of one call of merge.
 type mergePass struct {
-	// If extraKeys is true, the pass handles the keys that exist only in the target.
+	// If extraKeys is true, this pass over the keys deletes or counts the keys that exist only in the target store; see handleExtra.
 	extraKeys bool
 	// If sourceKeys is true, the pass copies all keys of the source. Otherwise it copies only the keys that free space in the target:
 	// those that have no lease, and a shorter value in the source than in the target.

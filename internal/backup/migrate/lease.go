@@ -35,7 +35,7 @@ type leases struct {
 	renewing map[kv.LeaseID]renewal
 }
 
-// copied describes a lease of the target. granted is true if the Copier has created it.
+// copied describes a source lease that also exists in the target store. granted is true if the Copier has created it there.
 type copied struct{ granted bool }
 
 // renewal records the last renewal of a lease in the target. If the lease is missing there before the deadline, a client has
@@ -45,8 +45,8 @@ type renewal struct {
 	expired  bool // stays true after a new grant, which does not restore the keys
 }
 
-// noteRenewal records a grant or renewal in the target, and reports whether the lease has ever expired there.
-// The caller holds l.mu.
+// noteRenewal records that a lease was granted or renewed in the target store, and reports whether the lease has ever expired there. The
+// caller holds l.mu.
 func (l *leases) noteRenewal(id kv.LeaseID, sent time.Time, wasMissing bool) (expired bool) {
 	before, ok := l.renewing[id]
 	expiredNow := ok && wasMissing && !time.Now().Before(before.deadline)
@@ -236,7 +236,7 @@ func (l *leases) renew(ctx context.Context, source kv.Leaser) error {
 	return group.Wait()
 }
 
-// renewOne renews the copy of a lease, if there is one.
+// renewOne renews a lease in the target store. It does nothing if the lease has not been copied to the target.
 func (l *leases) renewOne(ctx context.Context, id kv.LeaseID) error {
 	l.mu.Lock()
 	_, used := l.inUse[id]

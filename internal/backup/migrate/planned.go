@@ -10,9 +10,9 @@ import (
 
 // step describes what the Copier is writing: all keys during Run, or the changes of one source revision during Follow.
 type step struct {
-	// source reads the source at the revision that is being copied.
+	// source provides the keys of the source store, as they were at the revision that is being copied.
 	source Source
-	// deletes reports whether the Copier deletes the given key of the target, which does not exist in source, as part of these writes.
+	// deletes is called with a key that exists only in the target store. It reports whether the Copier's current writes delete that key.
 	deletes func(*kv.KeyValue) bool
 }
 
@@ -22,8 +22,8 @@ func (p *Plan) deletes(k *kv.KeyValue) bool {
 	return p.Delete && bytes.HasPrefix(k.Key, p.Prefix) && !exempt
 }
 
-// leavesKeys reports whether the target will contain a key in the range from key to end after the Copier has completed the writes that
-// c.step describes. The range is one key or a prefix.
+// leavesKeys reports whether the target will contain a key in the range from key to end after the Copier has completed its current writes
+// (see c.step). The range is one key or a prefix.
 func (c *Copier) leavesKeys(ctx context.Context, key, end []byte) (bool, error) {
 	if kv.OverlapsPrefix(key, end, string(c.plan.Prefix)) {
 		first, last := key, end

@@ -15,7 +15,7 @@ import (
 const (
 	// objectsPerPage is the number of names that one request to S3 returns.
 	objectsPerPage = 1000
-	// idleChecks multiplies the time between two checks of the destination while the cluster has no new log entries.
+	// idleChecks is the factor by which the time between two checks of the stored backups grows while the cluster has no new log entries.
 	idleChecks = 3
 	// comparedObjects is the number of recent uploads that diverges compares with the local Raft log, by the checksum of their last
 	// entry. One upload is not sufficient, because two diverged logs can both have a term with the same number, and the first entries
@@ -23,12 +23,12 @@ const (
 	comparedObjects = 8
 )
 
-// checkState is the state of the leader's periodic checks that the objects in the destination can restore the current state.
+// checkState is the state of the leader's periodic checks that the stored backups are sufficient to restore the current state.
 type checkState struct {
 	last  time.Time
 	sizes map[string]int64 // of the objects that a restore needs, by name
-	// lastFullRequest is the time of the last call of requestFull, and pause is the delay of that full backup. The delay
-	// grows, so that a destination that repeatedly loses objects does not cause continuous full backups.
+	// lastFullRequest is the time of the last call of requestFull, and pause is the time by which that call has delayed the requested full
+	// backup. The delay grows, so that a destination that repeatedly loses objects does not cause continuous full backups.
 	lastFullRequest time.Time
 	pause           time.Duration
 }
@@ -73,8 +73,8 @@ func (t *term) list(ctx context.Context) error {
 	return nil
 }
 
-// checkDue reports whether the next upload should check the destination first. The period grows with the number of objects,
-// so that the checks need about two requests per upload on average.
+// checkDue reports whether the leader should check the stored backups before its next upload of log entries. The time between checks grows
+// with the number of stored objects, so that the checks cost about two requests per upload on average.
 func (t *term) checkDue() bool {
 	period := t.UploadInterval * time.Duration(1+len(t.checks.sizes)/objectsPerPage)
 	if applied, _ := t.member.Indexes(); applied == t.uploaded.Last && !t.report.fails(uploading) {
@@ -83,7 +83,8 @@ func (t *term) checkDue() bool {
 	return t.complete() && !t.full.running && time.Since(t.checks.last) >= period-t.UploadInterval/2
 }
 
-// check lists the destination, and requests a full backup if a restore would not return the uploaded state.
+// check lists the objects in the backup destination. It requests a full backup if they are not sufficient to restore the state of the last
+// upload of log entries.
 func (t *term) check(ctx context.Context) error {
 	began := time.Now()
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, t.branch)
@@ -131,8 +132,9 @@ func (t *term) diverges(s *series.Series, committed uint64) bool {
 	})
 }
 
-// defect returns an error if the objects in s cannot restore the state of the last upload, or if they are not encrypted for the
-// current recipients. Otherwise it records the sizes of the objects, so that the next call can detect a change, and returns nil.
+// defect returns an error if the backup objects in s are not sufficient to restore the state of the last upload of log entries, or if they
+// are not encrypted for the current recipients. Otherwise it records the sizes of the objects, so that the next call can detect a change,
+// and returns nil.
 func (t *term) defect(s *series.Series) error {
 	name := t.verified.Name()
 	if !slices.ContainsFunc(s.Fulls, func(o series.Object) bool { return o.Verified && o.Name() == name }) {
@@ -160,7 +162,8 @@ func (t *term) defect(s *series.Series) error {
 	return nil
 }
 
-// startBranch continues the backups in a new branch, so that a restore never combines the objects of two different logs.
+// startBranch makes the leader write all further backups under a new branch number (see [series.Branches]), so that a restore never
+// combines backups from two Raft logs that have diverged.
 func (t *term) startBranch(branches series.Branches) {
 	t.branch = max(t.branch, branches.Latest().Branch) + 1
 	t.linked = false
@@ -169,8 +172,8 @@ func (t *term) startBranch(branches series.Branches) {
 		"or such a copy has used the destination", t.Store))
 }
 
-// requestFull records that the destination cannot restore the current state. It clears the times of the last backup and upload in the
-// member's status, and requests a full backup.
+// requestFull requests a full backup because the stored backups are not sufficient to restore the current state. It reports the cause in
+// the member's status, and clears the times of the last backup and upload there.
 func (t *term) requestFull(cause error) {
 	c := &t.checks
 	c.pause = backoff.Next(c.pause, t.firstPause(), t.maxPause())

@@ -17,8 +17,8 @@ import (
 // fullState describes the attempts to create a full backup.
 type fullState struct {
 	running bool
-	// failed is the backup of the last attempt if it failed. The next attempt uses the same snapshot, so that
-	// a broken destination does not cause a new snapshot every time.
+	// failed describes the full backup that the last attempt could not store; it is zero if there is none. The next attempt reuses the
+	// snapshot of this backup, so that a broken backup destination does not cause a new snapshot every time.
 	failed series.Object
 	pause  time.Duration
 	next   time.Time // no attempt starts earlier
@@ -55,7 +55,7 @@ func (t *term) startFull(ctx context.Context) {
 	})
 }
 
-// finishFull records the result of the full backup o. logBytes is the value of t.logBytes at its start.
+// finishFull records the success or failure of the full backup o. logBytes is the value that t.logBytes had when this backup started.
 func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, err error) {
 	if err != nil {
 		pause := backoff.Next(t.full.pause, t.firstPause(), t.maxPause())

@@ -54,7 +54,8 @@ func (t *term) startInspection(ctx context.Context) {
 			err = t.compareChecksum(ctx, base)
 			t.revokeChecksum(ctx, err)
 		}
-		// If the inherited backup is damaged or unreadable, the older objects may still be needed, and nothing is deleted.
+		// If the full backup of the previous leader is damaged or unreadable, delete nothing, because a restore may still need the older
+		// backups.
 		compared := err == nil
 		retention, known := t.retention(ctx)
 		if compared && retention != nil {

@@ -17,7 +17,8 @@ type markList struct {
 	marks []series.Mark
 }
 
-// record adds a mark with the member's current log index, state hash and time, and returns the newest mark.
+// record adds a [series.Mark] with the member's current log index, state hash and time to the list, and returns the newest element of the
+// list.
 func (l *markList) record(ctx context.Context, member Member) (m series.Mark, err error) {
 	m.Index, m.Hash, err = member.StateHash(ctx)
 	if err != nil {
@@ -27,12 +28,12 @@ func (l *markList) record(ctx context.Context, member Member) (m series.Mark, er
 	return l.add(m), nil
 }
 
-// maxClockStep is the largest backward jump of the system clock that markList compensates for. After a smaller jump, it adjusts the
-// times of new marks so that they still increase. After a larger jump, new marks have the time of the clock.
+// maxClockStep is the largest backward jump of the system clock that markList compensates for. After a smaller jump, markList adjusts the
+// times that it records, so that they still increase. After a larger jump, it records the time of the clock unchanged.
 const maxClockStep = time.Minute
 
-// add appends the mark m, unless a concurrent call has already added a mark with a higher log index. It returns the last mark of the
-// list.
+// add appends m to the list, unless a concurrent call has already added an element with a higher log index. It returns the last element of
+// the list.
 func (l *markList) add(m series.Mark) series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,7 +46,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Marks are at least two milliseconds apart, because timeOf gives a full backup the millisecond before a mark.
+		// Keep the times in the list at least two milliseconds apart, because timeOf can date a full backup one millisecond before such a
+		// time.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -62,8 +64,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 	return m
 }
 
-// thin reduces the older half of the marks to about one per minute. If that is not enough, it removes the
-// oldest marks, which are then several days old.
+// thin shortens the list: in its older half, it keeps only about one [series.Mark] per minute. If the list is still too long, thin removes
+// the oldest elements, which are then several days old.
 func (l *markList) thin() {
 	const half, limit = series.MaxMarks / 2, series.MaxMarks * 3 / 4
 	kept := l.marks[:1]
@@ -76,8 +78,9 @@ func (l *markList) thin() {
 	l.marks = slices.Delete(kept, 0, max(0, len(kept)-limit))
 }
 
-// extend adds a mark which records that the cluster was idle from the last mark until now. applied is the member's applied index. If
-// it differs from the index of the last mark, the cluster was not idle, and extend returns false and adds nothing.
+// extend records that the cluster has been idle until now: it appends a copy of the last [series.Mark] with the time now. applied is the
+// member's applied index. If it differs from the log index of the last mark, the cluster was not idle, and extend adds nothing and returns
+// false.
 func (l *markList) extend(applied uint64, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,16 +93,18 @@ func (l *markList) extend(applied uint64, now time.Time) bool {
 	return true
 }
 
-// following returns the marks to store in the next upload, which follows the object o and ends with the mark last. If the cluster was
-// idle after o, the result includes the mark at the end of the idle period. A restore needs that mark to distinguish an idle period
-// from a period in which no member has recorded the times of the changes.
+// following returns the marks (log indexes with their times; see [series.Mark]) to store in the next upload of log entries. That upload
+// follows the backup object o and ends at the mark last. If the cluster was idle after o, the result includes the mark at the end of the
+// idle period. A restore needs that mark to distinguish an idle period from a period in which no member has recorded the times of the
+// changes.
 func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	return slices.DeleteFunc(l.between(o.Last-1, last), func(m series.Mark) bool {
 		return m.Index == o.Last && !m.Time.After(o.To) && m != last
 	})
 }
 
-// between returns the marks whose index is higher than after and that precede last. It appends last to them.
+// between returns each [series.Mark] in the list that has a log index greater than the argument after and is older than the argument last.
+// The result ends with last itself.
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,9 +121,9 @@ func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	return append(marks, last)
 }
 
-// timeOf returns the time to record for a snapshot with the given log index. began is the time at which the snapshot was requested,
-// and last is a mark that was recorded after the snapshot. All writes in the snapshot happened before the returned time, and all marks
-// with a higher index have a later time.
+// timeOf returns the time to record for a snapshot with the given log index. began is the time at which the snapshot was requested, and
+// last is a [series.Mark] (a log index with its time) that was recorded after the snapshot. All writes in the snapshot happened before the
+// returned time, and all marks with a higher index have a later time.
 func (l *markList) timeOf(index uint64, began time.Time, last series.Mark) time.Time {
 	marks := l.between(index, last)
 	if first := marks[0]; first.Index > index && !first.Time.Before(began.Round(0)) {

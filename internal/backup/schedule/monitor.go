@@ -64,8 +64,8 @@ func (m *monitor) run(ctx context.Context, cfg Config) {
 	}
 }
 
-// attempt runs one test. If the test takes longer than patience, attempt reports a failure. It still waits for the end of the
-// test, so that blocked calls do not accumulate.
+// attempt tests the backup destination once. If the test takes longer than the duration patience, attempt reports a failure. It still waits
+// for the end of the test, so that blocked calls do not accumulate.
 func (m *monitor) attempt(ctx context.Context, p probe, patience time.Duration) (markers []string, err error) {
 	done := make(chan struct{})
 	go func() {

@@ -23,7 +23,7 @@ type peers struct {
 	removed kv.BackupSchedule
 	host    Host
 	started time.Time
-	// patience is how long a starting member is expected to need until it reports its backup settings.
+	// patience is the expected time from the start of a member until it can report its backup settings.
 	patience time.Duration
 	// wasEncrypted means that the cluster was restored from encrypted backups.
 	wasEncrypted bool
@@ -39,12 +39,13 @@ type peer struct {
 	settings *kv.BackupSchedule // nil if they are unknown
 }
 
-// follow refreshes the settings until ctx ends. It also runs on followers, so that a new leader knows the settings of a leader
-// that has failed.
+// follow periodically requests the backup settings of all members until ctx ends. It also runs on followers, so that a new leader knows the
+// settings of a leader that has failed.
 func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	for ok := true; ok; ok = sleep(ctx, interval) {
 		p.refresh(ctx)
-		// The members of a cluster often start together, so unknown settings are requested again soon after the start.
+		// The members of a cluster often start together. If some have not reported their backup settings yet, ask again soon after the
+		// start.
 		justStarted := time.Since(p.started) < interval
 		if justStarted && len(p.unknown()) > 0 && sleep(ctx, p.patience) {
 			p.refresh(ctx)
@@ -52,7 +53,7 @@ func (p *peers) follow(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// refresh requests the settings of all members. A member that does not respond keeps its last known settings.
+// refresh requests the backup settings of all members. For a member that does not respond, p keeps the last known settings.
 func (p *peers) refresh(ctx context.Context) {
 	o, err := p.host.Reports(ctx)
 	p.mu.Lock()
@@ -83,7 +84,7 @@ func (p *peers) refresh(ctx context.Context) {
 	p.members = members
 }
 
-// unknown returns the names of the members whose settings are unknown.
+// unknown returns the names of the members whose backup settings are unknown.
 func (p *peers) unknown() (names []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,12 +136,13 @@ func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	return own
 }
 
-// recipients returns the recipients of the first member that has some.
+// recipients returns the encryption recipients (public keys) of the first member that has any in its backup settings.
 func (p *peers) recipients() (archive.Recipients, error) {
 	return archive.ParseRecipients(p.inherited(kv.BackupSchedule{}).Recipients)
 }
 
-// retention returns the longest retention of all members. known is false while the settings of a member are unknown.
+// retention returns the longest backup retention that any member has configured. known is false while the backup settings of a member are
+// unknown.
 func (s *scheduler) retention(ctx context.Context) (_ *series.Retention, known bool) {
 	if s.peers == nil || s.Retention == nil {
 		return s.Retention, true
@@ -188,7 +190,8 @@ func (t *term) borrowRecipients(ctx context.Context) bool {
 	return true
 }
 
-// checkPlain returns an error if the newest object is encrypted.
+// checkPlain returns an error if the newest object in the backup destination is encrypted. unknown lists the members whose backup settings
+// are unknown, for the error message.
 func (t *term) checkPlain(ctx context.Context, unknown []string) error {
 	branches, err := series.ListRecent(ctx, t.Store, t.cluster, math.MaxInt)
 	if err == nil && branches.Latest().Newest().Keys != 0 {

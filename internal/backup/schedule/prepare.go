@@ -15,7 +15,7 @@ import (
 // prepareTimeout limits the test of a destination before a schedule is stored.
 const prepareTimeout = 20 * time.Second
 
-// Prepare returns the schedule that results from a change, after it has tested the destination.
+// Prepare applies the change c to the backup schedule old, tests the backup destination, and returns the new schedule.
 func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.BackupScheduleChange) (kv.StoredBackupSchedule, error) {
 	next := old
 	confirmed := c.Confirm || c.Destination != nil
@@ -35,7 +35,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 			"an earlier schedule was removed below feature level 4, so its encryption and retention are unknown; nothing was changed"),
 			"specify the recipients or no encryption, and all four periods of the retention")
 	case old.Destination == "":
-		// The new schedule replaces the settings of the members, and must protect the backups at least as well as they do.
+		// The new schedule replaces the members' own backup settings, so by default its encryption and retention are at least as strong as
+		// theirs.
 		p := &peers{host: r.Host}
 		p.refresh(ctx)
 		next.BackupSchedule = p.inherited(r.Own)
@@ -84,8 +85,8 @@ func (r *Runner) Prepare(ctx context.Context, old kv.StoredBackupSchedule, c kv.
 	return next, next.Check()
 }
 
-// statesProtection reports whether c specifies both the encryption and the complete retention. The result of such a change
-// does not depend on the settings of the members.
+// statesProtection reports whether the schedule change c specifies both the encryption and all retention periods. The resulting schedule
+// then takes neither from the members' own backup settings.
 func statesProtection(c *kv.BackupScheduleChange) bool {
 	statesCalendar := c.KeepDaily != nil && c.KeepWeekly != nil && c.KeepMonthly != nil
 	statesAllPeriods := c.KeepAll != nil && statesCalendar

@@ -35,15 +35,18 @@ func markerDir(cluster kv.ClusterID) string { return cluster.String() + "/storag
 type probe struct {
 	store   destination.Store
 	cluster kv.ClusterID
-	// object is the name of the temporary object that the test writes. Tests that can run at the same time use different names.
+	// object is the name of the temporary object that the test writes to the backup destination. Tests that can run at the same time use
+	// different names.
 	object string
 	// marker is the name of the marker file that the destination must contain. If it is empty, no particular file is required.
 	marker string
-	// If onlyMarkers is true, the test checks the marker files, but writes no test object.
+	// If onlyMarkers is true, the test of the backup destination checks only the marker files (see markerText), and writes no test object.
 	onlyMarkers bool
-	// mayDelete is false if the schedule deletes nothing. The test then accepts credentials that cannot delete objects.
+	// mayDelete is false if the backup schedule never deletes backups. The test of the backup destination then accepts credentials that
+	// cannot delete objects.
 	mayDelete bool
-	// If renew is true, the test rewrites the marker file, so that an external cleanup job that deletes old files does not delete it.
+	// If renew is true, the test of the backup destination rewrites the marker file (see markerText), so that an external cleanup job that
+	// deletes old files does not delete it.
 	renew bool
 }
 

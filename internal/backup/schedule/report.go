@@ -68,7 +68,7 @@ func (r *report) result(t task, err error) {
 	r.failures[t] = strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
-// incomplete records why the destination cannot restore the current state.
+// incomplete logs why the stored backups are not sufficient to restore the current state, and records this cause for the member's status.
 func (r *report) incomplete(cause error) {
 	r.log.Warn("the destination cannot restore the current state; creating a full backup", "cause", cause)
 	r.failures[restoring] = cause.Error() + "; the leader creates a new full backup"

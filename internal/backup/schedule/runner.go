@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Host is a [Member] with access to the stored schedule and to the other members.
+// Host is a [Member] with access to the cluster's stored backup schedule and to the other members.
 type Host interface {
 	Member
 	MemberID() kv.MemberID
@@ -93,7 +93,7 @@ func sameVersion(a, b *kv.StoredBackupSchedule) bool {
 	return a.Version == b.Version && a.Paused == b.Paused
 }
 
-// runVersion creates the backups of one version of the schedule, and tests its destination, until ctx ends.
+// runVersion creates backups according to one version of the backup schedule, and tests the backup destination, until ctx ends.
 func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule) {
 	s := stored.BackupSchedule
 	if s.Destination == "" {
@@ -138,8 +138,9 @@ func (r *Runner) runVersion(ctx context.Context, stored kv.StoredBackupSchedule)
 	group.Wait()
 }
 
-// config converts a schedule to a Config. otherServer is true if its bucket must not be at AWS. The intervals in the result are set
-// even after an error. Errors do not quote the recipients, because a user may have entered a private key by mistake.
+// config converts a backup schedule to a Config. otherServer is true if the schedule's bucket is on an S3 server other than AWS; it is then
+// an error if the member's settings lead to AWS. The intervals in the result are set even after an error. Errors do not quote the
+// recipients, because a user may have entered a private key by mistake.
 func (r *Runner) config(s *kv.BackupSchedule, otherServer bool) (cfg Config, err error) {
 	cfg = Config{
 		Interval: s.Interval, Retention: retentionOf(s), Logger: r.Logger,

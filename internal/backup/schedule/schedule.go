@@ -33,7 +33,7 @@ type Member interface {
 	// SendTo writes the snapshot file with the given log index to w and verifies the file. It
 	// returns [snapshot.ErrNotFound] if a newer snapshot has replaced the file.
 	SendTo(index uint64, w io.Writer) error
-	// Leads returns the cluster ID, and the term if the member is the leader, otherwise 0.
+	// Leads returns the cluster ID and the current Raft term. The returned term is 0 if the member is not the leader.
 	Leads() (cluster, term uint64)
 	// KnowsLeader reports whether the member is the leader or has recently heard from it. It does not wait.
 	KnowsLeader() bool
@@ -46,7 +46,7 @@ type Member interface {
 	Entries(lo, hi uint64, maxBytes int64) ([]wal.Entry, error)
 	// BackupEnded reports a full backup to the observers of the member.
 	BackupEnded(observe.Backup)
-	// SetStats sets the values for the status and the metrics.
+	// SetStats sets the backup statistics that the member shows in its status and its metrics.
 	SetStats(kv.BackupStats)
 }
 
@@ -97,20 +97,20 @@ func (c *Config) inspectAfter() time.Duration { return c.UploadInterval * 360 }
 
 const (
 	defaultUploadInterval = 10 * time.Second
-	// quorumTimeout limits how long the method mark waits for a quorum to confirm the current state.
+	// quorumTimeout limits how long [scheduler.mark] waits for a quorum to confirm the current state.
 	quorumTimeout = 5 * time.Second
-	// lastUploadTimeout limits the upload of the remaining entries when the member stops.
+	// lastUploadTimeout limits how long a member that stops may take to upload its remaining log entries to the backup destination.
 	lastUploadTimeout = 3 * time.Second
 	// stopTimeout limits how long Run waits for its goroutines after ctx has ended. The limit is necessary because a call to an
 	// unresponsive file server can block forever.
 	stopTimeout = lastUploadTimeout + 3*time.Second
 )
 
-// scheduler creates the backups of one version of the schedule, in all terms in which the member is the leader.
+// scheduler creates the backups for one version of the backup schedule, in all Raft terms in which the member is the leader.
 type scheduler struct {
 	Config
-	// borrows is true if the member has no recipients of its own. At the start of each term, borrowRecipients then sets
-	// Recipients and keys from the settings of the other members.
+	// borrows is true if the member has no encryption recipients of its own. At the start of each Raft term, borrowRecipients then sets the
+	// fields Recipients and keys from the backup settings of the other members.
 	borrows bool
 	keys    uint32 // the fingerprint of the recipients
 	member  Member
@@ -164,8 +164,8 @@ func (s *scheduler) recordMarks(ctx context.Context) {
 	for s.wait(ctx) {
 		now := time.Now()
 		applied, _ := s.member.Indexes()
-		// An unchanged applied index proves that the cluster was idle only if this member has been running and connected to a leader
-		// all the time. If the process was paused or knows no leader, it must ask a quorum instead.
+		// An unchanged applied index proves that the cluster was idle only if this member has been running and connected to a leader all
+		// the time. If the process was suspended for some time or knows no leader, it must ask a quorum instead.
 		connected := now.Sub(current) < 3*s.tick() && s.member.KnowsLeader()
 		if connected {
 			extended := s.marks.extend(applied, now)

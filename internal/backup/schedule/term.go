@@ -48,11 +48,11 @@ type term struct {
 	inspection inspectionState
 }
 
-// complete reports whether the destination can restore the state of the last upload.
+// complete reports whether the stored backups are sufficient to restore the state of the last upload of log entries.
 func (t *term) complete() bool { return t.verified.Full && t.verified.Last >= t.needed }
 
-// publish sets the times of the last verified backup and of the last upload in the member's status. It reports a time only if the
-// destination can restore the state of that time.
+// publish sets the times of the last verified backup and of the last upload in the member's status. It reports a time only if the stored
+// backups are sufficient to restore the state of that time.
 func (t *term) publish() {
 	s := &t.report.stats
 	switch {
@@ -74,14 +74,16 @@ func (t *term) leads() bool {
 	return number == t.number
 }
 
-// receive applies the waiting results of the full backup and the inspection.
+// receive runs the functions that wait in the channel t.results. With these functions, the background goroutines (full backup and
+// inspection) store their results in t.
 func (t *term) receive() {
 	for len(t.results) > 0 {
 		(<-t.results)()
 	}
 }
 
-// result reports the result of a task, unless the end of the term caused it.
+// result records the success or failure of a backup task in the member's status. It ignores an error that may only be due to the end of
+// this member's leadership or to a new backup schedule.
 func (t *term) result(ctx context.Context, task task, err error) {
 	if err == nil || !t.interrupted(ctx, err) {
 		t.report.result(task, err)
@@ -89,7 +91,7 @@ func (t *term) result(ctx context.Context, task task, err error) {
 	t.publish()
 }
 
-// interrupted reports whether the end of the term or a new schedule can have caused err.
+// interrupted reports whether err may only be due to the end of ctx, the loss of leadership, or a change of the backup schedule.
 func (t *term) interrupted(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || !t.leads() || errors.Is(err, errReplaced)
 }
@@ -106,8 +108,8 @@ func (t *term) step(ctx context.Context) {
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// If a full backup has become due only during the upload, start it in the next call of step, which first uploads the new entries.
-	// Start it at once only if the destination cannot restore the uploaded state.
+	// If a full backup has become due only during the upload of log entries, leave it to the next call of [term.step], which first uploads
+	// the newer entries. Start it at once only if the stored backups are not sufficient to restore the uploaded state.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)
@@ -117,7 +119,7 @@ func (t *term) step(ctx context.Context) {
 	}
 }
 
-// upload examines the destination if that is due, and uploads the new log entries.
+// upload uploads the new log entries to the backup destination. Before that, it lists and checks the stored backups if this is due.
 func (t *term) upload(ctx context.Context) {
 	began := time.Now()
 	failedBefore := t.report.fails(uploading)
@@ -159,8 +161,8 @@ func (t *term) entrySum(index uint64) uint32 {
 	return series.EntrySum(&entries[0])
 }
 
-// uploadLog uploads the entries that were applied since the last upload. An idle cluster uploads an object without entries
-// once per idleInterval. That object shows that the destination works and is complete.
+// uploadLog uploads the entries that were applied since the last upload. An idle cluster uploads an object without entries once per
+// idleInterval. That object shows that the backup destination works, and that no newer entries are missing from it.
 func (t *term) uploadLog(ctx context.Context) error {
 	applied, _ := t.member.Indexes()
 	if applied == t.uploaded.Last && time.Since(t.uploaded.To).Abs() < t.idleInterval() && !t.report.fails(uploading) {

@@ -18,7 +18,7 @@ func (b Branches) search(branch int) (int, bool) {
 	return slices.BinarySearchFunc(b, branch, func(s *Series, branch int) int { return cmp.Compare(s.Branch, branch) })
 }
 
-// Get returns the series with the given branch number. If that branch has no objects, the series is empty.
+// Get returns the backups that have the given branch number; see [Branches]. If there are none, it returns an empty [Series].
 func (b Branches) Get(branch int) *Series {
 	if i, found := b.search(branch); found {
 		return b[i]
@@ -26,7 +26,7 @@ func (b Branches) Get(branch int) *Series {
 	return &Series{Branch: branch}
 }
 
-// Latest returns the last series that has objects, or an empty one.
+// Latest returns the non-empty [Series] of backups with the highest branch number, or an empty Series if there is none.
 func (b Branches) Latest() *Series {
 	for _, s := range slices.Backward(b) {
 		if !s.Empty() {
@@ -36,13 +36,16 @@ func (b Branches) Latest() *Series {
 	return &Series{}
 }
 
-// ErrConcurrent means that two branches contain the requested time, so the user must select one.
+// ErrConcurrent means that two copies of the cluster have both stored backups for the requested time, so the user must select the backups
+// of one copy; see [Branches].
 var ErrConcurrent = errors.New("two copies of the cluster have stored backups at the same time")
 
-// MaxSilence is the time after the newest object of a branch after which the cluster that wrote the branch is assumed to have stopped.
+// MaxSilence is used to decide whether a copy of a cluster still runs; see [Branches]. The copy is assumed to have stopped if its newest
+// backup object is older than MaxSilence.
 const MaxSilence = 10 * time.Minute
 
-// At returns the series that the cluster used at a time, or the latest one if at is zero. b must not contain an empty series.
+// At returns the [Series] to which the cluster wrote its backups at the given time, or the latest Series if at is zero. b must not contain
+// an empty Series.
 func (b Branches) At(at time.Time) (*Series, error) {
 	i := len(b) - 1
 	for i > 0 && !at.IsZero() && b[i].start().After(at) {
@@ -65,12 +68,13 @@ func (b Branches) At(at time.Time) (*Series, error) {
 	return s, nil
 }
 
-// overlaps reports whether s began while the cluster of an earlier branch still stored backups.
+// overlaps reports whether the backups in s began before the backups in earlier had ended. If so, two copies of the cluster ran at the same
+// time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since divides the branch first and all later branches into two groups. sequence contains first and its successors, each of which
-// began after the previous one had ended. copies contains the branches of clusters that ran in parallel: each began while a branch in
-// sequence still received backups.
+// Since divides the [Series] first and all Series with a higher branch number into two groups. The result sequence contains first and its
+// successors, each of which began after the previous one had ended. The result copies contains the backups of cluster copies that ran in
+// parallel: each began while a Series in sequence still received backups.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {

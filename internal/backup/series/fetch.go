@@ -23,7 +23,8 @@ func (r *Reader) opener(ctx context.Context, o Object) opener {
 	return func() (io.ReadCloser, error) { return r.Store.Get(ctx, o.Name()) }
 }
 
-// read passes the content of o to the function use. Its error names the object.
+// read opens the backup object o, and passes its decrypted and decompressed content to the function use. A returned error contains the name
+// of the object.
 func (r *Reader) read(o Object, open opener, use func(content io.Reader) error) error {
 	body, err := open()
 	if err != nil {

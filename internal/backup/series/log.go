@@ -29,7 +29,7 @@ const (
 	entryPrelude  = 13
 	maxEntryBytes = 1 << 30
 
-	// MaxMarks is the maximum number of marks in an upload.
+	// MaxMarks is the maximum number of [Mark] values (log indexes with their times) in one upload of log entries.
 	MaxMarks = 1 << 15
 )
 
@@ -54,8 +54,8 @@ func EntrySum(e *wal.Entry) uint32 {
 	return crc32.Update(uint32(position^position>>32), castagnoli, e.Data)
 }
 
-// WriteLog writes the log entries o.First to o.Last to w, after a header that contains marks. It obtains the entries from the function
-// read, which must return one or more consecutive entries from index lo up to at most hi-1.
+// WriteLog writes the log entries o.First to o.Last to w, after a header that contains the argument marks (log indexes with their times).
+// It obtains the entries from the function read, which must return one or more consecutive entries from index lo up to at most hi-1.
 func WriteLog(w io.Writer, o Object, marks []Mark, read func(lo, hi uint64) ([]wal.Entry, error)) error {
 	b := le.AppendUint32([]byte(logMagic), logVersion)
 	b = le.AppendUint64(b, uint64(o.Cluster))

@@ -31,11 +31,11 @@ type Object struct {
 	Cluster kv.ClusterID
 	Branch  int
 	Full    bool
-	// First and Last are log indexes. An upload of an idle cluster has no entries: First is then Last+1.
-	// A full backup has no First.
+	// First and Last are the indexes of the first and the last log entry in the object. An upload from an idle cluster has no entries:
+	// First is then Last+1. For a full backup, only Last is set.
 	First, Last uint64
 	Term        uint64
-	// From and To are the times of the first and the last state that the object restores, in whole milliseconds.
+	// From and To are the times of the first and the last state that can be restored from the object, in whole milliseconds.
 	From, To time.Time
 	Sum      uint32
 	// Keys is the fingerprint of the public keys for which the object is encrypted, or 0 if the object is not encrypted.
@@ -114,7 +114,8 @@ func parseName(name string) (o Object, ok bool) {
 	return o, o.Full || validRange
 }
 
-// Series contains the objects of one branch of a cluster.
+// Series contains the full backups and the uploads of log entries that come from one Raft log of a cluster. A cluster has several Series if
+// its log has diverged; see [Branches].
 type Series struct {
 	Cluster kv.ClusterID
 	Branch  int
@@ -124,14 +125,14 @@ type Series struct {
 	leftovers []leftover
 }
 
-// leftover is a partial file, or a checksum file without its backup.
+// leftover is a useless file in the backup destination: an incompletely written object, or a checksum file whose backup is missing.
 type leftover struct {
 	name string
 	term uint64
 }
 
 // ListAll returns the backups in a store, with one element for each cluster. The cluster with the newest backup is last. The result
-// contains no empty series.
+// contains no empty [Series].
 func ListAll(ctx context.Context, store destination.Store) (all []Branches, err error) {
 	objects, err := store.List(ctx, "", "")
 	if err != nil {
@@ -158,8 +159,8 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the uploads of log entries that precede the newest verified full backup of the given branch. If
-// branch is higher than all existing branch numbers, it uses the latest branch instead.
+// ListRecent is like [List], but omits the uploads of log entries that precede the newest verified full backup with the given branch number
+// (see [Branches]). If branch is higher than all existing branch numbers, it uses the latest branch instead.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {
@@ -176,7 +177,7 @@ func ListRecent(ctx context.Context, store destination.Store, cluster kv.Cluster
 	return group(append(fulls, logs...))[cluster], nil
 }
 
-// group sorts the objects into series. It ignores unknown names.
+// group groups the listed objects by cluster and by branch number; see [Branches]. It ignores objects whose names are not those of backups.
 func group(objects []destination.Object) map[kv.ClusterID]Branches {
 	exists := make(map[string]bool, len(objects))
 	for _, listed := range objects {
@@ -224,7 +225,7 @@ func compare(a, b Object) int {
 // Empty reports whether s has no objects.
 func (s *Series) Empty() bool { return len(s.Fulls)+len(s.Logs) == 0 }
 
-// Newest returns the object with the latest state, or the zero value if s is empty.
+// Newest returns the backup object that contains the latest cluster state, or the zero value if s is empty.
 func (s *Series) Newest() (newest Object) {
 	for _, list := range [][]Object{s.Fulls, s.Logs} {
 		if len(list) > 0 && compare(list[len(list)-1], newest) > 0 {

@@ -25,8 +25,8 @@ func (s *Series) chain() chain {
 	return c
 }
 
-// next returns the upload that continues the log after the object from without a gap. If several uploads do, it returns the one with
-// the highest last index.
+// next returns the upload of log entries that continues, without a gap, where the argument from ends. If there are several such uploads, it
+// returns the one with the highest last index.
 func (c chain) next(from Object) (Object, bool) {
 	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
 	if i < 0 || compare(c.logs[i], from) <= 0 {
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the uploads that continue the log after the object from without a gap. It stops at the first upload that reaches the
-// log index last.
+// follow returns the uploads of log entries that continue, without a gap, where the argument from ends. It stops at the first upload that
+// reaches the log index last.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -52,7 +52,7 @@ func (c chain) follow(from Object, last uint64) (logs []Object) {
 // noLimit is greater than all log indexes.
 const noLimit = 1 << 63
 
-// Chain returns base and the uploads that continue it without a gap.
+// Chain returns the backup object base, followed by the uploads of log entries that continue it without a gap.
 func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
@@ -79,8 +79,8 @@ type Period struct {
 	end Object // the last object
 }
 
-// Periods returns the periods in the order of the log. It also returns the uploads that follow a gap, and
-// therefore belong to no period. It uses only the names of the objects.
+// Periods returns the spans of time that can be restored (see [Period]), in the order of the Raft log. It also returns the uploads that
+// follow a gap in the log entries, and therefore belong to no period. It uses only the names of the objects.
 func (s *Series) Periods() (periods []Period, afterGap []Object) {
 	c := s.chain()
 	var starts []uint64 // the log index at which each period starts

@@ -24,7 +24,7 @@ type Reader struct {
 	Progress io.Writer
 }
 
-// Rebuilt is a state of the past. The caller must close it.
+// Rebuilt is a past state of the cluster that a [Reader] has rebuilt from backups. The caller must close it.
 type Rebuilt struct {
 	*backup.State
 	Time time.Time
@@ -43,9 +43,9 @@ type Rebuilt struct {
 // LimitError means that a state cannot be restored.
 type LimitError struct {
 	Cause error
-	// Last is the last time that can be restored, up to the requested time. It is zero if there is none.
+	// Last is the latest point in time that can be restored and is not after the requested time. It is zero if there is none.
 	Last time.Time
-	// First is the first time that can be restored. It is set only if Last is zero.
+	// First is the earliest point in time that can be restored. It is set only if Last is zero.
 	First time.Time
 
 	newestIntact bool // a verification has found damage, but the newest state can be restored
@@ -104,8 +104,8 @@ func (r *Reader) Rebuild(ctx context.Context, at time.Time) (*Rebuilt, error) {
 	}
 	var skipped []error
 	for _, base := range slices.Backward(r.Series.Fulls) {
-		// Skip a full backup that was taken after the requested time and is not older than the first entry of target, because it can
-		// contain changes from after that time.
+		// Skip a full backup that may contain changes from after the requested time. That is the case if it was taken after that time, and
+		// includes at least the first log entry of target.
 		tooLate := base.Last >= target.First && !at.IsZero() && base.To.After(at)
 		if base.Last > stop.Index || tooLate {
 			continue
@@ -153,8 +153,8 @@ func (r Reader) NewestReadable(ctx context.Context) (_ *Rebuilt, first error) {
 		if err == nil {
 			return b, first
 		}
-		// Try again without the objects that are encrypted for the same keys as the newest full backup, because older objects may use
-		// a key that is available.
+		// Older backups may be encrypted for a key that is available. Therefore, try again without the objects that are encrypted for the
+		// same keys as the newest full backup.
 		rest := *r.Series
 		failedKeys := rest.Newest().Keys
 		if len(rest.Fulls) > 0 {
@@ -172,8 +172,9 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the mark in target at which the replay ends. If target is a full backup, the hash in the mark is 0. If the
-// state at the time at is unknown, findStop returns the reason, together with the mark up to which the replay can be tried.
+// findStop returns the [Mark] (log index, state hash and time) in the backup object target at which the replay of the log must end. If
+// target is a full backup, the returned hash is 0. If the backups do not show the state at the time at, findStop returns an error, together
+// with the Mark up to which a replay can still be tried.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
@@ -189,8 +190,8 @@ func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (sto
 	if err != nil || at.Sub(target.To) <= tolerance || target.Last == r.Series.Newest().Last {
 		return stop, err
 	}
-	// The requested time is after the end of target. The state at the end of target is the right one only if a later upload continues
-	// the log without a gap. Otherwise changes before the requested time could be missing.
+	// The requested time is after the last state in the backup object target. That state is the right result only if a later upload
+	// continues the log without a gap. Otherwise, changes before the requested time could be missing.
 	logs := r.Series.chain().follow(target.Object, target.Last+1)
 	if len(logs) == 0 || logs[len(logs)-1].Last == target.Last {
 		return stop, r.gap(target.Last)
@@ -209,13 +210,13 @@ func (r *Reader) marks(ctx context.Context, upload Object) (marks []Mark, err er
 	return marks, err
 }
 
-// maxMarkAge is the longest normal time between a mark and the next change. A member records a mark every
-// second, and also at the end of an idle time.
+// maxMarkAge is the longest normal time from a [Mark] (a log index with its time) to the next change of the state. It is short because a
+// member records a Mark every second, and also at the end of an idle period.
 const maxMarkAge = 2 * time.Second
 
-// unknownUntil returns the value for [Rebuilt].UnknownUntil. If the mark stop is much older than at, the cluster was either
-// idle, or the member that uploaded the next changes was stopped or disconnected when they happened. In the second case,
-// these changes can be older than at, and the result is the time of the next mark.
+// unknownUntil returns the value for [Rebuilt].UnknownUntil. stop is the [Mark] of the rebuilt state, and at is the requested time. If stop
+// is much older than at, there are two possible causes: the cluster was idle, or the member that uploaded the next changes was stopped or
+// disconnected when they happened. In the second case, these changes can be older than at, and the result is the time of the next Mark.
 func (r *Reader) unknownUntil(ctx context.Context, target Object, stop Mark, at time.Time) time.Time {
 	if at.IsZero() || at.Sub(stop.Time) <= maxMarkAge {
 		return time.Time{}
@@ -265,8 +266,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance applies the uploads after base up to the mark stop. Afterwards, also after an error, b.Time is the time of the last
-// mark whose hash has matched the state.
+// advance applies to b the uploaded log entries that follow the full backup base, up to the log index stop.Index. When it returns, even
+// with an error, b.Time is the time of the last [Mark] whose hash has matched the state.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err
@@ -289,7 +290,8 @@ func (r *Reader) replay(ctx context.Context, b *Rebuilt, logs []Object, last uin
 	return nil
 }
 
-// applyLog applies the entries of an upload up to the index last. It skips those that b already contains.
+// applyLog applies the log entries in the uploaded object o to b, up to the log index last. It skips the entries that b has already
+// applied.
 func (b *Rebuilt) applyLog(content io.Reader, o Object, last uint64) error {
 	log, err := newLogReader(content, o)
 	if err != nil {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Retention selects the objects that a cluster keeps.
+// Retention selects the backups that a cluster keeps in the backup destination.
 type Retention struct {
-	// All is the time for which all objects are kept, so that every moment can be restored.
+	// All is how long all backups and uploads of log entries are kept, so that the cluster can be restored to any point in that time.
 	All time.Duration
 	// Daily, Weekly and Monthly are the numbers of days, ISO weeks and months whose last verified backup is kept. Days, weeks and
 	// months are in UTC, and those without a backup do not count.
@@ -62,7 +62,7 @@ func oldestBase(verified []Object, all, interval time.Duration) Object {
 	return verified[i]
 }
 
-// calendar returns the names of the daily, weekly and monthly backups. The newest backup is the first in verified.
+// calendar returns the names of the full backups that r keeps as daily, weekly or monthly backups. verified must be sorted, newest first.
 func (r Retention) calendar(verified []Object) map[string]bool {
 	kept := map[string]bool{}
 	keep := func(count int, unit func(t time.Time) (year, number int)) {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// moment is a state of the cluster that a backup object can restore. Its time comes from the clock of the member that recorded the
+// moment is a state of the cluster that can be restored from a backup object. Its time comes from the clock of the member that recorded the
 // state, and can be wrong.
 type moment struct {
 	Object
@@ -50,10 +50,10 @@ func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (
 // clock was wrong.
 const maxClockSkew = time.Minute
 
-// withoutClocksAhead omits the moments that were recorded while a clock was ahead. These are the moments between a forward
-// jump of the time, and a backward jump that is not larger.
+// withoutClocksAhead returns the given restorable states without those that were recorded while a member's clock was ahead. It omits the
+// states between a forward jump of the recorded time and a later backward jump of at most the same size.
 func withoutClocksAhead(moments []moment) (kept []moment) {
-	// rising contains the indexes of the elements of kept whose times increase. It omits moments that were recorded while a clock was
+	// rising contains the indexes of the elements of kept whose times increase. It omits the states that were recorded while a clock was
 	// behind, so that the later correction of that clock does not look like a forward jump.
 	var rising []int
 	for _, m := range moments {
@@ -77,7 +77,7 @@ func withoutClocksAhead(moments []moment) (kept []moment) {
 	return kept
 }
 
-// target returns the last moment at or before the time at, or the newest one if at is zero or after all moments.
+// target returns the last restorable state at or before the time at. It returns the newest state if at is zero or later than all states.
 func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bool) {
 	if at.IsZero() {
 		newest := r.Series.Newest()
@@ -104,11 +104,11 @@ func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	})
 }
 
-// lastPass returns the last moment in log order that was current at the time at: its own time is not after at, and the time of the
-// next moment is after at or has jumped backward.
+// lastPass returns the last restorable state, in log order, that was current at the time at: its own time is not after at, and the time of
+// the next state is after at or has jumped backward.
 //
-// It ignores a moment after which a clock that was behind has jumped forward. Such a moment only seems to be before at, and
-// its state contains later writes.
+// It ignores a state after which a clock that was behind has jumped forward. Such a state only seems to be older than at, and contains
+// later writes.
 func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	for i, m := range moments {
 		if m.time.After(at) {
@@ -131,8 +131,8 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether another moment matches the time at as well as target does, and is separated from target by a backward jump
-// of the clock. In that case, the backups do not show whether the times before or after the jump are correct.
+// hasRival reports whether another restorable state matches the time at as well as target does, and is separated from target by a backward
+// jump of the clock. In that case, the backups do not show whether the times before or after the jump are correct.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

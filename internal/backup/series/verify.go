@@ -61,8 +61,8 @@ func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	return nil, r.withLastTime(ctx, errors.Join(errs...))
 }
 
-// withLastTime adds the last time that can be restored to the errors of a verification. This time can be later
-// than the damage, because a restore does not need all objects.
+// withLastTime adds the latest point in time that can still be restored to cause, the error of a verification. This time can be later than
+// that of a damaged object, because a restore does not need all objects.
 func (r *Reader) withLastTime(ctx context.Context, cause error) error {
 	b, err := r.Rebuild(ctx, time.Time{})
 	if err == nil {

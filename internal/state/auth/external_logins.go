@@ -22,8 +22,8 @@ func ruleSetOf(serials []uint64) ruleSet {
 	return ruleSet(b)
 }
 
-// resolve returns the rules whose serial numbers are in set. It returns nil if one of these rules was deleted, or has
-// received a new serial number.
+// resolve returns the login rules whose serial numbers are in set. It returns nil if one of these rules was deleted or has received a new
+// serial number; both events end the rule's existing logins.
 func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	for ; len(set) >= 8; set = set[8:] {
 		at, ok := slices.BinarySearchFunc(t.rules, binary.BigEndian.Uint64([]byte(set[:8])), func(r *rule, serial uint64) int {
@@ -37,8 +37,8 @@ func (t *trusted) resolve(set ruleSet) (rules []*rule) {
 	return rules
 }
 
-// userOfRules returns an unnamed user that has the roles of all rules in set. It returns nil if one of these rules was deleted, or has
-// received a new serial number.
+// userOfRules returns an unnamed user that has the roles of all login rules in set. It returns nil if one of these rules was deleted or has
+// received a new serial number; both events end the rule's existing logins.
 func (t *Tables) userOfRules(set ruleSet) *user {
 	if len(t.rules) == 0 {
 		return nil
@@ -121,7 +121,7 @@ func (t *Tables) canRenew(old *LoginToken, name string, wall int64) bool {
 	return old.User == name && t.userOfRules(old.rules) != nil && wall < old.WallDeadline
 }
 
-// CountLogins maps the name of each rule to the number of external logins that have matched it.
+// CountLogins maps the name of each login rule to the number of external logins that have matched it.
 func (t *Tables) CountLogins(logins *LoginTokens) map[string]int {
 	counts := map[string]int{}
 	for _, token := range logins.byMark.Values() {
@@ -147,8 +147,8 @@ func (t *Tables) CurrentLogins(logins *LoginTokens, who string, wall int64) (all
 	return all
 }
 
-// DescribeLogin describes an external login. valid is false if a rule that the login has matched was deleted, or has
-// received a new serial number.
+// DescribeLogin describes an external login. valid is false if the login has ended because a login rule that it matched was deleted or has
+// received a new [trust.Rule.Serial].
 func (t *Tables) DescribeLogin(token *LoginToken) (l trust.CurrentLogin, valid bool) {
 	l = trust.CurrentLogin{Token: token.ID, Name: token.User, Deadline: token.WallDeadline, Root: t.loginIsRoot(token)}
 	for _, r := range t.resolve(token.rules) {

@@ -61,7 +61,7 @@ func (t *Tables) Issuers() (list []trust.Issuer) {
 	return list
 }
 
-// Rules returns the rules of all issuers. The caller must not modify them.
+// Rules returns the login rules of all JWT issuers. The caller must not modify them.
 func (t *Tables) Rules() []*trust.Rule {
 	list := make([]*trust.Rule, len(t.rules))
 	for i, r := range t.rules {
@@ -205,8 +205,8 @@ func (t *Tables) setRule(old, next *rule, issuerURL string) error {
 		next.Serial = t.nextNumber()
 	}
 	if sameCallers {
-		// The lineage of a rule lists every caller that has granted a part of the rule's access. Therefore, add the current caller to
-		// the lineage only if the change adds a role.
+		// The lineage (chain of creators) of a login rule lists every caller that has granted a part of the rule's access. Therefore, add
+		// the current caller to the lineage only if the change adds a role.
 		addsRole := !slices.Equal(commonRoles(next.Roles, old.Roles), next.Roles)
 		if !addsRole {
 			next.lineage = nil

@@ -21,10 +21,10 @@ type lineage []string
 const (
 	userPrefix, tokenPrefix, machinePrefix = "user:", "token:", "machine:"
 	issuerPrefix, rulePrefix               = "issuer:", "rule:"
-	// unknownCaller is the placeholder in a lineage for creators whose names were not recorded.
+	// unknownCaller is the placeholder in a credential's chain of creators for creators whose names were not recorded.
 	unknownCaller = "?"
-	// maxLineage limits the length of a lineage, which grows each time a token creates its own successor. Entries in the
-	// middle of a longer chain are replaced by unknownCaller.
+	// maxLineage limits the length of a credential's chain of creators, which grows each time a token creates its own successor. Entries in
+	// the middle of a longer chain are replaced by unknownCaller.
 	maxLineage = 32
 )
 
@@ -37,7 +37,7 @@ func (l lineage) with(names ...string) lineage {
 	return l
 }
 
-// ownLineage returns the lineage of u, followed by u itself.
+// ownLineage returns the names of the callers in u's chain of creators (see the type lineage), followed by the name of u itself.
 func (u *user) ownLineage() lineage {
 	if u.lineage == nil {
 		return lineage{unknownCaller, userPrefix + u.name}
@@ -76,7 +76,7 @@ func creatorLineage(a *accessToken, find func(name string) *accessToken, depth i
 	return l.with(qualified(a.creator))
 }
 
-// qualified converts a [CallerName] to an entry of a lineage.
+// qualified converts a [CallerName] to the form in which a lineage (a credential's chain of creators) stores it.
 func qualified(name string) string {
 	if strings.Contains(name, ":") {
 		return name
@@ -119,8 +119,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// The token of a machine needs the lineage of the invitation with which the machine has joined, but that invitation no longer
-	// exists. Copy the lineage from the token that reserves the machine's name, because the invitation has created that token.
+	// The token of a machine must have the same chain of creators as the invitation with which the machine has joined, but that invitation
+	// no longer exists. Copy the chain from the token that reserves the machine's name, because the invitation has created that token.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage
@@ -128,8 +128,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	}
 }
 
-// RecordPasswordSetter stores the lineage of a user if the change c has added the user or set its password. It modifies t,
-// so call it only directly after [Tables.With].
+// RecordPasswordSetter stores the caller and the caller's own creators as the lineage of a user, if the change c has added the user or set
+// its password. It modifies t, so call it only directly after [Tables.With].
 func (t *Tables) RecordPasswordSetter(c *Change, caller *Subject) {
 	u := t.findUser([]byte(c.Name))
 	setsPassword := c.Op == SetPassword && !u.noPassword

@@ -47,7 +47,7 @@ type Offboarding struct {
 	Caller Subject
 	// Logins contains the external logins.
 	Logins *LoginTokens
-	// Identities is the result of [Tables.Identities] for Who.
+	// Identities contains the external (JWT) identities that match the field Who, as returned by [Tables.Identities].
 	Identities []string
 	// Changed contains the credentials and issuers that were created or changed since a time that the operator has given. If Changed
 	// is not nil, the offboarding keeps all credentials that are not in it.
@@ -127,7 +127,8 @@ func (t *Tables) PlanOffboarding(o Offboarding) (steps []Step, err error) {
 	return steps, nil
 }
 
-// oldCredentials returns the credentials that are not in changed, or nothing if changed is nil.
+// oldCredentials returns the names of the credentials that are not in changed, the set of recently created or changed credentials; see
+// [Offboarding.Changed]. It returns nil if changed is nil.
 func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	if changed == nil {
 		return nil
@@ -135,7 +136,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	old := map[string]bool{}
 	for _, a := range t.accessTokens.list {
 		token := a.export()
-		// The token of a machine never counts as old, because the machine stores the token's secret itself, and not only a hash of it.
+		// Never exempt the token of a machine from the offboarding because of its age: the machine stores the token's secret itself, and
+		// not only a hash of it.
 		forMachine := token.MachineName() != "" || token.IsJoinToken()
 		old[a.name] = !changed[a.name] && !forMachine
 	}
@@ -148,7 +150,8 @@ func (t *Tables) oldCredentials(changed map[string]bool) map[string]bool {
 	return old
 }
 
-// redirected returns the names of the JWT issuers in changed, including deleted issuers, and the names of their rules.
+// redirected returns the names of the JWT issuers that are in the set changed, including deleted issuers, and the names of their login
+// rules. A change of an issuer can allow other people to match these rules; see [Offboarding.isRedirected].
 func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	names := map[string]bool{}
 	for name := range changed { // the order has no effect
@@ -160,8 +163,8 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 	return names
 }
 
-// isRedirected reports whether name, an entry of a lineage, is an issuer in o.Changed or a rule of such an issuer. This matters
-// because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
+// isRedirected reports whether name, an entry in a chain of creators, is a JWT issuer in o.Changed or a login rule of such an issuer. This
+// matters because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
 // keptCredentials returns the existing credentials that o.Keep selects, and the rules that the external login of o.Caller has matched.
@@ -178,7 +181,8 @@ func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	return kept
 }
 
-// Ends reports whether the step ends the access of its credential: it revokes a token, removes the credential or disables a password.
+// Ends reports whether this step of an offboarding plan ends the access of its credential: it revokes a token, removes the credential or
+// disables a password.
 func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
@@ -245,8 +249,8 @@ func keep(steps []Step, names []string, reason string) (found bool) {
 	return found
 }
 
-// keepLastRoot keeps one permanent root credential if the steps would end all of them, because nobody could then administer
-// the cluster. steps must contain a step for each credential.
+// keepLastRoot keeps one permanent root credential if the offboarding plan in steps would end all of them, because nobody could then
+// administer the cluster. steps must contain a step for each credential.
 func (t *Tables) keepLastRoot(steps []Step) {
 	var last *Step
 	for i := range steps {

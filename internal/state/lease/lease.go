@@ -53,7 +53,7 @@ type record struct {
 // goroutines may read the result of [Table.Copy].
 type Table struct {
 	leases *btree.Map[kv.LeaseID, record]
-	// deadlines has one element per lease: its indexedDeadline, then its ID, both big endian.
+	// deadlines has one element per lease: the lease's field indexedDeadline followed by the lease ID, both big endian.
 	deadlines *set
 	// attached has one element per key with a lease: the lease ID (big endian), then the key.
 	attached *set

@@ -20,7 +20,7 @@ type set struct {
 	// pages contains the pages in order. The key of each page is a lower bound of
 	// its entries; the key of the first page is "".
 	pages *btree.Map[string, *page]
-	// epoch counts the calls of copy. A page with a lower epoch may be shared and must not change.
+	// epoch counts the calls of the method copy. A page that was created at a lower count may be shared with a copy, and must not change.
 	epoch uint64
 	count int
 }

@@ -49,7 +49,7 @@ func (m *Machine) AppendAuthor(cmd []byte, a *kv.Author) []byte {
 	return appendAuthorTrailer(cmd, a)
 }
 
-// AppendMembersAuthor is like [AppendMembersCaller], but also adds the author a if history is enabled.
+// AppendMembersAuthor is like [AppendMembersCaller], but also adds the author a if the cluster records its history in the journal.
 func (m *Machine) AppendMembersAuthor(context []byte, c *kv.Caller, a *kv.Author) []byte {
 	flagAt := len(context)
 	context = AppendMembersCaller(context, c)

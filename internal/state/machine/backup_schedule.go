@@ -22,7 +22,7 @@ const maxScheduleBytes = (kv.MaxBackupRecipients + 3) * (kv.MaxBackupText + bina
 
 var errScheduleChanged = kv.Errorf(kv.FailedPrecondition, "another request has changed the backup schedule meanwhile; nothing was done")
 
-// BackupSchedule returns the stored schedule. The caller must not modify the recipients.
+// BackupSchedule returns the backup schedule that the cluster stores. The caller must not modify its list of encryption recipients.
 func (m *Machine) BackupSchedule() kv.StoredBackupSchedule { return m.config.Load().backups }
 
 // PauseBackups pauses the backup schedule, if there is one. Call it after a change of the state outside of the Raft log, such as a

@@ -92,7 +92,8 @@ func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 func (m *Machine) EndAccess(e auth.Ending, retired []Fingerprint) auth.Ended {
 	e.Time = m.applied.time
 	next, ended := m.DatedAuthTables().End(e)
-	// All logins end, because the state does not record which users have logged out. Clients log in again by themselves.
+	// End all logins, because the restored state does not show which users have logged out since the backup. Clients log in again by
+	// themselves.
 	m.access.set(next, auth.NewLoginTokens())
 	m.retire(retired)
 	return ended

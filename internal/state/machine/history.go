@@ -34,8 +34,8 @@ type History struct {
 	// ID changes whenever the recorded history is discarded and starts again. Journal records from histories with
 	// different IDs must not be mixed.
 	ID uint64
-	// Start is the revision, and Started the wall-clock time in milliseconds, at which the history started.
-	// Started is 0 until an entry has had a wall-clock time.
+	// Start is the revision, and Started the wall-clock time in milliseconds, at which the journal began to record changes. Started is 0
+	// until a log entry with a wall-clock time has been applied.
 	Start   kv.Revision
 	Started int64
 	// Purges contains the most recent purges, oldest first. PurgeCount counts all purges, including those that were dropped from this
@@ -50,9 +50,9 @@ type History struct {
 	Quotas []QuotaPeriod
 }
 
-// Loss records a period whose changes may be lost, because only members that a recovery has removed could know them. At the recovery,
-// the cluster has skipped from the revision After to the revision Next; the two can be equal. Since and Until are the wall-clock times
-// of the period, in milliseconds.
+// Loss records a period whose changes may be lost, because they may have reached only the members that a recovery has since removed. The
+// recovery has raised the cluster's revision from After to Next; the two can be equal. Since and Until are the start and end of the period,
+// as wall-clock times in milliseconds.
 type Loss struct {
 	After, Next  kv.Revision
 	Since, Until int64
@@ -102,7 +102,8 @@ func defaultHistory() *History {
 // History returns the current replicated settings and state of the journal. The caller must not modify the result.
 func (m *Machine) History() *History { return m.config.Load().history }
 
-// EnableHistory makes history a part of the initial state of a new cluster. Call it before [Machine.Bootstrap].
+// EnableHistory enables the journal (the record of changes on disk) in the initial state of a new cluster. Call it before
+// [Machine.Bootstrap].
 func (m *Machine) EnableHistory() {
 	c := *m.config.Load()
 	c.settings.Level = max(c.settings.Level, HistoryLevel)
@@ -142,7 +143,7 @@ func (m *Machine) RecordLoss(next kv.Revision, now time.Time) {
 	m.setHistory(&h)
 }
 
-// newHistory returns a history without records, which starts at the current revision.
+// newHistory returns a [History] with the settings s for an empty journal, which starts recording at the current revision.
 func (m *Machine) newHistory(s kv.HistorySettings) *History {
 	if !s.Enabled {
 		return &History{HistorySettings: s}
@@ -174,7 +175,7 @@ func (m *Machine) setHistory(h *History) {
 	m.resetEvents()
 }
 
-// EncodeHistory encodes a command that changes the settings of the history. now is the current time.
+// EncodeHistory encodes a command that changes the settings of the journal; see [History]. now is the current time.
 func EncodeHistory(dst []byte, c *kv.HistoryChange, now time.Time) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(kindHistory), 0), uint64(max(now.UnixMilli(), 0)))
 	dst = append(dst, boolByte(c.Enabled != nil)*historyEnabled|boolByte(c.MaxAge != nil)*historyMaxAge|

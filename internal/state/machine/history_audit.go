@@ -152,7 +152,7 @@ func (m *Machine) auditSettings(old, now Settings) {
 	}
 }
 
-// auditCompaction records a compaction, unless it is one of the regular compactions by the leader.
+// auditCompaction adds a compaction to the audit log, unless it is one of the leader's automatic compactions.
 func (m *Machine) auditCompaction(rev kv.Revision) {
 	if !m.recorder.enabled {
 		return

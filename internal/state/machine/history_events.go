@@ -14,15 +14,16 @@ type Series uint8
 
 // The series.
 const (
-	// Main is the series of the revisions that contain at least one ordinary change of a key, as opposed to the
-	// frequent changes in Busy.
+	// Main is the class of journal records for revisions that contain at least one ordinary change of a key, as opposed to the frequent
+	// changes in Busy.
 	Main Series = iota
-	// Busy is the series of the revisions that contain only frequent changes, such as heartbeats and locks. It has its own share of
-	// the journal's space, so that these revisions do not displace the records of Main.
+	// Busy is the class of journal records for revisions that contain only frequent changes, such as heartbeats and locks. It has its own
+	// share of the journal's space, so that these revisions do not displace the records of Main.
 	Busy
 	// Admin contains the administrative changes.
 	Admin
-	// QuotaMain and QuotaBusy replace the series Main and Busy for a revision that changes only keys in prefixes with a quota.
+	// QuotaMain and QuotaBusy are used instead of Main and Busy for the journal record of a revision that changes only keys in prefixes
+	// with a quota.
 	QuotaMain
 	QuotaBusy
 	SeriesCount
@@ -42,7 +43,7 @@ func (s Series) String() string {
 	return s.Public().String()
 }
 
-// KeySeries returns the series that contain changes of keys.
+// KeySeries returns the classes of journal records that describe changes of keys, that is, every [Series] except Admin.
 func KeySeries() []Series { return []Series{Main, Busy, QuotaMain, QuotaBusy} }
 
 // Mark identifies a journal record. Within each [Series], the records are numbered consecutively from 1, and a record has the same
@@ -61,12 +62,11 @@ type Marks [SeriesCount]Mark
 // Event tells the journal to write one record. The slices in an Event are valid as long as the [Batch] that contains the event.
 type Event struct {
 	Series Series
-	// Prev identifies the previous journal record in the same series, and Mark identifies the record of this event.
+	// Prev identifies the previous journal record of the same [Series], and Mark identifies the record of this event.
 	Prev, Mark Mark
 	// Author is the input of [DecodeAuthor].
 	Author []byte
-	// Admin is the encoded administrative change, which [DecodeAdmin] decodes. It is empty unless the event
-	// belongs to the series Admin.
+	// Admin is the encoded administrative change, which [DecodeAdmin] decodes. It is empty unless the field Series has the value [Admin].
 	Admin []byte
 }
 
@@ -101,14 +101,15 @@ type recorder struct {
 	enabled bool
 	// user and trailer identify the author of the current command: they are the name of the caller and the encoded author trailer.
 	user, trailer []byte
-	// shownUser is user as the journal stores it; see [trust.UserName]. The state does not depend on it.
+	// shownUser is the caller's name in the form that the journal stores; see [trust.UserName]. The replicated state does not depend on it.
 	shownUser []byte
 	// open records which kinds of changes the current transaction has made so far.
 	open changeKinds
 
-	// pending contains the events that the feed has not received yet.
+	// pending contains the journal events that have not been passed to the [Feed] yet.
 	pending Batch
-	// lastAuthor is the last encoded author in pending. nextAuthor is the memory in which addEvent encodes the next one.
+	// lastAuthor is the encoded author of the last event in the field pending. nextAuthor is the buffer in which addEvent encodes the
+	// author of the next event.
 	lastAuthor, nextAuthor []byte
 }
 
@@ -151,8 +152,8 @@ func isTemporaryKey(k *kv.KeyValue) bool { return k.Lease != 0 || k.Expires != 0
 
 func isReservedKey(key []byte) bool { return hasPrefix(key, kv.ReservedPrefix) }
 
-// MayBeBusy reports whether the journal may have stored the creation or deletion of the key k in the series [Busy]. This is possible
-// for temporary keys and for reserved keys.
+// MayBeBusy reports whether the journal may have classified the creation or deletion of the key k as a frequent change; see [Busy]. This is
+// possible for keys with a lease or a TTL, and for Concord's reserved keys.
 func MayBeBusy(k *kv.KeyValue) bool { return isTemporaryKey(k) || isReservedKey(k.Key) }
 
 func (r *recorder) notePut(now, prev *kv.KeyValue, hasQuota bool) {
@@ -190,7 +191,7 @@ func (c *changeKinds) add(key []byte, hasQuota, notable bool) {
 	}
 }
 
-// series returns the series in which the journal stores the revision.
+// series returns the class of the journal record (see [Series]) for a revision that has made the kinds of changes in c.
 func (c changeKinds) series() Series {
 	onlyQuotas := c.insideQuota && !c.outsideQuota
 	switch {
@@ -214,8 +215,8 @@ func (m *Machine) commit(tx *mvcc.Tx) kv.Revision {
 	return revision
 }
 
-// addEvent appends a journal event for the current command to the pending batch. The event gets the next record
-// number of the given series.
+// addEvent appends a journal event for the current command to the pending batch. The event gets the next record number in the given class
+// of journal records; see [Series].
 func (m *Machine) addEvent(series Series) {
 	r := &m.recorder
 	events := append(r.pending.events, byte(series))
@@ -235,7 +236,7 @@ func (m *Machine) addEvent(series Series) {
 	r.last[series] = Mark{Seq: r.last[series].Seq + 1, Revision: m.store.Revision(), Wall: r.wall, Time: m.applied.time}
 }
 
-// flushEvents passes the pending events to the feed.
+// flushEvents passes the journal events that the machine has collected to the [Feed], from which the journal reads them.
 func (m *Machine) flushEvents() {
 	if r := &m.recorder; r.pending.count > 0 {
 		r.pending.written = m.applied.writtenBytes - r.pending.written

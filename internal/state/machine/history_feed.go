@@ -30,9 +30,9 @@ type FeedPosition struct {
 	Revision kv.Revision
 }
 
-// Batch contains consecutive events with the same [History].
+// Batch contains consecutive events for the journal. The journal's settings ([History]) are the same for all of them.
 type Batch struct {
-	// Before and After are the positions before the first and after the last event.
+	// Before and After are the positions in the [Feed] before the first and after the last event of the batch.
 	Before, After FeedPosition
 
 	events  []byte
@@ -67,7 +67,7 @@ type Feed struct {
 	disables []Disable
 }
 
-// Backlog describes the events that wait in a [Feed].
+// Backlog contains the number and the size of the events that wait in a [Feed] until the journal reads them.
 type Backlog struct{ Events, EventBytes, WrittenBytes int64 }
 
 // Large reports whether so much data waits in the [Feed] that the journal should read it without delay.
@@ -188,7 +188,7 @@ func (f *Feed) removeFirst() *Batch {
 // events or a new [FeedPosition].
 func (f *Feed) Ready() <-chan struct{} { return f.ready }
 
-// Waiting returns the number of waiting batches, and their size.
+// Waiting returns the number and the total size of the event batches that the journal has not taken from the feed yet.
 func (f *Feed) Waiting() (batches int, b Backlog) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -234,7 +234,7 @@ func (m *Machine) announceDisable() {
 	}
 }
 
-// TakeDisables returns a record for each command that has disabled the history since the last call of TakeDisables.
+// TakeDisables returns one [Disable] for each command that has turned the journal off since the last call of TakeDisables.
 func (f *Feed) TakeDisables() (all []Disable) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

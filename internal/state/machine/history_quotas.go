@@ -11,8 +11,9 @@ import (
 //
 //	history = n (prefix after last)… 2 × (seq revision wall time)
 
-// QuotaPeriod records that a prefix had a quota in the revisions from After+1 to Last. If journal records are missing in the series
-// [QuotaMain] or [QuotaBusy], they can only have changed reserved keys, or keys in prefixes that had a quota.
+// QuotaPeriod records that a prefix had a quota in the revisions from After+1 to Last. This narrows down which keys a missing journal
+// record of the class [QuotaMain] or [QuotaBusy] can have changed: only reserved keys, and keys in prefixes that had a quota at that
+// revision.
 type QuotaPeriod struct {
 	Prefix      string
 	After, Last kv.Revision

@@ -201,9 +201,9 @@ func (m *Machine) Bootstrap(cluster kv.ClusterID, members []kv.Member) {
 	m.publish()
 }
 
-// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see [mvcc.Store.AdvanceRevision]. It may only
-// be called after Restore, and only if the history will show the skipped revisions: either Bootstrap must follow, or
-// [Machine.RecordLoss] must have been called.
+// AdvanceRevision sets the current revision to rev and compacts all earlier revisions; see [mvcc.Store.AdvanceRevision]. It may only be
+// called after Restore, and the journal must be able to account for the skipped revisions: either Bootstrap must follow, which restarts the
+// journal, or [Machine.RecordLoss] must have been called.
 func (m *Machine) AdvanceRevision(rev kv.Revision) {
 	m.retainChanges()
 	m.store.AdvanceRevision(rev)

@@ -23,9 +23,8 @@ const (
 	// RemoveMember removes a member. It uses only the field Member.ID. A new member can
 	// never have the ID of a removed one.
 	RemoveMember
-	// UpdateMember replaces the name, level, version and addresses of a member. Empty
-	// fields mean no change. UpdateMember does not change the voters, so it does not need
-	// a Raft configuration change: it can be an ordinary log entry.
+	// UpdateMember replaces the name, supported feature level, program version and addresses of a member. Empty fields mean no change.
+	// UpdateMember does not change the voters, so it does not need a Raft configuration change: it can be an ordinary log entry.
 	UpdateMember
 
 	// The following types need [Level3].

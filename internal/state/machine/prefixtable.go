@@ -16,7 +16,8 @@ type prefixTable[T any] struct {
 	// filter is a Bloom filter that avoids the search for most keys without a rule. For each prefix, one bit is set.
 	// The hash of the first bytes of the prefix selects this bit.
 	filter *[1024]uint64
-	// shortest is the length of the shortest prefix, and the number of bytes that are hashed for filter.
+	// shortest is the length of the shortest prefix in the table. The Bloom filter in the field filter hashes only this many bytes of a
+	// key.
 	shortest int
 }
 

@@ -74,9 +74,9 @@ const (
 	// limit. If the usage already exceeded the limit when the quota was set, it may grow to twice that initial usage. If the reason
 	// does not fit even then, the worker omits it.
 	StoresReason
-	// WorksOnJob is the allowance for all other writes of a queue worker. It is like StoresReason, but with the factor three, because
-	// a delayed job also has an empty claim key, which can be as large as the job. In addition, it permits claimKeys keys and
-	// claimBytes bytes for the claim keys of running jobs.
+	// WorksOnJob is the quota allowance for the writes of a queue worker that [StoresReason] does not cover. Where StoresReason lets the
+	// usage double, WorksOnJob lets it triple, because a delayed job also has a claim key, which has no value but can be as large as the
+	// job. In addition, WorksOnJob permits claimKeys keys and claimBytes bytes for the keys with which workers claim running jobs.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.
@@ -104,7 +104,8 @@ func (q *quota) admit(g growth, a Allowance) error {
 	return nil
 }
 
-// quotaUse compares a transaction with one limit of a quota, either for keys or for bytes.
+// quotaUse contains the numbers that decide whether a transaction exceeds one of the two limits of a quota: the limit on keys or the limit
+// on bytes.
 type quotaUse struct {
 	unit    string
 	used    int64 // before the transaction

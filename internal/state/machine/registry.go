@@ -29,8 +29,8 @@ type revisionRange struct{ first, last kv.Revision }
 // can remember up to twice as many.
 const maxExpiries = 1024
 
-// noteExpiry records the revisions that an expire command has created. The argument is the revision
-// before the command. The caller holds m.mu.
+// noteExpiry remembers, for [Machine.IsExpiry], the revisions that a command has created by deleting expired leases and keys. The argument
+// is the revision before the command. The caller holds m.mu.
 func (m *Machine) noteExpiry(before kv.Revision) {
 	last := m.store.Revision()
 	if last == before {

@@ -49,7 +49,7 @@ type requestResults struct {
 	// writableWindow before you change a window.
 	windows []*window
 	ring    []ringLinks
-	// oldestWithResults is the least recently active client that still has results; 0 means none.
+	// oldestWithResults is the number of the least recently active client whose request results are still retained; 0 means none.
 	oldestWithResults int32
 	lastFound         int32 // the result of the last clientNumber, or 0
 	bytes             int64 // total size of all windows
@@ -62,8 +62,8 @@ type requestResults struct {
 	maxClients int
 }
 
-// ringLinks contains the numbers of the clients before and after a client in the ring. The ring is
-// sorted by activity.
+// ringLinks is a client's element in a circular linked list of all clients, which is sorted by the time of their last request. older and
+// newer are the indexes of the neighbors in that list.
 type ringLinks struct{ older, newer int32 }
 
 // window contains the results of one client's recent requests, to answer repeated requests.
@@ -209,7 +209,7 @@ func (r *requestResults) record(id kv.RequestID, now kv.Time, result *kv.TxnResu
 
 func (w *window) slot(seq uint64) *slot { return &w.slots[seq&uint64(len(w.slots)-1)] }
 
-// needsMoreSlots reports whether the window must grow before it stores the result of the request seq.
+// needsMoreSlots reports whether w.slots must grow before it can store the result of the request with the sequence number seq.
 func (w *window) needsMoreSlots(seq uint64) bool {
 	if len(w.slots) == 0 {
 		return true
@@ -243,7 +243,7 @@ func (w *window) put(seq uint64, now kv.Time, data []byte) {
 	w.bytes += int64(len(data))
 }
 
-// grow doubles the number of slots. It discards results with a sequence number <= w.floor.
+// grow doubles the number of slots for the client's request results. It discards the results with a sequence number <= w.floor.
 func (w *window) grow() {
 	old := w.slots
 	w.slots = make([]slot, max(1, 2*len(old)))
@@ -274,7 +274,8 @@ func (r *requestResults) addClient(id [16]byte) int32 {
 	return oldest
 }
 
-// appendWindow adds a client and returns its number. The caller must then call moveToNewest.
+// appendWindow adds w, the request results of a new client, and returns the client's index in r.windows. The caller must then call
+// moveToNewest.
 func (r *requestResults) appendWindow(w *window) int32 {
 	c := int32(len(r.windows))
 	r.windows = append(r.windows, w)
@@ -283,7 +284,7 @@ func (r *requestResults) appendWindow(w *window) int32 {
 	return c
 }
 
-// moveToNewest makes a client the last one in the ring, which is sorted by activity.
+// moveToNewest marks a client as the most recently active one, by moving it to the end of the circular list r.ring.
 func (r *requestResults) moveToNewest(client int32) {
 	l := &r.ring[client]
 	if r.oldestWithResults == client {
@@ -300,8 +301,8 @@ func (r *requestResults) moveToNewest(client int32) {
 	}
 }
 
-// expire discards the results of clients that were inactive for resultLifetime. limit is the
-// maximum number of clients per call.
+// expire discards the retained request results of clients that have been inactive for at least [resultLifetime]. One call handles at most
+// limit clients.
 func (r *requestResults) expire(now kv.Time, limit int) {
 	for ; limit > 0 && r.oldestWithResults != 0; limit-- {
 		inactive := now - r.windows[r.oldestWithResults].lastUpdate

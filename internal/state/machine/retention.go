@@ -24,7 +24,7 @@ type revisionSample struct {
 	written  int64
 }
 
-// isRecent reports whether less than sampleTime has passed and fewer than sampleBytes were written since x.
+// isRecent reports whether the sample x is younger than [sampleTime], and less than [sampleBytes] has been written since x was taken.
 func (x revisionSample) isRecent(now kv.Time, written int64) bool {
 	return written-x.written < sampleBytes && now-x.time < sampleTime
 }
@@ -92,8 +92,8 @@ func (s *revisionSamples) dropBefore(rev kv.Revision) {
 
 func (s *revisionSamples) copy() revisionSamples { return revisionSamples{list: slices.Clone(s.list)} }
 
-// Retention returns the maximum age and size of the retained history. The maximum size
-// is the greater of [Settings.HistoryBytes] and the size of the current keys.
+// Retention returns the maximum age and size of the old key versions that the store retains before it compacts them. The maximum size is
+// the greater of [Settings.HistoryBytes] and the size of the current keys.
 func (m *Machine) Retention() (age time.Duration, bytes int64) {
 	s := m.config.Load().settings
 	m.storeMu.RLock()

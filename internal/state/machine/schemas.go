@@ -24,7 +24,7 @@ type Schema struct {
 	// since is the revision of the key space at which the prefix got its first schema, or 0 if that was before feature level 4.
 	since uint64
 
-	// The result of Compiled, which is not part of the replicated state.
+	// These fields cache the result of [Schema.Compiled]. They are not part of the replicated state.
 	once  sync.Once
 	check func(*kv.Op) *kv.Violation
 	err   error

@@ -17,8 +17,8 @@ import (
 // copies the table of schemas.
 const maxSchemaChanges = 100
 
-// Effect describes how a transaction changes schemas, and the keys in prefixes with a strict schema. The member that proposes the
-// transaction computes the effect from its current state, and validates it. The state machine later computes the effect again, and
+// Effect describes which schemas a transaction changes, and which keys it writes in prefixes with a strict schema. The member that proposes
+// the transaction computes the effect from its current state, and validates it. The state machine later computes the effect again, and
 // accepts that member's [Verdict] only if both effects have the same Basis.
 type Effect struct {
 	// Schemas contains all schemas after the transaction. Changes contains the schemas that it sets or removes.
@@ -152,9 +152,9 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// A deletion with comparisons may be an undo that returns to a revision at which the schema's key did not exist. A schema
-	// that was set before feature level 4 got its key only later, so the schema itself did exist at that revision. The undo
-	// must not remove such a schema.
+	// A transaction that deletes a schema's key and has comparisons may be an undo, which returns the keys to an older revision. A schema
+	// that was set before feature level 4 received its key only later. The undo then deletes the key although the schema existed at the
+	// older revision, and such a schema must not be removed.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0

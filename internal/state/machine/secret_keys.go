@@ -18,10 +18,10 @@ import (
 //	section = rules
 //	rules   = n prefix… n pattern…
 
-// SecretKeys returns the rules. The caller must not modify them.
+// SecretKeys returns the rules that select the keys with secret values. The caller must not modify them.
 func (m *Machine) SecretKeys() secretkey.Rules { return m.config.Load().secrets }
 
-// EncodeSecretKeys encodes a command that adds or removes rules.
+// EncodeSecretKeys encodes a command that adds or removes rules that select the keys with secret values.
 func EncodeSecretKeys(dst []byte, r secretkey.Rules, remove bool) []byte {
 	return appendSecretKeys(append(dst, byte(kindSecretKeys), 0, boolByte(remove)), r)
 }

@@ -233,8 +233,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// From feature level 3 on, the autopilot demotes voters that exceed the target. Derive the target from the initial size,
-		// because a lower target would reduce the number of voters that the operator has chosen.
+		// From feature level 3 on, the autopilot demotes voters if there are more than this function returns. Therefore, use the number of
+		// members at bootstrap: a lower result would reduce the number of voters that the operator has chosen.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

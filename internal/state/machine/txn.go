@@ -32,8 +32,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// The sequence number is a fingerprint of the request; see package requestid. A client ID with such a number is used for only
-		// one request, although the client may retry that request.
+		// In this case, the sequence number in the request ID is not a counter, but a fingerprint of the request; see package requestid.
+		// The client ID is then used for only one request, although the client may retry that request.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
 			// The first attempt of this request ran before feature level 4, so its result is stored under the sequence number 1
@@ -141,8 +141,8 @@ type txnReader interface {
 	Range(r *kv.Range) (kv.RangeResult, error)
 }
 
-// plan is the first phase of a transaction: it selects the branches and checks their operations. No
-// key changes until all checks have succeeded.
+// plan is the first phase of a transaction: it selects the branches (success or failure) by evaluating the comparisons, and checks their
+// operations. No key changes until all checks have succeeded.
 type plan struct {
 	txnReader
 	revision, compacted kv.Revision
@@ -152,7 +152,7 @@ type plan struct {
 	// outcomes contains the result of the comparisons for the transaction and each
 	// nested transaction, in the order of execution.
 	outcomes []bool
-	// writes contains the puts and deletions of the selected branches, in the order of execution.
+	// writes contains the puts and deletions of the transaction branches (success or failure) that will run, in the order of execution.
 	writes []*kv.Op
 }
 

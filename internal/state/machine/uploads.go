@@ -126,7 +126,8 @@ type upload struct {
 
 func (u *upload) complete() bool { return len(u.spans) == 1 && len(u.spans[0].data) == len(u.buf) }
 
-// uploads contains the current uploads, sorted by the time of their first piece.
+// uploads contains the unfinished uploads of large values, which arrive in several log entries. They are sorted by the time of their first
+// piece.
 type uploads struct {
 	list     []*upload
 	reserved uint64 // total size of all uploads in bytes

@@ -37,7 +37,7 @@ type Verdict struct {
 	// log records the override.
 	Override  bool
 	Allowance Allowance
-	// Basis is the [Effect.Basis] of the effect that the member has validated.
+	// Basis is a hash of the state against which the proposing member has validated the transaction; see [Effect.Basis].
 	Basis uint64
 	// Rejected is true if the proposing member has found that the [Effect] of the transaction is invalid.
 	Rejected bool
@@ -71,7 +71,8 @@ func EachWrite(t *kv.Txn, f func(*kv.Op)) {
 	}
 }
 
-// Append adds v to an encoded transaction without trailers. The zero value adds nothing.
+// Append appends v to the encoded transaction cmd. Call it before trailers such as the caller are appended. If v is the zero value, Append
+// adds nothing.
 func (v *Verdict) Append(cmd []byte) []byte {
 	if v.Schemas == 0 && v.Allowance == WithinQuota {
 		return cmd

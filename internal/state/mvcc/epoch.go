@@ -46,7 +46,7 @@ func newEpochs() *epochs {
 	return e
 }
 
-// pin registers a reader in the current epoch. ok is false after Close.
+// pin registers a reader in the current epoch, so that the memory that it reads is not freed; see the type epochs. ok is false after Close.
 func (e *epochs) pin() (p pin, ok bool) {
 	var here byte
 	// Use the address of a local variable to select a stripe of counters. The stacks of two
@@ -69,7 +69,8 @@ func (e *epochs) pin() (p pin, ok bool) {
 
 func (e *epochs) unpin(p pin) { e.stripes[p>>2].readers[p&3].Add(-1) }
 
-// advance starts the next epoch if no reader of the previous epoch is left.
+// advance starts the next epoch of memory reclamation (see the type epochs), unless a reader from the previous epoch is still active. It
+// reports whether it has done so.
 func (e *epochs) advance() bool {
 	now := e.current.Load()
 	if e.count((now-1)%3) != 0 {

@@ -170,7 +170,8 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace changes a key's reference in both the current and the old table. to == 0 removes the key.
+// replace changes a key's entry in the hash table so that it refers to the record to instead of the record from. If to is 0, it removes the
+// key. During a resize, it changes both the current and the old table.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)
@@ -195,8 +196,7 @@ func (h *hashIndex) replace(sum uint64, from, to ref) {
 	}
 }
 
-// resize creates a new table, in which the keys will use about half of the slots, and
-// starts the migration to it.
+// resize creates a new hash table, in which the keys will use about half of the slots. Later calls of migrate move the keys to it.
 func (h *hashIndex) resize() {
 	both := h.tables.Load()
 	t := newTable(slotsFor(h.keys.Load()))

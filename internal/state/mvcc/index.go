@@ -92,8 +92,8 @@ func (x *revisionIndex) dropBelow(s *Store, rev kv.Revision) {
 	}
 }
 
-// entryRefs returns references to the versions of one revision. entry is the element of the
-// revision index. If there is only one version, the result uses the memory of buf.
+// entryRefs returns references to the key versions that one revision has written. entry is that revision's element in the revisionIndex. If
+// there is only one version, the result uses the memory of buf.
 func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	switch {
 	case entry == 0:
@@ -106,8 +106,8 @@ func (s *Store) entryRefs(entry uint64, buf *[1]uint64) []uint64 {
 	return unsafe.Slice((*uint64)(unsafe.Add(unsafe.Pointer(w), 32)), w[3])
 }
 
-// writeList writes a record that lists all versions of a revision, and returns its entry for
-// the revision index.
+// writeList writes a record that lists all key versions that the revision rev has written, and returns the entry that the revisionIndex
+// must store for rev.
 func (s *Store) writeList(refs []ref, rev kv.Revision) uint64 {
 	size := 32 + 8*int64(len(refs))
 	var r ref

@@ -186,7 +186,7 @@ func (e *snapshotWriter) collectVersions(b *leafKeys) {
 	}
 }
 
-// writeKey writes key k with the versions in chain. chain is not empty.
+// writeKey writes the key k and its versions to the snapshot. chain refers to these versions, newest first, and must not be empty.
 func (e *snapshotWriter) writeKey(k keyRecord, chain []ref) {
 	s := e.view.store
 	e.keys++

@@ -54,7 +54,7 @@ type leaf struct {
 	refs      [leafItems]uint64 // key records, atomic
 }
 
-// inner contains up to 32 children and the separators between them.
+// inner is an inner node of the tree. It contains up to 32 children, and the separator keys that divide the key ranges of these children.
 type inner struct {
 	head      uint64 // nodeLive, level, number of children, comparePrefixBit, prefix length
 	fragments [fanout - 1]uint64
@@ -303,8 +303,7 @@ func (t *tree) buildLeaf(items []uint64, lo, hi ref) ref {
 	return r
 }
 
-// childList contains the children and separators of an inner node while they are changed. It
-// has room for more children than a node.
+// childList contains the children and separators of an inner node while they are changed. It can hold more children than a node.
 type childList struct {
 	n        int // number of children
 	children [2 * fanout]ref
@@ -465,7 +464,7 @@ func (t *tree) mergeInner(p *path, d int, k *childList) bool {
 	return false
 }
 
-// fences are the separators before and after a node. 0 means that there is none.
+// fences are the two separator keys that bound the key range of a tree node. 0 means that the range has no bound on that side.
 type fences struct{ lo, hi ref }
 
 // buildInner creates an inner node with the children k.children[from:to].
