@@ -28,7 +28,7 @@ type Cache struct {
 type CachedError struct {
 	// Saved is the time at which the value was read from the store.
 	Saved time.Time
-	// Err is the reason why the current values are not used.
+	// Err is the reason why the binding uses the cached value instead of the current values in the store.
 	Err error
 }
 
@@ -129,7 +129,8 @@ func (f *cachedFollower[T]) update(ctx context.Context, keys *keymirror.Tracker,
 		return nil
 	}
 	gone := len(view.Keys) == 0 && !f.source.single
-	// If the store has no settings at the start, use the cached values. The defaults must not overwrite them.
+	// If the store has no keys with the prefix when the binding starts, use the cached values. Otherwise the defaults would overwrite them
+	// in the cache file.
 	if starting && gone && f.fallback(ctx, b, f.source.goneError()) == nil {
 		f.last = view
 		return nil

@@ -55,9 +55,9 @@ func (s source) goneError() error {
 	return kv.Errorf(kv.NotFound, "config: all settings of %q are gone: %w", s.prefix, kv.ErrKeyNotFound)
 }
 
-// guardMissing returns a decoder that fails if all settings have disappeared. A deleted prefix or a new, empty cluster would otherwise
-// switch a running program to its defaults. This check does not apply to the binding of a single key: the deletion of its key selects the
-// defaults.
+// guardMissing wraps decode in a function that fails if all keys of the prefix have disappeared. A deleted prefix or a new, empty cluster
+// would otherwise switch a running program to its defaults. This check does not apply to the binding of a single key: the deletion of its
+// key selects the defaults.
 func guardMissing[T any](from source, decode func(*View) (T, error)) func(*View) (T, error) {
 	if from.single {
 		return decode

@@ -107,8 +107,8 @@ func readApplyRecords(ctx context.Context, s Store, name string, rev kv.Revision
 	}
 }
 
-// restoredEntries returns the entries of an apply record after an undo. The entries for the written keys come from record.Old,
-// with updated revisions. All other entries come from record.New.
+// restoredEntries returns the entries that an apply record (see package applyrecord) must have after an undo. The entries for the keys that
+// the undo has written come from record.Old, with updated revisions. All other entries come from record.New.
 func restoredEntries(record *Change, written []Change, rev kv.Revision) (entries []applyrecord.Entry, changed bool) {
 	find := func(key []byte) *Change {
 		if i, ok := slices.BinarySearchFunc(written, key, func(c Change, key []byte) int { return bytes.Compare(c.Key, key) }); ok {

@@ -25,7 +25,8 @@ type BlameResult struct {
 	Revision kv.Revision
 	// Keys contains the keys in key order. It can be empty although more follow.
 	Keys []LastChange
-	// Gaps contains the gaps of the history that explain why some keys have no Record.
+	// Gaps contains the ranges of revisions that are missing from the history, and that explain why [LastChange.Record] is nil for some
+	// keys.
 	Gaps []kv.HistoryGap
 	// Next is the key at which the rest starts, or nil.
 	Next []byte

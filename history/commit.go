@@ -17,7 +17,8 @@ import (
 type UndoResult struct {
 	// Revisions contains the revision of each transaction that the undo has written. To revert the undo itself, undo these revisions.
 	Revisions []kv.Revision
-	// Keys is the number of written keys. They are the first ones of [Plan.Changes].
+	// Keys is the number of keys that the undo has written. It writes them in the order of [Plan.Changes], unless it has to reorder them to
+	// stay within a quota.
 	Keys int
 	// Warning describes a problem that has not prevented the undo, or is empty.
 	Warning string
@@ -124,7 +125,7 @@ func (p *Plan) mark(ctx context.Context, first kv.Revision) context.Context {
 		author.Interface = kv.InterfaceEmbedded
 	}
 	author.Reverts, author.Restores, author.Continues = 0, p.Request.To, first
-	// If the reverted revisions are the transactions of a single change, Reverts names only the newest of them.
+	// If the undo reverts a single change, set Reverts to the newest revision of that change, which can consist of several transactions.
 	if n := len(p.Records); n > 0 &&
 		!slices.ContainsFunc(p.Records[:n-1], func(r kv.HistoryRecord) bool { return r.Author.Continues != p.Records[n-1].Revision }) {
 		author.Reverts = p.Records[0].Revision
@@ -170,7 +171,8 @@ func unchanged(key []byte, rev kv.Revision) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareMod, Relation: kv.Equal, Number: int64(rev)}
 }
 
-// conflict returns the error for a transaction whose comparisons have failed. It names a key if it can.
+// conflict returns the error for an undo transaction whose comparisons have failed. If possible, the error names a key of batch that
+// another client has changed.
 func (p *Plan) conflict(ctx context.Context, batch []Change) error {
 	keys := make([][]byte, len(batch))
 	for i := range batch {

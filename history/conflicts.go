@@ -14,7 +14,8 @@ type keyEvent struct {
 	kv.KeyChange
 	revision kv.Revision
 	author   *kv.Author
-	// prevFromMemory is true if the journal omits the previous value, but Prev contains it because it was read from the store's memory.
+	// prevFromMemory is true if the history record lacks the previous value of the key, and Prev was read from the old revisions in the
+	// store's memory instead.
 	prevFromMemory bool
 }
 
@@ -28,8 +29,8 @@ type keyUndo struct {
 
 func (k *keyUndo) oldest() *keyEvent { return &k.selected[len(k.selected)-1] }
 
-// needsRecords reports whether the later history records must be read to detect a conflict. The current key is not always
-// enough: another client may have written the same value again, and a deleted key has no revision.
+// needsRecords reports whether the undo must read the later history of the key to detect a conflicting change. The current state of the key
+// is not always enough, because another client may have written the same value again, and a deleted key has no revision.
 func (k *keyUndo) needsRecords() (needed bool) {
 	if newest := &k.selected[0]; newest.Omitted == 0 && !equal(newest.New, k.current) {
 		return false
@@ -97,8 +98,9 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a later write of the same value only repeats the first write. The same named client must have made
-// both. A write with a new message counts as a separate change.
+// repeats reports whether a second write of the same value is only a repetition of the first write, and not a separate change. later and
+// first are the authors of the writes. They must be the same client, which must not be anonymous, and the second write must not have a new
+// message.
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)
@@ -108,8 +110,8 @@ func repeats(later, first *kv.Author) bool {
 // journal. For more keys, readOthers sends one query for their whole range.
 const indexedKeys = 16
 
-// readOthers reads the changes of the given keys that the undo does not select, and returns the gaps of the history in the revisions that
-// it has read. The keys must be sorted.
+// readOthers reads from the history the other changes of the given keys, that is, the changes that the undo does not revert. It returns the
+// ranges of revisions for which the history lacks records. The keys must be sorted.
 func (p *Plan) readOthers(ctx context.Context, keys []*keyUndo) (gaps []kv.HistoryGap, _ error) {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(k *keyUndo) bool {
 		return p.Request.Force || k.oldest().revision >= p.Request.Base || !k.needsRecords()

@@ -30,11 +30,12 @@ type Difference struct {
 	From, To kv.Revision
 	// Changes contains the keys whose value, lease or TTL differs, in key order.
 	Changes []Change
-	// Unknown contains the keys whose old or new state cannot be determined from the journal.
+	// Unknown contains the keys whose old or new state cannot be determined from the recorded history.
 	Unknown []kv.UnknownKey
-	// Gaps contains the gaps that can affect the result: keys that were deleted in a gap can be missing.
+	// Gaps contains the ranges of revisions that are missing from the history and can affect the result. A key that was deleted at such a
+	// revision can be missing from the result.
 	Gaps []kv.HistoryGap
-	// Next is the key at which the rest starts if the limit was reached, otherwise nil.
+	// Next is the key at which the next page starts if [DiffRequest.Limit] was reached. Otherwise it is nil.
 	Next []byte
 	// Hidden is the number of omitted keys below [kv.ReservedPrefix].
 	Hidden int

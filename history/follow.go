@@ -12,8 +12,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Position is a place between two records. It is valid on all members, and for queries with the same filters. The zero value is
-// before all records.
+// Position is a place between two records of the history, from which a [Follower] can continue. It is valid on all members, and for queries
+// with the same filters. The zero value is before all records.
 type Position struct {
 	// epoch is the time, in milliseconds, at which the history started or the cluster was last recovered.
 	epoch    int64
@@ -42,7 +42,7 @@ func (p Position) before(q Position) bool {
 	return cmp.Or(cmp.Compare(p.revision, q.revision), cmp.Compare(p.index, q.index), cmp.Compare(p.count, q.count)) < 0
 }
 
-// Entry is a complete record, and the position after it.
+// Entry is a history record with all its changes, together with the [Position] after this record.
 type Entry struct {
 	kv.HistoryRecord
 	Position Position
@@ -50,7 +50,8 @@ type Entry struct {
 
 // Batch is a result of [Follower.Next].
 type Batch struct {
-	// Gaps contains the gaps that the batch has reached. A follower that is resumed within a gap reports it again.
+	// Gaps contains the ranges of missing history records that the [Follower] has reached in this batch. A Follower that resumes inside
+	// such a range reports the range again.
 	Gaps []kv.HistoryGap
 	// Entries contains the records, oldest first.
 	Entries []Entry
@@ -64,26 +65,27 @@ type Follower struct {
 	journal kv.History
 	query   kv.HistoryQuery
 	at      Position
-	// span is the number of revisions that the next batch covers. It is limited because the journal returns the newest record first, so
-	// that the whole batch must be held in memory.
+	// span is the number of revisions that the next batch covers. The history returns the newest record first, but a Follower returns the
+	// oldest first. It must therefore hold a whole batch in memory, and span limits the size of that batch.
 	span kv.Revision
-	// gaps contains the gaps that the last query has returned.
+	// gaps contains the ranges of missing records that the last history query has returned, so that they are not reported twice.
 	gaps []kv.HistoryGap
 }
 
 // followItems limits the size of a batch. If a batch covers several revisions and has more records and key changes than this, it is split.
 const followItems = 20_000
 
-// NewFollower returns a Follower for the records that q selects after a position. It ignores the revisions and the limit of q.
-// If the history has started again since the position, the follower reports a gap and continues with the first record.
-// If h is a client, the follower reads records that have expired only on one member from the other endpoints of the client.
+// NewFollower returns a Follower for the history records that q selects after the given position. It ignores the revisions and the limit of
+// q. If the recording of the history has restarted since that position, the Follower reports a gap and continues with the first record. If
+// h is a network client and records have expired on the member that it queries, the Follower tries to read them from the other endpoints of
+// the client.
 func NewFollower(h kv.History, q kv.HistoryQuery, after Position) *Follower {
 	q.Revisions, q.Limit, q.Continue, q.Level = nil, kv.MaxHistoryLimit, "", kv.Strong
 	return &Follower{journal: h, query: q, at: after, span: 1000}
 }
 
-// Next returns the next records, and does not wait for new ones. After an error, it can be called again. While the member
-// has yet to copy records from another member, the error has the code [kv.Unavailable].
+// Next returns the next history records, and does not wait for new ones. After an error, it can be called again. If the queried member
+// lacks records that it still has to copy from another member, Next returns an error with the code [kv.Unavailable].
 func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	status, err := f.journal.HistoryStatus(ctx)
 	if err != nil {
@@ -102,7 +104,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	}
 	for _, g := range slices.Backward(gaps) {
 		if slices.Contains(f.gaps, g) || g.Series == 0 || g.To <= from && g.Series != kv.SeriesAdmin {
-			// Skip a gap that was already reported or lies before the position. resume reports the gaps that affect all series.
+			// Skip a gap in the history if it was already reported, or lies before the follower's position. Also skip a gap that affects
+			// every [kv.Series], because the function resume reports such gaps.
 			continue
 		}
 		if g.Reason == kv.GapMissing && g.Holder != "" {
@@ -119,8 +122,8 @@ func (f *Follower) Next(ctx context.Context) (Batch, error) {
 	return b, nil
 }
 
-// resume returns an empty batch at the position p. If the cluster was restored or recovered since p, it may have reused revision numbers.
-// The batch then has an earlier position, and reports a gap.
+// resume returns the empty batch with which a [Follower] continues at the position p. If the cluster was restored or recovered after p, the
+// cluster may have reused revision numbers. The batch then has an earlier position, and reports a gap in the history.
 func resume(p Position, status *kv.HistoryStatus) Batch {
 	b := Batch{Position: p}
 	started := max(status.Started.UnixMilli(), 0)
@@ -166,7 +169,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the complete records of the revisions from to last, newest first.
+// read returns the history records from the revision in the argument from to the revision in the result last, newest first. Each record
+// contains all its changes.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {
@@ -192,7 +196,8 @@ func (f *Follower) read(
 	return q.MaxRevision, p.records, p.gaps, err
 }
 
-// part contains all pages of one history query. items counts its records plus their key changes, to limit the memory.
+// part collects the records and the gaps from all pages of one history query. The field items is the number of records plus the number of
+// their key changes; it is used to limit the memory.
 type part struct {
 	records []kv.HistoryRecord
 	gaps    []kv.HistoryGap
@@ -221,13 +226,14 @@ func (f *Follower) collect(ctx context.Context, q kv.HistoryQuery) (p part, _ er
 	return p, nil
 }
 
-// journals is implemented by a network client that can send a history query to each member in turn.
+// journals is implemented by a network client that can send a history query to each member in turn. Each member answers from its own copy
+// of the history, its journal.
 type journals interface {
 	EachJournal(context.Context) iter.Seq[context.Context]
 }
 
-// fill adds to p the records that have expired on the queried member but still exist on another one. For each affected series, it asks the
-// member with the most records. If the client cannot reach that member, the gap remains in p, with the name of that member.
+// fill adds to p the history records that have expired on the queried member but still exist on another one. For each affected [kv.Series],
+// it uses the member with the most records. If the client cannot reach that member, p keeps the [kv.HistoryGap], which names that member.
 func (f *Follower) fill(ctx context.Context, q kv.HistoryQuery, p *part) error {
 	others, ok := f.journal.(journals)
 	hasHolder := func(g kv.HistoryGap) bool { return g.Holder != "" }

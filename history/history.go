@@ -80,7 +80,7 @@ func modRevision(k *kv.KeyValue) kv.Revision {
 // not an exact expiry time.
 const sameExpiry = 2 * time.Second
 
-// equal reports whether two states of a key have the same value and lifetime.
+// equal reports whether two states of a key have the same value, the same lease and about the same expiry time.
 func equal(a, b *kv.KeyValue) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -109,7 +109,8 @@ func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	return all
 }
 
-// mainGap returns the first gap that can hide the creation or deletion of an ordinary key without a lease or TTL, or nil.
+// mainGap returns the first gap in the history that can hide the creation or deletion of an ordinary key without a lease or TTL. It returns
+// nil if there is no such gap.
 func mainGap(gaps []kv.HistoryGap) *kv.HistoryGap {
 	for i := range gaps {
 		if gaps[i].Series == 0 || gaps[i].Series == kv.SeriesMain {

@@ -11,11 +11,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// LastChangeError reports that an undo without revisions cannot be certain which change the caller means. The caller must
-// specify the revisions.
+// LastChangeError reports that a request to undo the caller's last change has failed, because it is not certain which change the caller
+// means. The caller must specify the revisions instead.
 type LastChangeError struct {
-	// Revisions contains the change that the message describes, in ascending order, if an undo can revert it.
-	// There can be more than [MaxRevisions].
+	// Revisions contains the revisions of the change that the error message describes, in ascending order. It is set only if an undo can
+	// revert this change. There can be more than [MaxRevisions].
 	Revisions []kv.Revision
 	// Err has the message and the code.
 	Err error
@@ -37,11 +37,13 @@ type ownChange struct {
 	keys      []kv.KeyChange
 }
 
-// lastChange searches the caller's changes, newest first, for the last one that is not reverted. An undo and the change
-// directly before it cancel each other, like a pair of brackets. The result is the first change outside of all such pairs.
+// lastChange is the state of a search for the caller's newest change that has not been undone. The search reads the caller's changes from
+// new to old. An undo and the change directly before it cancel each other, like a pair of brackets. The result is the first change outside
+// of all such pairs.
 type lastChange struct {
 	empty Plan
-	// open contains the undos that the search has found, as long as it has not yet reached the changes that they revert.
+	// open contains the undos that the search has found, but whose reverted changes it has not reached yet. The search reads the history
+	// from new to old.
 	open []*ownChange
 	// seen contains the first revision of each change that the search has examined so far.
 	seen map[kv.Revision]bool
@@ -80,7 +82,8 @@ func (p Plan) forLastChange(ctx context.Context) (*Plan, error) {
 	return nil, &LastChangeError{Err: kv.Errorf(kv.NotFound, "%s", text)}
 }
 
-// checkGapsAfter returns an error if a gap of any series can contain a change after the revision rev.
+// checkGapsAfter returns an error if one of the gaps in the history can hide a change after the revision rev. The gaps of every [kv.Series]
+// count.
 func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 	for _, g := range gaps {
 		if max(g.From, g.To) > rev || g.Series == kv.SeriesAdmin && g.To == rev {
@@ -90,7 +93,8 @@ func checkGapsAfter(gaps []kv.HistoryGap, rev kv.Revision) error {
 	return nil
 }
 
-// examine returns the revisions to revert, or nil if the search continues with earlier records.
+// examine processes one history record in the search for the caller's last change. It returns the revisions to revert, or nil if the search
+// must continue with earlier records.
 func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]kv.Revision, error) {
 	if a := record.Admin; a != nil && (a.Action == "schema override" || strings.HasSuffix(a.Details, schemakey.AuditNote)) {
 		return nil, nil // skip this record: it only annotates a change of keys, which has its own record
@@ -199,7 +203,8 @@ func isAnonymous(a *kv.Author) bool {
 	return a.User == "" && a.Name == "" && slices.Contains(remote, a.Interface)
 }
 
-// read returns the change that starts at the revision first and ends with the record last.
+// read collects the transactions of one change of the caller. first is the revision of the first transaction, and last is the history
+// record of the last one.
 func (l *lastChange) read(ctx context.Context, first kv.Revision, last *kv.HistoryRecord) (*ownChange, error) {
 	c := &ownChange{last: last, revisions: []kv.Revision{last.Revision}}
 	if first < last.Revision {
@@ -235,7 +240,8 @@ func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRec
 	return len(found) > 0, err
 }
 
-// ownRecords returns the caller's records that q selects, or an error if there is a gap. first is the lowest revision of q.
+// ownRecords returns the history records that q selects and whose author is the caller. It returns an error if the history lacks records
+// from the revision first on, which is the lowest revision that q selects.
 func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
 	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {

@@ -24,8 +24,8 @@ type Reader struct {
 	page    kv.PastRangeResult
 	unknown map[string]kv.Omission
 	gaps    []kv.HistoryGap
-	// hidden is a gap that may hide the deletion of a requested key, so that a result may lack this key. It is nil if there is
-	// no such gap.
+	// hidden is a range of revisions that is missing from the history, and in which a requested key may have been deleted. A read can then
+	// lack this key. hidden is nil if there is no such range.
 	hidden *kv.HistoryGap
 }
 
@@ -78,7 +78,8 @@ func (r *Reader) Compact(ctx context.Context, rev kv.Revision) (kv.Header, error
 	return r.store.Compact(ctx, rev)
 }
 
-// Missing returns the unknown keys, in key order, and the gaps that can affect the reads so far.
+// Missing describes what the reads so far may lack. It returns the keys whose state the history does not know, in key order, and the gaps
+// in the history that can affect these reads.
 func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

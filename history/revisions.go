@@ -75,8 +75,8 @@ func (p *Plan) findOtherParts(ctx context.Context) error {
 	return err
 }
 
-// readLargeValues reads old values from the store's memory if they were too large for the journal. This is not possible for compacted
-// revisions.
+// readLargeValues reads old values from the store's memory if they were too large to be recorded in the history. This is not possible for
+// compacted revisions.
 func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	events, names := map[kv.Revision][]*keyEvent{}, map[kv.Revision][][]byte{}
 	for _, k := range keys {
@@ -99,7 +99,7 @@ func (p *Plan) readLargeValues(ctx context.Context, keys []*keyUndo) error {
 	return nil
 }
 
-// readKeys is like [kv.GetKeys], also for a store that permits only few operations per transaction.
+// readKeys is like [kv.GetKeys], but also works with a store that permits only a few operations per transaction.
 func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (all kv.GetKeysResult, _ error) {
 	all.Revision = rev
 	for part := range slices.Chunk(keys, p.Request.Limits.Ops) {
@@ -112,7 +112,7 @@ func (p *Plan) readKeys(ctx context.Context, rev kv.Revision, keys [][]byte) (al
 	return all, nil
 }
 
-// readRecords sets p.Records, and returns their changes, newest first.
+// readRecords reads the history records of the revisions to undo into p.Records. It returns the key changes in these records, newest first.
 func (p *Plan) readRecords(ctx context.Context) (changes []keyEvent, err error) {
 	r := &p.Request
 	var gaps []kv.HistoryGap

@@ -44,8 +44,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The leader deletes a health check that is older than its instance. So an instance that the undo creates keeps its
-		// check only if one transaction writes both.
+		// The leader deletes a health check whose key is older than the key of its service instance. If the undo creates the instance, the
+		// check therefore remains only if the same transaction writes both keys.
 		checkSurvives := instance.Old != nil || u.check != nil && atomic
 		hasCheck := check.New != nil && checkSurvives
 		unchecked[ref] = !hasCheck && needsCheck(instance, check, u.health)
@@ -75,8 +75,8 @@ func needsCheck(instance, check Change, health *Change) bool {
 	return !hasNeither
 }
 
-// changeOf returns the planned change of a key, or a change without an effect. A key that the caller may not read counts
-// as missing.
+// changeOf returns *planned, the change that the undo plans for key. If planned is nil, it reads the key and returns a [Change] with this
+// state as both Old and New. A key that the caller may not read counts as missing.
 func (p *Plan) changeOf(ctx context.Context, planned *Change, key []byte) (Change, error) {
 	if planned != nil {
 		return *planned, nil

@@ -24,13 +24,13 @@ import (
 type UndoRequest struct {
 	// Revisions contains at most [MaxRevisions] revisions, in any order.
 	Revisions []kv.Revision
-	// To is the revision to whose state the keys return. It needs Key.
+	// To is a past revision; the undo restores the state that the keys had at this revision. If To is set, Key must be set too.
 	To kv.Revision
 	// Key and End select the keys, see [kv.Range]. With Revisions, an empty Key selects all changed keys. With To,
 	// keys below [kv.ReservedPrefix] are omitted, unless Key starts with this prefix.
 	Key, End []byte
 
-	// Force also reverts keys that have changed again after Revisions.
+	// Force makes the undo also revert keys that have changed again after the revisions that it undoes.
 	Force bool
 	// Partial permits an undo that cannot revert all keys, because of later changes or unknown values.
 	Partial bool
@@ -100,14 +100,14 @@ type Plan struct {
 	// Request is the original request, with Base and Limits filled in. If the request selects the caller's last change, Revisions contains
 	// the revisions of that change.
 	Request UndoRequest
-	// Records contains time and author of each revision in the request, newest first.
+	// Records contains the history record of each revision to undo, with its time and author, newest first.
 	Records []kv.HistoryRecord
 	// Changes contains the writes in key order. Old is the current state of a key, and New the state to restore.
 	// Keys that already have this state are not written.
 	Changes []Change
 	Skipped []Skipped
-	// Gaps contains the gaps of the history that can hide changed keys. Such a gap prevents the undo, unless it is a gap of
-	// [kv.SeriesBusy].
+	// Gaps contains the ranges of revisions that are missing from the history and can hide changed keys. Such a gap prevents the undo,
+	// unless it lacks only records of [kv.SeriesBusy] (frequent, automatic writes).
 	Gaps []kv.HistoryGap
 	// Recorded is false if the history is disabled. The state to restore then comes from the old revisions that the store has in memory.
 	Recorded bool
@@ -123,7 +123,8 @@ type Plan struct {
 	clockRead time.Time
 	// oldRecords contains the records of 'concord apply' as they were in the state that the undo restores. It is nil until they are needed.
 	oldRecords map[string]*kv.KeyValue
-	// partOf is set if the request selects only some of the transactions of one change. It is the first revision of this change.
+	// partOf is set if a change, such as an import, consists of several transactions and the undo reverts only some of them. It is the
+	// revision of the first transaction of that change.
 	partOf kv.Revision
 	// exempt contains the keys that a schema requires, but that the undo may delete. It is nil until Violations is called.
 	exempt schemaplan.Exempt
@@ -269,8 +270,8 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	return "", nil
 }
 
-// Check returns the error with which [Plan.Commit] refuses an incomplete undo, or nil. The error wraps
-// [ErrConflict] or [kv.ErrHistoryGap], except for the reason [Unchecked].
+// Check returns the error with which [Plan.Commit] would refuse the undo because some keys cannot be reverted, or nil. The error wraps
+// [ErrConflict] or [kv.ErrHistoryGap], unless the keys were skipped for the reason [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil

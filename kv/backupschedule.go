@@ -97,12 +97,12 @@ type StoredBackupSchedule struct {
 	BackupSchedule
 	// Version counts how often the schedule was changed or removed.
 	Version uint64
-	// Paused is true after a restore or a recovery, until an operator confirms the schedule. Meanwhile, members
-	// do not use any destination.
+	// Paused is true after the cluster was restored from a backup or recovered, until an operator confirms the schedule. Meanwhile, the
+	// members do not use any backup destination.
 	Paused bool
-	// Marker is the name of a file that identifies the destination directory. Members do not use a directory that lacks this
-	// file. For a bucket, Marker is empty; from feature level 4, it can instead record that the server is not AWS. After a
-	// restore, a suffix of Marker can record that the restored backup was encrypted.
+	// Marker is the name of a file that identifies the directory for the backups. Members do not use a directory that lacks this file. For
+	// an S3 bucket, Marker is empty, except that from feature level 4 on it can record that the S3 server is not AWS. After a restore, a
+	// suffix of Marker can record that the restored backup was encrypted.
 	Marker string
 }
 
@@ -111,12 +111,13 @@ type StoredBackupSchedule struct {
 type BackupScheduleChange struct {
 	// Destination also has the effect of Confirm.
 	Destination *string
-	// Recipients replaces all recipients. An empty list turns the encryption off.
+	// Recipients replaces all public keys for which backups are encrypted. An empty list turns the encryption off.
 	Recipients                         *[]string
 	Interval, KeepAll                  *time.Duration
 	KeepDaily, KeepWeekly, KeepMonthly *int
 	KeepForever                        *bool
-	// Confirm resumes a paused schedule. It also makes the members accept a destination directory that was replaced or emptied.
+	// Confirm resumes a backup schedule that was paused by a restore or a recovery of the cluster. It also makes the members accept a
+	// backup directory that was replaced or emptied.
 	Confirm bool
 }
 
@@ -140,12 +141,13 @@ func copyIfSet[T any](to, from *T) {
 
 // BackupReport describes the configuration of scheduled backups on one member.
 type BackupReport struct {
-	// Stored is the schedule that the member has applied.
+	// Stored is the backup schedule in the replicated state, as far as this member has applied the log.
 	Stored StoredBackupSchedule
 	// Own is the schedule from the member's own settings, as opposed to the stored schedule. It is nil if the program of the member does
 	// not report these settings.
 	Own *BackupSchedule
-	// Test is the last test of the destination, or nil if the member has not tested the current schedule.
+	// Test is the result of the last test whether the member can write to the backup destination. It is nil if the member has not tested
+	// the destination of the current schedule.
 	Test *BackupTest
 }
 

@@ -62,7 +62,7 @@ type CallerUsage struct {
 	Cost *CallerCost
 }
 
-// CallerCost contains the details of a [CallerUsage].
+// CallerCost describes the time and the data that the requests of one caller have cost; it is a part of a [CallerUsage].
 type CallerCost struct {
 	Seconds     float64          `json:"seconds_total" doc:"The time until the responses for keys and leases were ready."`
 	SecondsRate float64          `json:"seconds_per_s"`

@@ -87,7 +87,7 @@ type Capabilities struct {
 	Quotas  QuotaAdmin
 	Schemas SchemaAdmin
 
-	// History reads the journal and changes its settings.
+	// History reads the recorded history of changes, and changes the settings for recording it.
 	History History
 	// MemberLevel returns the lowest feature level ([Member.Level]) of all members that have started, according to the local state. Unlike
 	// [Status.ClusterLevel], it rises as soon as the last member is upgraded, and falls when a member is downgraded.
@@ -144,7 +144,8 @@ func capabilitiesOf(v any) Capabilities {
 	return c
 }
 
-// implementedBy returns the capabilities whose methods v implements. Do not add further capabilities to this function.
+// implementedBy returns the capabilities that it finds by testing which optional interfaces v implements. Do not add further capabilities
+// to this function.
 func implementedBy(v any) (c Capabilities) {
 	c.Auth, _ = v.(AuthStore)
 	c.AccessTokens, _ = v.(AccessTokenStore)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Finding is a problem that a member has measured. Times are in milliseconds since 1970.
+// Finding is a problem that a member has detected, as 'concord doctor' reports it. Times are in milliseconds since 1970.
 type Finding struct {
 	Kind     string `json:"kind" doc:"A constant such as disk_space."`
 	Severity string `json:"severity" doc:"critical, warning or info."`
@@ -19,8 +19,8 @@ type Finding struct {
 	Count    int    `json:"count,omitempty" doc:"How often the problem has begun."`
 	Millis   int64  `json:"duration_ms,omitempty" doc:"How long it has lasted in total; missing for events such as crashes."`
 	Symptom  bool   `json:"symptom,omitempty" doc:"Its probable cause is the last finding before it that is no symptom."`
-	// Key is the prefix of the keys that the finding concerns, or empty. If a caller may not read these keys, the subject and the details
-	// are removed from the finding that the caller receives.
+	// Key is the prefix of the keys that the problem concerns, or empty. A caller that may not read these keys receives the [Finding]
+	// without its subject and details.
 	Key string `json:"key,omitempty" doc:"The prefix of a service, queue or quota."`
 }
 
@@ -40,7 +40,8 @@ var findingKinds = strings.Fields(`
 	issuer quota disk_low gossip_port healed keys duplicate_name learner behind no_report task elections slow_requests settings warning
 	empty_start copy versions token_expiring service_gone info`)
 
-// rankOf returns the position of a kind in findingKinds. An unknown kind, which a newer member can report, ranks as a warning.
+// rankOf returns the position of a [Finding.Kind] in findingKinds, which lists the most severe kinds first. An unknown kind, which a member
+// with a newer version can report, ranks as a warning.
 func rankOf(kind string) int {
 	if i := slices.Index(findingKinds, kind); i >= 0 {
 		return i
@@ -58,8 +59,8 @@ func NewFinding(kind, subject, problem, next string) Finding {
 // String returns the problem and the next step.
 func (f Finding) String() string { return strings.TrimSuffix(f.Problem+"; "+f.Next, "; ") }
 
-// MergeFindings returns one finding for each kind and subject, the worst first. Of two findings of one kind, the one that more
-// members have measured is first.
+// MergeFindings combines the findings that have the same Kind and Subject into one, and sorts the result with the most severe first. Of two
+// findings of the same kind, the one that more members have reported comes first.
 func MergeFindings(all []Finding) (merged []Finding) {
 	index, reports := map[[2]string]int{}, map[[2]string]int{}
 	id := func(f Finding) [2]string { return [2]string{f.Kind, f.Subject} }
@@ -76,8 +77,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 		}
 		m.Began = began
 	}
-	// A crash, a pause or a slow link can explain why a member is absent. If another finding reports that the same member is absent, sort
-	// the cause directly before that finding.
+	// A crash, a pause of the process or a slow network link can explain why a member does not respond. If another finding reports that the
+	// same member is unresponsive, faulty or down, sort the cause directly before that finding.
 	rank := func(f Finding) int {
 		for _, effect := range []string{"unresponsive", "member_fault", "member_down"} {
 			if (f.Kind == "crash" || f.Kind == "pause" || f.Kind == "slow_link") && reports[[2]string{effect, f.Subject}] > 0 {
@@ -98,8 +99,8 @@ type DiagnosisRequest struct {
 	// Since is the length of a period that ends now. The diagnosis includes the events, the slow requests and the ended
 	// findings of this period.
 	Since time.Duration
-	// Keys adds the most used keys, for which the members sample the requests for three seconds. Files adds the files for a bug
-	// report, which takes the same time.
+	// Keys adds the most used keys to the diagnosis; to find them, the members sample their requests for three seconds. Files adds the
+	// files for a bug report, which also takes three seconds.
 	Keys, Files bool
 }
 

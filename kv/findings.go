@@ -25,7 +25,7 @@ func (o *Overview) Findings() []Finding {
 	all, h := findings(o.details()), o.Health()
 	switch asked := o.label(o.Asked); {
 	case h.Unknown && o.Commits && o.Asked != o.Leader:
-		// Without a report from the leader, the state of the other members is unknown, so do not judge the majority.
+		// The leader has not sent its status report, so the state of the other members is unknown. Do not report a lost majority.
 		all.add("link", asked, "ask another member; if it gets a report, check the link of "+asked+
 			", and otherwise the open files and the load of the leader",
 			"%s gets no report from the leader %s, although it hears it", asked, o.label(o.Leader))
@@ -67,7 +67,7 @@ func (o *Overview) Findings() []Finding {
 	return MergeFindings(all)
 }
 
-// details returns the findings that the summary of [Overview.Health] does not contain.
+// details returns the problems of the cluster that the summary of [Overview.Health] does not mention.
 func (o *Overview) details() []Finding {
 	all := slices.Concat(o.dataFindings(), o.keyFindings(), o.clockFindings())
 	if links := o.brokenLinks(true); len(links) > 0 {

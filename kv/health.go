@@ -62,7 +62,8 @@ func (o *Overview) Health() Health {
 		h.Summary = fmt.Sprintf("no majority: %d of %d voters %s and %d %s needed: %s",
 			h.Up, h.Voters, verb(h.Up, "responds", "respond"), need, verb(need, "is", "are"), absence(silent))
 		h.Next = majorityAdvice(silent, h.Voters)
-		// Do not advise to start more voters: voters of the old cluster would stop the writes of a recovered cluster.
+		// A member rejects writes because of a conflict with a second cluster. Do not advise to start more voters, because voters from
+		// before a recovery of the cluster would stop the writes of the recovered cluster.
 		if slices.ContainsFunc(o.Members, stoppedByConflict) {
 			h.Next = "select the data to keep before you start further members"
 		}

@@ -43,8 +43,8 @@ type History interface {
 // Errors of [History].
 var (
 	ErrHistoryDisabled = &Error{Code: FailedPrecondition, Message: "history is disabled in this cluster"}
-	// ErrHistoryGap: the result depends on records that the journal does not contain. The message of the
-	// wrapping error names the missing range.
+	// ErrHistoryGap: the result depends on changes that are missing from the recorded history. The message of the wrapping error names the
+	// missing range of revisions.
 	ErrHistoryGap = &Error{Code: OutOfRange, Message: "the history does not contain the necessary records"}
 )
 
@@ -60,7 +60,7 @@ const (
 	MaxHistoryPrefix   = 1024
 )
 
-// HistorySettings are the replicated settings of the journal.
+// HistorySettings are the replicated settings that control how the members record the history of changes.
 type HistorySettings struct {
 	Enabled bool
 	// MaxAge is how long records are retained, in cluster time.
@@ -83,7 +83,7 @@ type HistoryChange struct {
 	AddExclude, RemoveExclude []string
 }
 
-// HistoryStatus contains the settings of the history, and describes the journal of one member.
+// HistoryStatus contains the settings of the history, and describes the journal: the history that one member has recorded on its disk.
 type HistoryStatus struct {
 	Header
 	HistorySettings
@@ -115,10 +115,10 @@ type JournalStats struct {
 // Copies remain in backups, in the snapshots and the Raft log until these are replaced, and in memory until
 // the next compaction.
 type PurgeResult struct {
-	// The values were removed from the records up to and including Header.Revision.
+	// Header.Revision is the newest revision from whose history records the values were removed.
 	Header
-	// Compacted is the oldest revision in memory. Ordinary reads return old values from this revision on, until
-	// [KV.Compact] is called with Header.Revision.
+	// Compacted is the oldest revision that the store still has in memory. Ordinary reads at this or a later revision still return the
+	// purged values, until [KV.Compact] is called with Header.Revision.
 	Compacted Revision
 	// Pending contains the members that have not yet confirmed that they have removed the values from their journal files. These members
 	// rewrite the files as soon as they can.

@@ -15,7 +15,8 @@ type Series uint8
 
 // The series.
 const (
-	// SeriesMain contains the revisions that are not in SeriesBusy. It has half of the journal.
+	// SeriesMain contains the history records of all key changes that are not in [SeriesBusy], the series for frequent, automatic writes.
+	// It may use half of the disk space for the history.
 	SeriesMain Series = 1 << iota
 	// SeriesBusy contains the revisions that are typical for frequent, automatic writes. Each change of such a revision is one
 	// of these:
@@ -26,7 +27,8 @@ const (
 	// The series has 7/16 of the journal. It can also contain changes by people, so use [HistoryQuery.HideRoutine] instead of a
 	// series to omit lock traffic.
 	SeriesBusy
-	// SeriesAdmin contains the changes of users, roles, tokens, members and settings. It has 1/16 of the journal.
+	// SeriesAdmin contains the history records of the changes of users, roles, tokens, members and settings. It may use 1/16 of the disk
+	// space for the history.
 	SeriesAdmin
 )
 
@@ -52,8 +54,8 @@ const (
 	HistoryPageBytes = 4 << 20
 )
 
-// HistoryQuery selects records. A record must satisfy all conditions. The zero value selects all changes of
-// the keys that the caller may read.
+// HistoryQuery selects records of the history. A record must satisfy all conditions. The zero value selects all changes of the keys that
+// the caller may read.
 type HistoryQuery struct {
 	// Key and End select the keys, see [Range]. The caller needs the read permission for the whole range.
 	// An empty Key selects all keys that the caller may read. A record contains only the changes of the
@@ -106,15 +108,15 @@ type HistoryPage struct {
 	Header
 	// Records contains the records, newest first.
 	Records []HistoryRecord
-	// Gaps contains the gaps that the query has reached on this page, newest first. Records in a gap may or may not
-	// have matched the query. Two pages can list the same gap.
+	// Gaps contains the ranges of missing history records that the query has reached on this page, newest first. The missing records may or
+	// may not have matched the query. Two pages can list the same gap.
 	Gaps []HistoryGap
-	// Continue is empty on the last page. A member limits the work for one page, so a page can have few or no
-	// records although more follow. The last page can be empty.
+	// Continue is the value of [HistoryQuery.Continue] that requests the next page. It is empty on the last page. A member limits the work
+	// for one page, so a page can have few or no records although more follow. The last page can be empty.
 	Continue string
 	// Hidden is the number of changes of keys that [HistoryQuery.HideRoutine] has omitted on this page.
 	Hidden int
-	// Restricted is true if the query has no Key, and the caller may not read all keys.
+	// Restricted is true if the query asks for all keys (its Key is empty), but the caller may read only some of them.
 	Restricted bool
 }
 
@@ -138,7 +140,7 @@ type HistoryRecord struct {
 	// The next page then starts with a record of the same revision, which contains further changes.
 	Partial bool
 
-	// Admin is set for [SeriesAdmin], and nil otherwise.
+	// Admin describes the administrative change if the record belongs to [SeriesAdmin]. Otherwise it is nil.
 	Admin *AdminChange
 }
 
@@ -150,7 +152,7 @@ type KeyChange struct {
 	Prev, New *KeyValue
 	// PrevSize and NewSize are the lengths of the values in bytes, also with NoValues. They are 0 if Omitted is not 0.
 	PrevSize, NewSize int
-	// Omitted is the reason why the journal does not contain the values, or 0.
+	// Omitted is the reason why the history does not contain the values of this change. It is 0 if the history contains them.
 	Omitted Omission
 	// TTL is the time to live with which New was written, or 0 if New has no TTL.
 	TTL time.Duration
@@ -180,7 +182,7 @@ const (
 	ValuePurged
 	// ValueInGap: the key was changed, or may have been changed, in a [HistoryGap].
 	ValueInGap
-	// ValueTooLarge: the values of the revision did not fit into the part of the journal that is reserved for their [Series].
+	// ValueTooLarge: the values of the revision did not fit into the disk space that the history reserves for records of their [Series].
 	ValueTooLarge
 )
 
@@ -203,10 +205,10 @@ type AdminChange struct {
 	Details string
 }
 
-// HistoryGap is a range of revisions for which a member lacks records.
+// HistoryGap is a range of revisions whose records are missing from the history of a member.
 type HistoryGap struct {
-	// Series is the series whose records are missing; the other series are not affected. It is 0 for
-	// [GapDisabled] and [GapLost], which affect all.
+	// Series is the class of history records that is missing; the other classes are not affected. It is 0 for [GapDisabled] and [GapLost],
+	// which affect all records.
 	Series Series
 	// From and To are inclusive bounds for the revisions of the missing records. If a recovery of the cluster has lost changes
 	// without skipping any revisions, From is To+1. The lost changes then came after the revision To, and have no revisions in
@@ -215,8 +217,8 @@ type HistoryGap struct {
 	// Since and Until are bounds for the times of the missing records. Since is zero if it is unknown.
 	Since, Until time.Time
 	Reason       GapReason
-	// Holder names another member whose journal has some of the missing records that match the query. HolderAddr is the client address of
-	// that member. Both are empty if no such member has responded.
+	// Holder is the name of another member that has some of the missing history records that match the query. HolderAddr is the client
+	// address of that member. Both are empty if no such member has responded.
 	Holder, HolderAddr string
 }
 
@@ -262,15 +264,16 @@ type GapReason uint8
 
 // The causes of gaps.
 const (
-	// GapDisabled: the revisions are older than [HistoryStatus.Start].
+	// GapDisabled: the revisions are from before [HistoryStatus.Start], at which the recording of the history began.
 	GapDisabled GapReason = iota + 1
-	// GapExpired: the records exceeded the maximum age or size.
+	// GapExpired: the history records were deleted because the history exceeded its maximum age or size.
 	GapExpired
-	// GapMissing: the member was absent, its disk was full or too slow, or a file was damaged. The member copies
-	// these records if another member has them.
+	// GapMissing: the member lacks the history records because it was absent, its disk was full or too slow, or a file was damaged. The
+	// member copies these records if another member has them.
 	GapMissing
-	// GapLost: the cluster was recovered from one member and has skipped these revisions. The keys at the revision To
-	// are those of the revision From-1. The lost members may have made other changes in between.
+	// GapLost: the cluster was recovered from the data of a single member, and has skipped the revisions of the gap. The keys at the
+	// revision [HistoryGap.To] are those of the revision before [HistoryGap.From]. The lost members may have made other changes at the
+	// skipped revisions.
 	GapLost
 )
 
@@ -302,8 +305,8 @@ type PastRangeResult struct {
 	KVs []KeyValue
 	// Unknown contains the keys whose state at the revision cannot be determined, in key order.
 	Unknown []UnknownKey
-	// Gaps contains the gaps after the revision that can affect the result, newest first. A key that was deleted in
-	// a gap can be absent from both KVs and Unknown. In a gap of [SeriesBusy], this can only be a key with a lease
+	// Gaps contains the ranges of missing history records that follow the requested revision and can affect the result, newest first. A key
+	// that was deleted in such a gap can be absent from both KVs and Unknown. In a gap of [SeriesBusy], this can only be a key with a lease
 	// or TTL, or one below [ReservedPrefix].
 	Gaps []HistoryGap
 	// Next is the [PastRange.Key] for the next page, or nil on the last page. A page can be empty although more follow.

@@ -26,19 +26,20 @@ type KeyRotationStep string
 const (
 	// KeysAwaited means that nothing was done, because members are absent or have not completed the previous step of the key rotation.
 	KeysAwaited KeyRotationStep = "wait"
-	// KeysDistributed means that the members accept the new keys in addition to the old ones.
+	// KeysDistributed means that the members accept the new cryptographic keys in addition to the old ones.
 	KeysDistributed KeyRotationStep = "distribute"
-	// KeysUsed means that the members use the new secret, and that their machines have new root tokens.
+	// KeysUsed means that the members use the new cluster secret, and that their machines have new root tokens.
 	KeysUsed KeyRotationStep = "use"
-	// KeysSecretRetired means that the members reject the old secret.
+	// KeysSecretRetired means that the members reject the old cluster secret.
 	KeysSecretRetired KeyRotationStep = "retire_secret"
-	// KeysInTransition means that nothing was done, because the next step requires [KeyRotation.Finish].
+	// KeysInTransition means that the request did nothing, because the key rotation is in its transition period. A request with
+	// [KeyRotation.Finish] ends this period.
 	KeysInTransition KeyRotationStep = "transition"
 	// KeysTokensRevoked means that the old root tokens of the machines and all join tokens are revoked.
 	KeysTokensRevoked KeyRotationStep = "revoke_tokens"
-	// KeysAuthorityRetired means that the members sign their certificates with the new authority.
+	// KeysAuthorityRetired means that the members sign their certificates with the new certificate authority.
 	KeysAuthorityRetired KeyRotationStep = "retire_authority"
-	// KeysChecked means that the replacement is complete, and that no member accepts an old key.
+	// KeysChecked means that the key rotation is complete, and that no member accepts an old cryptographic key.
 	KeysChecked KeyRotationStep = "check"
 )
 

@@ -14,13 +14,14 @@ type Overview struct {
 	// Leader is the leader according to the report with the newest term, or 0 if there is no leader.
 	Leader MemberID
 	Term   Term
-	// Unconfirmed is true if no working leader has sent a report. Only the leader knows how many failures the
-	// cluster survives.
+	// Unconfirmed is true if no working leader has sent its [MemberReport]. It is then unknown how many voters can fail, because only the
+	// leader knows this.
 	Unconfirmed bool
 	// Tolerance is the number of voters that can fail according to the leader, which also considers the links between them.
 	// It is -1 if the leader cannot commit, and nil if the leader has not reported it.
 	Tolerance *int
-	// Commits is true if the leader is known to have a majority, even if reports are missing or voters have faults.
+	// Commits is true if the leader is known to have a majority, so that it can commit entries. This can be true even if some members sent
+	// no [MemberReport], or some voters do not work properly.
 	Commits bool
 	// Members contains the members of the cluster, sorted by name and ID.
 	Members []MemberOverview
@@ -36,10 +37,11 @@ type MemberOverview struct {
 	Err    string
 	// Connected is true if the member is the leader or connected to the leader.
 	Connected bool
-	// Unacknowledged is true if the member does not work properly. A working member receives, stores and applies the log of the leader in
-	// time, and has its data directory. A voter that does not work cannot be relied on for a majority, even if it sends a report.
+	// Unacknowledged is true if the member does not work properly: it does not receive, store and apply the leader's log in time, or it has
+	// lost its data directory. Such a voter cannot be relied on for a majority, even if it sends its [MemberReport].
 	Unacknowledged bool
-	// Fault is the reason for Unacknowledged, such as "has a full disk". Older leaders report none.
+	// Fault says why the member does not work properly if Unacknowledged is true, as in "has a full disk". It is empty if the leader runs
+	// an older version that does not report the reason.
 	Fault string
 	// Unlinked contains the voters with which this member cannot exchange messages, although both they and this member are working.
 	Unlinked []MemberID
@@ -114,10 +116,11 @@ type MemberReport struct {
 	Wrong []Condition
 	// Findings contains the problems that the member has found by testing the network ports of the other members.
 	Findings []Finding
-	// NoValidator is true if the member has no validator for schemas, so that it rejects all writes below an enforced schema.
+	// NoValidator is true if the program of the member cannot check JSON Schemas. The member then rejects all writes to a prefix with an
+	// enforced schema.
 	NoValidator bool
-	// KeyIDs identifies the secrets and certificate authorities that the member uses. It is nil if the member has no cluster secret, or if
-	// its program does not report keys.
+	// KeyIDs identifies the cluster secrets and certificate authorities that the member uses. It is nil if the member has no cluster
+	// secret, or if its program does not report these IDs.
 	KeyIDs *KeyReport
 	// Figures contains the statistics of the member. Served contains the statistics of the server
 	// that handles the member's clients.

@@ -48,7 +48,8 @@ type Stats struct {
 	SchemaRejections, SchemaWarnings uint64
 	// Peers describes the other members, sorted by ID.
 	Peers []PeerStats
-	// Findings counts the current findings of this member by kind. On the leader, it also counts the findings about the whole cluster.
+	// Findings counts the current problems of this member by [Finding.Kind]. On the leader, it also counts the problems of the whole
+	// cluster.
 	Findings map[string]int
 	// Alarms contains the raised alarms of all members.
 	Alarms []Alarm
@@ -156,7 +157,8 @@ type MembershipStats struct {
 	// Zones is the number of zones with at least one member that may be a voter, or 0 if no member has a zone. CriticalZones is the number
 	// of zones whose loss alone would leave the connected voters without a majority.
 	Zones, CriticalZones int64
-	// Tolerance is the number of voters that can still fail. It is -1 unless this member is a leader with a majority.
+	// Tolerance is the number of voters that can still fail before the cluster loses its majority. It is -1 unless this member is a leader
+	// with a majority.
 	Tolerance int64
 	// Known is the number of Concord processes that peer discovery has found for this cluster.
 	// Strangers is the number of discovered processes that belong to other clusters. Problems is

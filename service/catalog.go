@@ -136,7 +136,7 @@ func (c *Catalog) set(key string, k *kv.KeyValue) {
 	c.services[r.Service][r.ID] = e
 }
 
-// set replaces one key of the entry. k is nil if the key was deleted.
+// set updates e after one of the keys of its service instance has changed; kind says which one. k is nil if the key was deleted.
 func (e *entry) set(kind servicekey.Kind, r servicekey.Ref, k *kv.KeyValue) {
 	parse := func() (*Instance, error) {
 		in, err := parseInstance(r, k.Value)

@@ -64,8 +64,8 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 			if kind != servicekey.Retained && kind != servicekey.Crash {
 				continue
 			}
-			// Delete the key only if it is unchanged. Otherwise a delayed duplicate of this request could delete the record of
-			// a later failure.
+			// Delete the key only if it is unchanged. Otherwise a delayed duplicate of this request could delete a key that describes a
+			// later failure of the instance.
 			deletion := kv.Txn{Compare: []kv.Compare{unchangedSince(k.Key, k.ModRevision)}, Success: []kv.Op{{Kind: kv.OpDelete, Key: k.Key}}}
 			deletions = append(deletions, kv.Op{Kind: kv.OpTxn, Txn: &deletion})
 		}

@@ -134,7 +134,8 @@ func findUnchanged(ctx context.Context, s kv.KV, in Instance) (*kv.KeyValue, err
 	return &stored, nil
 }
 
-// hasCheck reports whether the health key of an instance was written for a health check.
+// hasCheck reports whether a service instance has a health check, judging by its health key. A disabled instance has a health key even
+// without a check.
 func hasCheck(health, instance kv.KeyValue) bool {
 	if h := servicekey.ParseHealth(health.Value); h.Disabled {
 		return h.CheckState != ""
@@ -308,7 +309,8 @@ func deleteOwn(ctx context.Context, s kv.KV, ref servicekey.Ref, lease kv.LeaseI
 	}
 	own := []kv.Compare{{Key: key, Target: kv.CompareLease, Number: int64(lease)}, unchangedSince(key, found.Revision)}
 	res, err := s.Txn(ctx, kv.Txn{Compare: own, Success: deleteOps(ref)})
-	// If the lease has expired, the instance key is gone, but a retained copy or a crash key can still exist. Delete those.
+	// If the lease has expired, the instance key is gone. But the copy of the instance that is kept during a mass failure, or the key that
+	// records its crash, can still exist. Delete these two keys.
 	if err == nil && !res.Succeeded {
 		expired := []kv.Compare{
 			{Key: key, Target: kv.CompareCreate}, unchangedSince(ref.RetainedKey(), res.Revision), unchangedSince(ref.CrashKey(), res.Revision),

@@ -28,8 +28,8 @@ func TTL(d time.Duration) Option { return func(r *Registration) { r.ttl = cmp.Or
 // Logger sets the logger for failed renewals; default [slog.Default].
 func Logger(l *slog.Logger) Option { return func(r *Registration) { r.log = l } }
 
-// Registration contains the instances of this process. All instances share one lease, so that one renewal
-// is sufficient. The methods are safe for concurrent use.
+// Registration contains the service instances that this process has registered. All instances share one lease, so that one renewal is
+// sufficient. The methods are safe for concurrent use.
 type Registration struct {
 	// Set by Register, then read only.
 	store kv.Store

@@ -32,8 +32,8 @@ type crashKey struct {
 	obsolete bool
 }
 
-// instanceWritten notes a change of the key of an instance. before is the zero value if the instance was missing or invalid.
-// The caller holds m.mu.
+// instanceWritten updates the information about crashes after the key of a service instance was written or deleted. before is the previous
+// instance, or the zero value if it was missing or invalid. The caller holds m.mu.
 func (m *mirror) instanceWritten(ref servicekey.Ref, before service.Instance, exists bool) {
 	delete(m.crashes.unrecorded, ref)
 	stored, isStored := m.crashes.stored[ref]

@@ -44,8 +44,8 @@ const (
 // mirror has read this state.
 func (d dnsSource) Initialized() bool {
 	status := d.member.Status()
-	// Having applied only log entry 1 does not prove that the member has joined, because an initial member creates it without contact to
-	// the cluster. The exception is a restored cluster, in which this entry contains keys.
+	// A member that has applied only log entry 1 may not have joined the cluster yet, because each initial member creates this entry
+	// without contacting the others. The exception is a restored cluster, in which this entry already contains keys.
 	if status.Applied <= 1 && status.Revision <= 1 {
 		return false
 	}

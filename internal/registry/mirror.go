@@ -53,7 +53,7 @@ type serviceState struct {
 	failures failures
 }
 
-// checkState contains the keys that determine the state of one instance. ModRevision is 0 for a missing key.
+// checkState contains the keys that determine the health state of one service instance. The ModRevision of a missing key is 0.
 type checkState struct {
 	check, health, maintenance kv.KeyValue
 	votes                      map[string]kv.KeyValue // by member ID

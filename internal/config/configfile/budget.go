@@ -15,7 +15,7 @@ const (
 	MaxValues = 1_000_000
 	// maxDepth is the maximum number of nested maps and lists. The libraries have the same limit.
 	maxDepth = 10_000
-	// The total size of the keys and values that a file produces is limited to baseBytes plus expansion times the size of the file.
+	// The keys and values that a file produces may have at most baseBytes + expansion * (size of the file) bytes in total.
 	baseBytes, expansion = 128 << 20, 8
 )
 
@@ -58,8 +58,8 @@ func checkDepth(line, depth int) error {
 	return nil
 }
 
-// measure charges the keys and values that n will produce to the budget, before they are built. keyBytes is the length of the key of n, or
-// -1 inside a list.
+// measure subtracts from the budget the size of the keys and values that the node n will produce, before they are built. keyBytes is the
+// length of the key of n, or -1 inside a list.
 func (b *budget) measure(n *node, keyBytes, depth int) error {
 	size := len(n.text)
 	if keyBytes < 0 {

@@ -29,7 +29,8 @@ type Entry struct {
 	// Path is nil unless the format has nested maps.
 	Path *Path
 
-	// outline is the form of Key that [Merge] compares: [outlineOf] is applied to each of its names. It is empty if it equals Key.
+	// outline is the form of Key that [Merge] compares. It results from applying [outlineOf] to each name in the key's path. outline is
+	// empty if it would equal Key.
 	outline string
 	// typed is the value that [Encode] writes instead of a text. See [WithTypes].
 	typed *typedValue
@@ -193,7 +194,8 @@ func lineAt(text string, offset int) int { return 1 + strings.Count(text[:offset
 type collector struct {
 	File
 	index map[string]int
-	// firstEmpty describes the first empty map. The warning names only this one, because a Helm chart can have hundreds.
+	// firstEmpty describes the first empty map in the file. The warning about empty maps names only this one, because a Helm chart can have
+	// hundreds.
 	firstEmpty string
 	splitsMap  bool // true after the warning about a map whose name contains a slash
 }
@@ -235,7 +237,7 @@ func (c *collector) warn(line int, format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf("line %d: ", line)+fmt.Sprintf(format, args...))
 }
 
-// looksLikeValue reports whether a comment has no space after its #.
+// looksLikeValue reports whether a comment was probably meant as a value, such as #1e90ff, because no space follows its #.
 func looksLikeValue(comment string) bool {
 	return len(comment) > 1 && comment[0] == '#' && !strings.ContainsAny(comment[1:2], "# \t")
 }

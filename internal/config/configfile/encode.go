@@ -101,7 +101,7 @@ func nested[Text ~string](entries []Entry) map[Text]any {
 	return root
 }
 
-// yamlText is a name or value in a written YAML file.
+// yamlText is a name or a value that is encoded as a string when a YAML file is written.
 type yamlText string
 
 // MarshalYAML forces double quotes if the YAML library would otherwise write the text in a style that [Parse] rejects, or reads as a

@@ -37,7 +37,8 @@ func (s Selector) Check() error {
 	return fmt.Errorf("%q is not a number from 1, base or NAME=VALUE", s)
 }
 
-// Select returns the selected documents, in the order of the file. all contains all selectors of the command.
+// Select returns the documents that s selects, in the order of the file. The argument all contains every selector on the command line; it
+// determines which documents [Base] excludes.
 func (s Selector) Select(documents []Document, all ...Selector) (selected []Document) {
 	number, _ := strconv.Atoi(string(s)) // 0 for NAME=VALUE
 	for i, d := range documents {

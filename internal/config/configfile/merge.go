@@ -17,13 +17,13 @@ type Layer struct {
 // level is a node in the tree of the names of all layers. The keys a.b, a[b] and a/b lead to the same node.
 type level struct {
 	below map[string]*level
-	// latest is indexed by [role], such as value or map. For each role, it contains the first entry of the last layer that uses this name
-	// in that role.
+	// latest has one element for each [role] in which a key can use this name, for example as a value or as a map. The element is the first
+	// entry with that use in the most recently merged [Layer] that has such an entry.
 	latest [roles]*layerEntry
-	// replaceable is indexed by [role]. If a later layer uses this name in some role, that layer replaces the entries that are listed here
-	// for that role.
+	// replaceable has one element for each [role] in which a key can use this name, for example as a value or as a map. The element lists
+	// the entries that a later [Layer] replaces if it uses the name in that role.
 	replaceable [roles][]*layerEntry
-	// keys contains the entries of the result that have this name.
+	// keys contains the entries of the merged configuration whose key leads to this node of the tree.
 	keys []*layerEntry
 }
 
@@ -41,8 +41,8 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the roles in which a later layer can use this name to replace the entry. For example, a later map replaces
-// a value. If the entry's own layer uses the name in two roles, these two do not replace each other.
+// replacedBy returns the uses of this name (see [role]) with which a later [Layer] replaces an entry of the given layer. For example, a
+// later map replaces a value. If the given layer itself uses the name in two roles, these two roles do not replace each other.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {
@@ -115,7 +115,8 @@ func Merge(layers ...Layer) (merged []Entry, notes []string, _ error) {
 	return merged, m.notes, nil
 }
 
-// merge first removes the entries that a layer replaces, and then sets its values.
+// merge adds one input to the merged configuration. It first removes the earlier entries that this input replaces, and then adds the values
+// of the input.
 func (m *merger) merge(layer Layer, number int) error {
 	entries := make([]layerEntry, len(layer.Entries))
 	forms := map[*level]int{} // the number of keys of this layer with one name

@@ -21,7 +21,8 @@ func (p *Path) Names() (names []string) {
 	return names
 }
 
-// A role is how a key uses one of its names, for example as a map, a value or a list. In a/b=1, a is a map and a/b is a value.
+// A role is the use that a key makes of one name in its path, for example as a map, a value or a list. In a/b=1, the name a is a map and
+// a/b is a value.
 type role uint8
 
 const (
@@ -80,7 +81,8 @@ func splitName(key, separators string) iter.Seq2[string, role] {
 	}
 }
 
-// roleBefore returns how a key uses a name, such as a map or a value. rest is the part of the key that follows the name.
+// roleBefore returns the [role] of one name in the path of a key, for example map or value. rest is the part of the key that follows this
+// name.
 func roleBefore(rest string) role {
 	switch {
 	case rest == "":

@@ -81,7 +81,8 @@ const turnSuffix = "-turn"
 // AwaitTurn waits for an exclusive lock among the processes that write this file, or until ctx ends. The caller holds the lock
 // while it reads the keys and writes the file, so old values cannot overwrite newer ones. If c has no marker file, there is no lock.
 func (c *FileClaim) AwaitTurn(ctx context.Context) (end func()) {
-	// Continue without a lock. If the lock file cannot be created, the caller's write reports the cause.
+	// Continue without a lock if there is no marker file, or if the lock file cannot be created. In the second case, the caller's own write
+	// reports the cause.
 	if c.marker == nil || touch(c.marker.Name()+turnSuffix) != nil {
 		return func() {}
 	}

@@ -96,7 +96,7 @@ func (f *Files) BeforeRead() {
 	f.seen = string(data)
 }
 
-// errOutdated means that the directory was last written with other entries.
+// errOutdated means that the files in the directory were last written from other keys or values than the expected ones.
 var errOutdated = errors.New("the files have other entries")
 
 // Outdated reports whether another process has written different entries to the directory since this process wrote the given

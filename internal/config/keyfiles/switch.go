@@ -39,7 +39,7 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 		return errors.Is(err, fs.ErrNotExist)
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
-		// The files are already current, so only update their mode and owner. A new switch would delete the files of the
+		// The files are already current, so only update their mode and owner. Switching to a new subdirectory would delete the files of the
 		// previous configuration too early.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
@@ -74,8 +74,8 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	return err
 }
 
-// deleteWhere deletes the names in dir for which unused returns true, to free space for a switch. It ignores errors, because
-// the last step of the switch reports the names that cannot be deleted.
+// deleteWhere deletes the files and directories in dir for which unused returns true, to free space for [Files.Switch]. It ignores errors,
+// because Switch reports at its end what cannot be deleted.
 func deleteWhere(dir string, unused func(name string) bool) {
 	existing, _ := os.ReadDir(dir)
 	for _, e := range existing {
@@ -85,7 +85,8 @@ func deleteWhere(dir string, unused func(name string) bool) {
 	}
 }
 
-// hasOnly reports whether dir contains exactly the links and files that a switch to the subdirectory current has written for entries.
+// hasOnly reports whether dir contains exactly the links and files that [Files.Switch] writes for the given entries. current is the name of
+// the subdirectory that holds the files.
 func hasOnly(dir, current string, names []string, entries []configfile.Entry) bool {
 	links := map[string]bool{}
 	for i, name := range names {

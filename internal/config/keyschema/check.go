@@ -37,7 +37,7 @@ func quote(text string) string { return shorten(fmt.Sprintf("%q", shorten(text))
 type result struct {
 	failures []failure
 	certain  bool
-	// evaluated contains the children to which a subschema may have applied.
+	// evaluated contains the properties or items of the checked value to which a subschema may have applied.
 	evaluated []*value
 }
 
@@ -95,7 +95,8 @@ func (c *checker) check(n *node, v *value, prove bool) result {
 	return t.result
 }
 
-// test checks the subschema of "if" or "not". During this check, a missing name never counts as an empty map.
+// test checks the value against n, the subschema of the keyword "if" or "not". During this check, a missing property is never assumed to be
+// an empty map.
 func (t *visit) test(n *node) result {
 	defer func(before bool) { t.assumeEmptyMaps = before }(t.assumeEmptyMaps)
 	t.assumeEmptyMaps = false

@@ -105,7 +105,8 @@ func (t *visit) checkSize() {
 	}
 }
 
-// possibleNames returns an upper bound for the number of names in the visited map, including names that the check does not know.
+// possibleNames returns an upper bound for the number of properties of the map that is being checked. The bound includes properties whose
+// keys are not among the checked keys.
 func (t *visit) possibleNames() int {
 	count := len(t.v.children)
 	if t.v.kind == someKeys {

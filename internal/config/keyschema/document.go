@@ -135,8 +135,8 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the path that the key has in its file, relative to the prefix of the schema. located is the path into which
-// a member would split the key. It provides the levels between the prefix and the top of the file.
+// realPath returns the path of names that the key has in its configuration file, relative to the prefix of the schema. located is the path
+// into which a member would split the key. If the top of the file lies below the prefix, the names in between come from located.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -164,16 +164,16 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules finds the first name at which located, the path that a member would use, differs from the path in the file. It
-// reports whether the schema has rules for this name.
+// hasOtherRules compares two ways to split a key into names: located is the path that a member would use, and path is the path in the
+// configuration file. It reports whether the schema has rules for the first name of located that differs from path.
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
 	return v.declared || v.hasMapRules
 }
 
-// read tries the possible types of the value of a key, and returns the first value that the schema allows at path. It tries the
-// type string last, unless the file contains the value as a string.
+// read interprets the text of a key as each possible JSON type, and returns the first value that the schema allows at path. It tries the
+// type string last, unless the configuration file contains the value as a string.
 func (c *checker) read(path []string, k Key) (_ *value, best *failure) {
 	readings := c.readings(string(k.Value))
 	var lenient *value // the number that the text means without the strict rules

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// probe checks a document of which only the value at path is known. It returns nil if the document can be valid.
+// probe checks a configuration against the schema when only one of its values is known: v, at the given path. It returns nil if such a
+// configuration can be valid.
 func (c *checker) probe(path []string, v *value) *failure {
 	for _, name := range slices.Backward(path) {
 		c.spend(1 + len(name)/bytesPerStep)
@@ -20,15 +21,16 @@ func (c *checker) probe(path []string, v *value) *failure {
 	return nil
 }
 
-// put checks the put of one key, and returns the path of the key in the document. The path is nil if the key is not part of the document.
+// put checks the put of one key against the schema. It returns the path of the key in the JSON document that the schema describes, or nil
+// if the key is not part of this document.
 func (c *checker) put(name, text string) ([]string, *Violation) {
 	if name == "" && text == "" { // an empty key at the prefix itself is a folder of Consul
 		return nil, nil
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// If a name is mistyped, locate can return another path, at which the schema expects a map. In this case, keep the
-		// failure f from locate, because it names the true cause.
+		// If the key contains a mistyped name, locate can split it into a path at which the schema expects a map. In this case, keep the
+		// failure f that locate has returned, because f describes the true cause.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}
@@ -64,9 +66,9 @@ func (c *checker) checkText(path []string, text string) (best *failure) {
 	return best
 }
 
-// locate splits the name of a key into a path of names, each of which can contain slashes. The path is nil if the schema allows
-// no split. The failure is that of the first path that the schema rejected. locate ignores the value of the key. Otherwise a
-// wrong value for port in the map db would be accepted as the value of an additional name "db/port".
+// locate splits a key into a path of property names, each of which can contain slashes. The path is nil if the schema allows no split. The
+// second result explains why the schema rejected the first split that was tried. locate ignores the value of the key. Otherwise an invalid
+// value for the property port of the map db could be accepted as an additional top-level property "db/port".
 func (c *checker) locate(name string) ([]string, *failure) {
 	if name == "" {
 		return []string{}, nil
@@ -83,8 +85,9 @@ func (c *checker) locate(name string) ([]string, *failure) {
 	return path, first
 }
 
-// locateBelow splits parts into names below the path parent. confirmed is true if it has found a name that the schema declares.
-// The caller then tries no other split, so that a mistake further down is not accepted as a part of a longer name.
+// locateBelow groups parts, the remaining slash-separated parts of a key, into property names below the path parent. confirmed is true if
+// it has found a name that the schema declares. The caller then tries no other split, so that a mistake further down is not accepted as a
+// part of a longer name.
 func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failure, confirmed bool) {
 	if len(parts) == 0 {
 		return parent, nil, true
@@ -104,12 +107,13 @@ func (c *checker) locateBelow(parent, parts []string) (_ []string, first *failur
 	return nil, first, declared
 }
 
-// nameChoice is one candidate for splitting a key: the path up to the next name, and the parts of the key that remain after it.
+// nameChoice is one way to take the next property name from the slash-separated parts of a key. The field path ends with this name, and
+// rest contains the parts that remain.
 type nameChoice struct {
 	path, rest []string
 	failure    *failure
-	// isMap is true if the schema describes a map at path. locateBelow then does not try longer names, which would hide a
-	// mistake inside this map.
+	// isMap is true if the schema describes a map at path. locateBelow then does not try to join further parts of the key into a longer
+	// property name, because that would hide a mistake inside this map.
 	isMap bool
 }
 
@@ -145,7 +149,8 @@ const maxEmptyLevels = 4
 
 func (c *checker) hidesEmptyMaps(v *value) bool { return c.assumeEmptyMaps && v.kind == allKeys }
 
-// mayContain reports whether the file can contain a name in the map v.
+// mayContain reports whether the map v can have a property with this name in the original configuration file, even if no known key shows
+// it.
 func (c *checker) mayContain(v *value, name string) bool {
 	c.spend(1 + len(name)/bytesPerStep)
 	if child := v.byName[name]; child != nil {

@@ -71,7 +71,7 @@ func (s *Schema) Ignored() []string { return slices.Compact(slices.Sorted(slices
 func (s *Schema) CheckDelete(name string) *Violation {
 	c := s.newChecker(maxSteps)
 	path, _ := c.locate(name)
-	// A key that is forbidden, or too expensive to check, must be removable.
+	// Allow the deletion of a key that the schema forbids, or that is too expensive to check. Otherwise such a key could not be deleted.
 	if len(path) == 0 || c.probe(path, &value{kind: absent}) == nil || c.exhausted() {
 		return nil
 	}

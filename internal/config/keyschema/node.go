@@ -58,7 +58,8 @@ func (n *node) inPlace() []*node {
 	return slices.DeleteFunc(out, func(n *node) bool { return n == nil })
 }
 
-// relations returns the keywords of n that relate several names of a map.
+// relations returns the keywords of the subschema n that make several properties of a map depend on each other, such as "oneOf" or
+// "minProperties".
 func (n *node) relations() (keywords []string) {
 	forMaps := func(nodes ...*node) int {
 		return len(slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return n == nil || !n.describesMap }))

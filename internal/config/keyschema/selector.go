@@ -12,8 +12,8 @@ import (
 // The functions in this file use selectors only to choose the types of keys for a strict schema. The whole document is checked
 // afterwards.
 
-// selectorsOf returns the selectors of each map in d, by the prefix of the map. A selector is a key with a text value whose
-// name has "const" or "enum" in the schema.
+// selectorsOf returns the selector keys of each map in d, indexed by the key prefix of the map. A selector key, such as "kind", can select
+// an alternative of the schema: its value is text, and the schema has "const" or "enum" for its name.
 func (c *checker) selectorsOf(d Document) map[string]*value {
 	selectors := map[string]*value{}
 	if !c.schema.strict {
@@ -32,7 +32,8 @@ func (c *checker) selectorsOf(d Document) map[string]*value {
 	return selectors
 }
 
-// selector returns the keys of the visited map that can select an alternative of the schema, or nil if there are none.
+// selector returns those keys of the checked map whose values can select an alternative of the schema, for example a key "kind" under
+// "oneOf". It returns nil if there are none.
 func (t *visit) selector() *value {
 	if len(t.selectors) == 0 || t.v.kind != someKeys || t.v.selects {
 		return nil
@@ -40,8 +41,8 @@ func (t *visit) selector() *value {
 	return t.selectors[strings.Join(append(t.v.path(), ""), "/")]
 }
 
-// selected returns the alternatives of the schema that fit the selector keys of the visited map, such as "kind". If none fits, it returns
-// all alternatives.
+// selected returns the alternatives of the schema, such as those of "oneOf", that fit the selector keys of the checked map (for example
+// "kind"; see [checker.selectorsOf]). If none fits, it returns all alternatives.
 func (t *visit) selected(all []*node) []*node {
 	known := t.selector()
 	if known == nil {

@@ -30,12 +30,13 @@ type value struct {
 	kind     kind
 	// notInteger is set for a number such as 1e3 or 1.0 in a strict schema, because programs do not parse it as an integer.
 	notInteger bool
-	// selects is true for a map that selectorsOf has created. Such a map contains only the keys that can select an alternative.
+	// selects is true for a map that [checker.selectorsOf] has created. Such a map contains only the keys, such as "kind", whose values can
+	// select an alternative of a keyword like "oneOf".
 	selects bool
 	// declared is set when a check finds the name of this value in the keyword "properties" or "required".
 	declared bool
-	// describedAsMap is set by a check with a subschema that has the type "object" or a keyword for maps.
-	// hasMapRules is set only by such a keyword.
+	// describedAsMap is set when this value is checked against a subschema that has the type "object", or a keyword for maps such as
+	// "properties". hasMapRules is set only if the subschema has such a keyword.
 	describedAsMap, hasMapRules bool
 	name                        string
 	parent                      *value

@@ -23,8 +23,8 @@ type Result struct {
 	Reason string
 	// Problem is the message for the operator, or "".
 	Problem string
-	// Repeat requests another attempt after a pause that grows with each repetition. Otherwise, if Refresh is not 0, the next
-	// attempt follows after the time Refresh.
+	// Repeat makes the [Loop] try again after a pause, which grows with each repetition. If Repeat is false and Refresh is not 0, the Loop
+	// tries again after the duration Refresh.
 	Repeat  bool
 	Refresh time.Duration
 	// New is true if the program receives different values. They count as good only after the time [Loop.Settle]. Restart is
@@ -32,7 +32,8 @@ type Result struct {
 	New, Restart bool
 }
 
-// Loop is not safe for concurrent use. Changed, Update and Print are required.
+// Loop reads keys again after they change, and passes them to a program or writes them to a file. The fields Changed, Update and Print are
+// required. A Loop is not safe for concurrent use.
 type Loop struct {
 	Changed <-chan struct{}
 	Update  func(context.Context) Result
@@ -46,8 +47,8 @@ type Loop struct {
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
-	// OneAtATime holds back further changes until the time Settle has passed for the current values. The values before a change are then
-	// always known to be good.
+	// OneAtATime delays each change until the program has run with its current values for the duration Settle. The values before a change
+	// are then always known to be good.
 	OneAtATime bool
 	Reporter   *report.Reporter
 
@@ -130,7 +131,7 @@ func (l *Loop) Record(r Result) {
 	if r.Keys != nil {
 		l.noteCluster(r.Keys)
 	}
-	// An attempt that only repeats the previous one must not change the reported revision.
+	// If the keys were only read again and have not changed, keep the revision that is reported to the cluster.
 	if r.Keys != nil && (l.revision == 0 || r.New || !l.changedAt.IsZero()) {
 		denied := deniedState(r.Keys)
 		if r.Reason == "" || denied == 0 || denied != l.denied {
@@ -159,7 +160,8 @@ func (l *Loop) Record(r Result) {
 	if r.Reason == "" {
 		l.accepted = reads
 	} else {
-		// A template stops reading at its first error, so also report the keys of the last accepted attempt.
+		// A template stops reading keys at its first error. So also report to the cluster the keys that the last successful attempt has
+		// read.
 		reads = slices.Concat(reads, l.accepted)
 	}
 	l.Reporter.Update(func(state *kv.ConfigReader) {
@@ -224,10 +226,11 @@ func (l *Loop) AlsoReads(s *keymirror.Snapshot) {
 	l.Reporter.Update(func(state *kv.ConfigReader) { state.Prefixes, state.Keys = spansOf(l.accepted) })
 }
 
-// Started starts the time [Loop.Settle], for which the program must run before its values count as good.
+// Started tells the loop that the program has started. The program must now run for the duration [Loop.Settle] before its configuration
+// values count as good.
 func (l *Loop) Started() { l.settledAt = time.Now().Add(l.Settle) }
 
-// Settling reports whether the values of the program are not yet known to be good.
+// Settling reports whether the program is still in the trial period [Loop.Settle], after which its configuration values count as good.
 func (l *Loop) Settling() bool { return !l.settledAt.IsZero() }
 
 // Prove declares the values of the program as good.

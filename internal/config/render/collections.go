@@ -138,7 +138,7 @@ func (s scratch) MapSet(name, element string, value any) (string, error) {
 	return s.setElement(scratch.Set, name, element, value)
 }
 
-// MapSetX sets an element of the map in a variable, unless the element exists.
+// MapSetX sets an element of the map that the template variable name contains, unless this element already exists.
 func (s scratch) MapSetX(name, element string, value any) (string, error) {
 	return s.setElement(scratch.SetX, name, element, value)
 }

@@ -100,7 +100,8 @@ func (e *execution) keyOrDefault(path, fallback string) (string, error) {
 	return value, err
 }
 
-// oneLevel and allLevels select the names in a directory. A name that ends with a slash is a folder of Consul.
+// oneLevel selects the direct children of a key prefix, and allLevels the keys at any depth below it. Both omit names that end with a
+// slash, which are folders of Consul.
 func oneLevel(name string) bool  { return name != "" && !strings.Contains(name, "/") }
 func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name, "/") }
 

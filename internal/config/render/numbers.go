@@ -77,7 +77,7 @@ func pick(sign int) func(second, first any) (any, error) {
 	}
 }
 
-// operand converts a number. The integer is nil for a floating-point number.
+// operand converts a number of any Go type to a big integer and to a float64. The integer is nil for a floating-point number.
 func operand(value any) (*big.Int, float64, error) {
 	switch v := reflect.ValueOf(value); {
 	case v.CanInt():

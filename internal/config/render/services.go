@@ -15,7 +15,8 @@ import (
 
 // instance is an element of the result of the function service.
 type instance struct {
-	// Concord has no nodes. Node is the ID with only the characters that proxies accept in the name of a server.
+	// Concord has no equivalent of Consul's nodes. Node is therefore the instance ID, reduced to the characters that proxies accept in the
+	// name of a server.
 	Node, NodeID, NodeAddress string
 	ServiceMeta               map[string]string
 	Address                   string

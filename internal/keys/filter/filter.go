@@ -38,8 +38,8 @@ const (
 	// maxJSON is the maximum length in bytes of a value that is decoded as JSON. A decoded value can
 	// need 50 times as much memory as its text.
 	maxJSON = 1 << 20
-	// smallJSON is a length in bytes. JSON values up to this length do not count towards the limit
-	// of the semaphore [Filter.decoding].
+	// smallJSON is the length in bytes up to which a JSON value is decoded without waiting for the semaphore [Filter.decoding], which
+	// limits the memory for decoding.
 	smallJSON = 1 << 10
 	// maxCost limits the time to evaluate a filter for one key, in units of about 10 ns.
 	maxCost = 2_000_000

@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// object contains the fields of a JSON object that a filter uses, in the order of [Filter.fields].
+// object caches those fields of a JSON object that the filter expression uses. Its slices have the order of [Filter.fields].
 type object struct {
 	raw     map[string]json.RawMessage
 	values  []any
@@ -94,7 +94,7 @@ func (r *run) normalize(v any) any {
 	return normalize(v)
 }
 
-// maxDigits is the maximum length of an integer with 64 bits.
+// maxDigits is the maximum number of characters of a 64-bit integer in decimal notation.
 const maxDigits = 20
 
 // toNumber converts a JSON number to an int64, to a uint64 if it is larger, and otherwise to the

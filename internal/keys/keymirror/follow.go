@@ -28,9 +28,9 @@ type Copy interface {
 	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Comparing revisions is not
 	// enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply changes the copy. A listing arrives as batches in which More is set. Their events are the differences between the
-	// copy and the store, and have the field Match set. A listing that fails is followed by a new one. If Apply returns an
-	// error, the follower ends, unless the error is temporary or concerns an unavailable revision.
+	// Apply applies a batch of events to the local copy. When [Run] lists all keys, it passes the differences between the copy and the
+	// store as batches in which More is set, and sets the field Match of each event. If the listing fails, Run starts a new one. If Apply
+	// returns an error, Run ends, unless the error is temporary or concerns an unavailable revision.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called after each complete listing: the copy now equals the store at rev.
 	Listed(rev kv.Revision) error
@@ -68,8 +68,8 @@ func Run(ctx context.Context, s Source, r Request, c Copy) error {
 		case f.Retrying != nil:
 			f.Retrying(err)
 		}
-		// After any error other than an outage, list the keys again. If a limit refuses watches for a long time, these listings
-		// keep the copy up to date.
+		// After any error other than an outage, list the keys again. If the server refuses the watch for a long time because a limit is
+		// reached, these repeated listings keep the local copy up to date.
 		list = !f.complete || kv.CodeOf(err) != kv.Unavailable
 		if !f.pause.Wait(ctx) {
 			return nil

@@ -21,7 +21,7 @@ type Record struct {
 type Read struct {
 	Key    []byte
 	Prefix bool
-	// Denied is true if the caller lacked the permission. A template then tries another form of the key.
+	// Denied is true if the caller lacked the permission for this read. A template then tries the key again without its leading slash.
 	Denied bool
 	Keys   []kv.KeyValue
 }

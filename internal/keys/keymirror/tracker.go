@@ -19,8 +19,9 @@ import (
 // ranges can be at different revisions. A Tracker therefore uses watches only to detect a change, and then reads all keys again
 // at one revision. Its methods are not safe for concurrent use.
 type Tracker struct {
-	// Review, if not nil, can replace the result of each [Tracker.Read]. It also receives the errors that end a watch, without
-	// a snapshot. Set it before the first read. It must be safe for concurrent use.
+	// Review is an optional function that receives the snapshot and the error of each [Tracker.Read], and returns the error that Read
+	// returns. It also receives each error that ends a watch, with a nil snapshot. Set it before the first read. It must be safe for
+	// concurrent use.
 	Review func(*Snapshot, error) error
 
 	source  Source

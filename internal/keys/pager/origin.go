@@ -18,8 +18,8 @@ func (o *Origin) Cluster() kv.ClusterID { return o.cluster }
 
 type originKey struct{}
 
-// Bind returns a context whose reads are checked against o, see [SameOrigin]. If ctx is already bound to an Origin, Bind
-// returns ctx unchanged.
+// Bind returns a context in which a network client checks that all reads are served by the same cluster, which o records; see [SameOrigin].
+// If ctx is already bound to an Origin, Bind returns ctx unchanged.
 func (o *Origin) Bind(ctx context.Context) context.Context {
 	if ctx.Value(originKey{}) != nil {
 		return ctx

@@ -66,7 +66,8 @@ type Pager struct {
 	// Rest is the part of the range that was not read yet, in key order. Its Limit is the number of keys of the next page;
 	// 0 means 100. If its Revision is 0, the first page sets it. The caller may change Key and End between pages.
 	Rest kv.Range
-	// OneMember is true if the same member serves all reads. Only the first page then needs a quorum.
+	// OneMember is true if the same member serves all reads. Only the read of the first page then needs a quorum, because this member
+	// already has the revision for the later pages.
 	OneMember bool
 	// Header is the header of the first response.
 	Header kv.Header
@@ -103,7 +104,7 @@ func (p *Pager) Next(ctx context.Context, most int64) (kv.RangeResult, error) {
 	return page, nil
 }
 
-// read repeats r with fewer keys until the result is small enough.
+// read executes the range request r. If the result is too large for a page or for the server, it tries again with a lower limit of keys.
 func (p *Pager) read(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	r.Reserve = func(size int64) error {
 		switch {
@@ -116,7 +117,7 @@ func (p *Pager) read(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	}
 	for {
 		page, err := p.Store.Range(ctx, r)
-		// A server refuses a result that exceeds its memory limit.
+		// Detect that the server has refused the read because the result would exceed the server's memory limit.
 		refused := err != nil && kv.CodeOf(err) == kv.ResourceExhausted && !retry.Temporary(err)
 		if r.Limit == 1 || !refused && !errors.Is(err, errLargePage) {
 			return page, err
@@ -125,7 +126,8 @@ func (p *Pager) read(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	}
 }
 
-// nextLimit returns how many keys of the same average size fill three quarters of a page.
+// nextLimit returns the number of keys to request for the next page: as many as fill three quarters of [MaxBytes], if they have the same
+// average size as the keys of the given page.
 func nextLimit(page []kv.KeyValue) int64 {
 	n, size := int64(len(page)), int64(0)
 	for i := range page {

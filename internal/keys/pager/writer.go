@@ -23,7 +23,8 @@ func NewWriter(s kv.KV) *Writer {
 	return w
 }
 
-// Txn executes t. Until a transaction has changed a key, only one runs at a time.
+// Txn executes t. Transactions run one at a time until one of them has changed a key, because the later transactions must carry the
+// revision of that first change.
 func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	first := <-w.first
 	if first != 0 {
@@ -36,7 +37,8 @@ func (w *Writer) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 		return w.store.Txn(kv.WithAuthor(ctx, author), t)
 	}
 	res, err := w.store.Txn(ctx, t)
-	// Use the revision only if the transaction has changed a key. Otherwise it can be the revision of another client's change.
+	// Remember the revision as that of the first write only if the transaction has changed a key. Otherwise it can be the revision of
+	// another client's change.
 	if err == nil && slices.ContainsFunc(res.Ops, func(op kv.OpResult) bool { return op.Kind == kv.OpPut || op.Deleted > 0 }) {
 		first = res.Revision
 	}

@@ -89,7 +89,8 @@ func (r *Reporter) send(ctx context.Context, limit time.Duration, last bool) err
 	return r.registry.ReportReader(ctx, state)
 }
 
-// Close removes the report. If failed is true and the report contains a rejected revision, the report remains until it expires.
+// Close stops the Reporter and removes the program's [kv.ConfigReader] report from the cluster. The argument failed says that the program
+// exits with an error. If it does, and it has rejected a revision of its configuration, the report instead remains until it expires.
 func (r *Reporter) Close(failed bool) {
 	if r != nil {
 		r.Update(func(state *kv.ConfigReader) { state.Ended = failed && state.Rejected != 0 })

@@ -1,5 +1,6 @@
-// Package schemaplan is for writers that reproduce a whole state, such as undo and import. A member checks each write by
-// itself, and so rejects the deletion of a required key even if the planned state does not need this key.
+// Package schemaplan checks schemas for commands that write a complete state of many keys, such as undo and import. A member checks each
+// write separately. It therefore rejects the deletion of a key that the schema requires, even if the final state is valid without this key.
+// This package finds such deletions and exempts them from the check.
 package schemaplan
 
 import (
@@ -43,7 +44,8 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 		if deleted[v.Key] {
 			optional := v.OptionalMap
 			if i := slices.IndexFunc(all, func(s kv.Schema) bool { return strings.HasPrefix(v.Key, s.Prefix) }); i >= 0 {
-				// If the key is not inside an optional map, it may still be deleted together with all other keys of the schema.
+				// If no optional map contains the required key, treat the whole prefix of the schema as optional: the key may then be
+				// deleted together with all other keys of this prefix.
 				optional = cmp.Or(optional, all[i].Prefix)
 			}
 			if e[v.Key], err = planned.doesWithout(v.Key, optional); err != nil {

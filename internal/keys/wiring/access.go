@@ -18,11 +18,13 @@ type Access interface {
 	// secret because the history excludes them.
 	SecretKeys(ctx context.Context) (_ secretkey.Rules, excluded []string, _ error)
 	ChangeSecretKeys(ctx context.Context, r secretkey.Rules, remove bool) error
-	// Audit records an action of the caller that changes no replicated state.
+	// Audit adds an action of the caller to the audit records of the history. It is for actions that change nothing else in the replicated
+	// state.
 	Audit(ctx context.Context, action, target, details string)
 }
 
-// Offboarding selects the credentials that Who has or has created.
+// Offboarding is a request to revoke the credentials of the caller that the field Who names, and the credentials that this caller has
+// created.
 type Offboarding struct {
 	Who string
 	// Keep lists credentials that remain valid. If KeepBefore is not zero, credentials that have not changed since this time also remain

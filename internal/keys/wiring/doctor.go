@@ -25,13 +25,13 @@ type Doctor interface {
 
 // Examinations contains the diagnostic checks that a server provides to a [Doctor].
 type Examinations struct {
-	// Own is the check that runs on each member. The checks Cluster and Data run only on the leader. Data can be slow, and its reads are
-	// not counted in any metric.
+	// Own is a diagnostic check that runs on each member. The checks Cluster and Data run only on the leader. Data examines the stored keys
+	// and can be slow; its reads are not counted in any metric.
 	Own     func(member string) []kv.Finding
 	Cluster func(*kv.Overview) []kv.Finding
 	Data    func(context.Context, kv.KV) ([]kv.Finding, error)
 	Metrics func(io.Writer) error
 }
 
-// Linger is the time for which a single occurrence, such as a crash or a refused request, remains a current finding.
+// Linger is how long a [Doctor] keeps reporting a momentary event, such as a crash or a refused request, as a current problem.
 const Linger = 30 * time.Second

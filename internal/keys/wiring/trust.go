@@ -7,7 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Trust stores the issuers, rules and logins of external identities. The methods with a context check the rights of the caller.
+// Trust stores the trusted JWT issuers, the rules that grant roles to their JWTs, and the current logins with such JWTs. The methods with a
+// context check the rights of the caller.
 type Trust interface {
 	// Issuers and IssuerRules read local memory.
 	Issuers() []trust.Issuer
@@ -19,7 +20,8 @@ type Trust interface {
 	// Offboarded reports whether the caller with this name was offboarded at or after issuedAt, the time at which its JWT was
 	// issued (see [trust.Login.IssuedAt]).
 	Offboarded(name string, issuedAt int64) bool
-	// ExplainRules answers an access query for a caller that matches the given rules, which are identified by [trust.Rule.Serial].
+	// ExplainRules answers an access query for a caller with an external login. serials contains the [trust.Rule.Serial] of each rule that
+	// the login has matched.
 	ExplainRules(serials []uint64, q *kv.AccessQuery) kv.AccessDecision
 
 	// SetIssuer stores the issuer that the function discover returns. It calls discover only if the caller may change issuers.

@@ -38,7 +38,8 @@ type Source interface {
 	Wiring() Member
 }
 
-// Handle gives [Find] access to the member inside a public type, without an exported method on that type. The type embeds the Handle.
+// Handle is embedded in a public type that contains a cluster member. It lets [Find] reach this member although the type has no exported
+// method for that purpose.
 type Handle struct {
 	owner  kv.Store
 	source Source
@@ -74,8 +75,9 @@ func memberBehind(store kv.Store) (_ *Member, unchanged bool) {
 	return sendProbe(store)
 }
 
-// Find returns those functions of the member behind store that work correctly for the clients of store; a wrapper can make some of them
-// unusable. Unless store provides its member directly, Find reads one key through store; see [Probe].
+// Find returns the optional capabilities of the cluster member that store is or wraps. It omits those that a wrapper makes unusable, for
+// example by changing keys. If store does not give direct access to its member, Find reads one key through store to discover the member;
+// see [Probe].
 func Find(store kv.Store, cluster kv.Cluster) Member {
 	declared := kv.CapabilitiesOf(store, cluster)
 	all, unchanged := memberBehind(store)

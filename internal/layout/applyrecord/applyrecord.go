@@ -24,8 +24,8 @@ func Scopes(key string) []string {
 	return scopes
 }
 
-// Version contains the create revision and the modification revision of a key. In a stored record, the value 0
-// stands for the revision at which that record was written.
+// Version contains the create revision and the modification revision of a key. In a stored list of owned keys (an apply record), the value
+// 0 stands for the revision at which the list itself was written.
 type Version struct {
 	Created kv.Revision `json:"created,omitempty"`
 	Changed kv.Revision `json:"changed,omitempty"`
@@ -39,14 +39,14 @@ func VersionOf(k *kv.KeyValue) Version {
 	return Version{Created: k.CreateRevision, Changed: k.ModRevision}
 }
 
-// Entry describes a key after the configuration last wrote it.
+// Entry describes one key that a configuration owns, as it was after 'concord apply' last wrote it.
 type Entry struct {
 	Key []byte `json:"key"` // in base64, because keys can contain all bytes
 	Version
-	// PrefixBytes says how many bytes at the start of the key are the prefix under which the configuration was applied. It is optional.
+	// PrefixBytes is the length of the key prefix under which the configuration was applied, in bytes. It is optional.
 	PrefixBytes *int `json:"prefix_bytes,omitempty"`
-	// Released is true if the configuration has dropped the key while another configuration contained it. The entry then
-	// only shows that no other client has changed the key, so that the other configuration can prune it.
+	// Released is true if the key was removed from this configuration, but was not deleted because another configuration contained it too.
+	// The entry then only proves that no other client has changed the key, so that the other configuration can delete the key later.
 	Released bool `json:"released,omitempty"`
 }
 
@@ -55,7 +55,8 @@ type record struct {
 	Keys []Entry `json:"keys"`
 }
 
-// Decode returns the entries of a stored record. It replaces each revision 0 by the revision at which the record was written.
+// Decode returns the entries of the list of owned keys that is stored in k. It replaces each revision 0 by the revision at which k was
+// written.
 func Decode(k *kv.KeyValue) ([]Entry, error) {
 	var stored record
 	if err := json.Unmarshal(k.Value, &stored); err != nil {

@@ -27,7 +27,8 @@ func Of(k *kv.KeyValue) kv.KeyClass {
 	case inQueue(key, k):
 		return kv.ClassQueue
 	case strings.HasSuffix(key, lockkey.LastRun):
-		// Test only the name and not the TTL. The client libraries use the same rule, and their watches do not show TTLs.
+		// Recognize the key by its name alone, without testing whether it has a TTL. The client libraries use the same rule, and their
+		// watches do not show TTLs.
 		return kv.ClassLock
 	}
 	if _, ok := lockkey.Name(k.Key, k.Lease); ok {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Condition tells when a change is routine traffic, which programs cause by themselves.
+// Condition says in which case a change of a key is routine traffic: a change that programs make automatically, and that a history query
+// can hide.
 type Condition uint8
 
 // The conditions.
@@ -20,14 +21,16 @@ const (
 	Always
 	// IfSameValue: the change is routine if the value stays the same, as when a program registers its instance again.
 	IfSameValue
-	// IfAfterClaim and IfBeforeClaim: the change of a job is routine if the same transaction also changes the job's claim key (see
-	// [ClaimOf]), and changes the job after or before that key, respectively. Workers write in these orders when they claim a job and when
-	// they end it. The deletion of a whole prefix runs in key order, so it deletes the claims before the jobs.
+	// IfAfterClaim: the change of a job is routine if the directly preceding change in the same transaction is that of the job's claim key
+	// (see [ClaimOf]), as when a worker claims the job. IfBeforeClaim: it is routine if the change of the claim key follows directly, as
+	// when a worker deletes the job. The deletion of a whole queue does not meet IfBeforeClaim, because it runs in key order and so deletes
+	// the claims before the jobs.
 	IfAfterClaim
 	IfBeforeClaim
 )
 
-// Routine returns the condition under which a change by the author a is routine traffic.
+// Routine returns the condition under which a change of a key is routine traffic, which programs cause automatically. before and after are
+// the states of the key, and a is the author of the change.
 func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	switch class := OfChange(before, after); {
 	case class == "" || a.Message != "":
@@ -58,8 +61,8 @@ func routineOfService(before, after *kv.KeyValue) Condition {
 	return Always
 }
 
-// A worker changes a job only in a transaction that also changes its claim, and never changes a dead letter. Any other
-// change of these keys is therefore not routine.
+// routineOfQueue is [Routine] for the keys of a work queue. A worker changes a job only in a transaction that also changes the job's claim
+// key, and never changes a job in the dead-letter list. Any other change of these keys is therefore not routine.
 func routineOfQueue(before, after *kv.KeyValue) Condition {
 	switch dir, name := path.Split(string(before.Key)); {
 	case strings.HasSuffix(dir, queuekey.Jobs) && after == nil:

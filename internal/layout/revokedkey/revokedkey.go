@@ -7,5 +7,5 @@ import "github.com/concord-kv/concord/kv"
 // Prefix is the start of these keys. Their values are empty.
 const Prefix = kv.ReservedPrefix + "revoked/"
 
-// Of returns the key that exists after the revocation of a token.
+// Of returns the name of the key that records that the token with this ID was revoked.
 func Of(id kv.TokenID) string { return Prefix + id.String() }

@@ -35,15 +35,15 @@ func ParseCrash(value []byte) (c CrashValue) {
 	return c.shortened()
 }
 
-// shortened keeps the start of the reason and the end of the output.
+// shortened returns c with its texts cut to their size limits. It keeps the start of Reason and the end of Output.
 func (c CrashValue) shortened() CrashValue {
 	c.Reason = strings.ToValidUTF8(c.Reason[:min(len(c.Reason), maxCrashReason)], "")
 	c.Output = strings.ToValidUTF8(c.Output[max(0, len(c.Output)-maxCrashOutput):], "")
 	return c
 }
 
-// Record returns the transaction that stores c. It has no effect if the instance runs again, or if it is disabled and
-// therefore expected to stop.
+// Record returns the transaction that stores c in the crash key of the service instance r. The transaction has no effect if the instance is
+// registered again, or if it is disabled and therefore expected to stop.
 func (c CrashValue) Record(r Ref) kv.Txn {
 	value, _ := json.Marshal(c.shortened()) // never fails for a valid instance
 	return kv.Txn{

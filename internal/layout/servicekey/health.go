@@ -48,7 +48,7 @@ func (h HealthValue) Enabled() HealthValue {
 	return h
 }
 
-// During returns the value that the health key has while the instance is disabled.
+// During returns the value that the health key of a service instance must have while the instance is disabled for the maintenance m.
 func (h HealthValue) During(m MaintenanceValue) HealthValue {
 	h = h.Enabled()
 	return HealthValue{State: "down", Reason: m.Explanation(), Since: h.Since, Disabled: true, CheckState: h.State, CheckReason: h.Reason}
@@ -127,8 +127,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 // reason and the output of its crash.
 const maxProtective = 16 << 10
 
-// ProtectivePuts returns the number of puts in t if all of them only record the state of instances, and otherwise 0. A full
-// store accepts such puts, because clients would otherwise keep sending requests to failed instances.
+// ProtectivePuts returns the number of puts in t if all of them only record the state of service instances, and otherwise 0. A store that
+// is out of space still accepts such puts, because clients would otherwise keep sending requests to failed instances.
 func ProtectivePuts(t *kv.Txn) int {
 	puts, protective := countPuts(t)
 	if protective < puts {

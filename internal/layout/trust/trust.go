@@ -89,7 +89,8 @@ type Login struct {
 type CurrentLogin struct {
 	Token kv.TokenID
 	Name  string
-	// Rules contains the names of the rules that have matched. Root is true if one of them grants the role root.
+	// Rules contains the names of the rules (see [Rule]) that the JWT of the login has matched. Root is true if one of them grants the role
+	// root.
 	Rules []string
 	Root  bool
 	// Deadline is the end of the login, in milliseconds since 1970.

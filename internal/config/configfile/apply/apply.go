@@ -60,7 +60,7 @@ type Plan struct {
 	TakenOver []string
 	// Released contains the keys that [Request.Prune] would delete, but that another configuration contains.
 	Released []string
-	// NoRecord is true if the caller has no permission to read the stored list of created keys.
+	// NoRecord is true if the caller has no permission to read the stored list of the keys that the configuration has created.
 	NoRecord bool
 	// NoOtherRecords is true if the plan deletes keys, and the caller has no permission to check whether
 	// other configurations contain them.
@@ -162,7 +162,8 @@ func unchanged(key string, rev kv.Revision) kv.Compare {
 func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.KeyValue) error {
 	change := Change{Key: key, New: append([]byte{}, value...)}
 	listed := p.record.keys[key]
-	// The configuration had dropped this key and now contains it again. Treat it like a key of another configuration.
+	// An earlier version of the configuration had dropped this key, and the new version contains it again. Treat it like a key that another
+	// configuration owns.
 	if listed.Released {
 		delete(p.record.keys, key)
 	}
@@ -215,7 +216,8 @@ func (p *Plan) prune(ctx context.Context, s kv.KV, wanted map[string]bool) error
 	for i, key := range keys {
 		found, own := current.KVs[i], p.record.keys[key]
 		wroteLast := own.Version == applyrecord.VersionOf(found)
-		// Drop the entry if the key is gone, or if the key was released and has been written again since.
+		// Remove the key from the list of owned keys if the key no longer exists. Also remove it if it was left to another configuration
+		// (see [applyrecord.Entry.Released]) and has been written again since.
 		if found == nil || own.Released && !wroteLast {
 			delete(p.record.keys, key)
 			continue
@@ -356,7 +358,8 @@ func (p *Plan) Commit(ctx context.Context, s kv.KV) (kv.Revision, error) {
 func (p *Plan) AwaitsJudgement(r *kv.ConfigReader) bool {
 	for key, k := range p.before { // the order has no effect
 		changed := applyrecord.VersionOf(k).Changed
-		// An undo may have deleted the key. A missing key has no revision, so use the revision of the record.
+		// An undo may have deleted the key. A missing key has no revision, so use the revision at which the list of owned keys was last
+		// changed.
 		if changed == 0 && r.Rejected != 0 {
 			changed = p.record.revision
 		}

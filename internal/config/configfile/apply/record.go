@@ -17,9 +17,9 @@ type record struct {
 	key      string
 	revision kv.Revision // of the last change of the record; 0 if it does not exist
 	keys     map[string]applyrecord.Entry
-	// prefix is the prefix of the current request. Requests with different prefixes can share a record.
+	// prefix is the key prefix of the current [Request]. Requests with the same Name but different prefixes share one list of owned keys.
 	prefix string
-	// moved is true if a key has moved to another configuration or prefix, so the record must be written.
+	// moved is true if a key now belongs to another configuration or prefix. The list of owned keys must then be stored again.
 	moved bool
 }
 
@@ -39,14 +39,14 @@ func loadRecord(ctx context.Context, s kv.KV, name, prefix string) (*record, err
 	return r, err
 }
 
-// hasPrefix reports whether a listed key belongs to the prefix of the current request.
+// hasPrefix reports whether a key from the list of owned keys belongs to the key prefix of the current [Request].
 func (r *record) hasPrefix(key string) bool {
 	size := r.keys[key].PrefixBytes
 	return strings.HasPrefix(key, r.prefix) && (size == nil || *size == len(r.prefix))
 }
 
-// claim reports whether the record lists key, and the key has not been deleted and created again since. If so, claim notes in the record
-// that the key belongs to the prefix of the current request.
+// claim reports whether key is in the list of owned keys, and has not been deleted and created again since it was listed. If so, claim also
+// notes in the list that the key belongs to the prefix of the current [Request].
 func (r *record) claim(key string, current *kv.KeyValue) bool {
 	e := r.keys[key]
 	if e.Created != current.CreateRevision {
@@ -57,8 +57,8 @@ func (r *record) claim(key string, current *kv.KeyValue) bool {
 	return true
 }
 
-// written updates the list when the plan writes a key. The parameter before is the previous state of the
-// key, or nil for a new key. The list contains only the keys that the configuration owns.
+// written updates the list of the keys that the configuration owns, when the plan writes a key. It adds the key if owned is true, and
+// otherwise removes it. The parameter before is the previous state of the key, or nil for a new key.
 func (r *record) written(key string, before *kv.KeyValue, owned bool) {
 	if owned {
 		created := applyrecord.Version{Created: applyrecord.VersionOf(before).Created}
@@ -86,12 +86,14 @@ func (r *record) op() kv.Op {
 	return applyrecord.Op([]byte(r.key), entries)
 }
 
-// describes reports whether one of the entries has the current revisions of the key k. If so, no other client has changed the key.
+// describes reports whether one of the entries contains the current create and modification revisions of the key k. If so, the key has not
+// changed since the configuration of that entry wrote it.
 func describes(entries []applyrecord.Entry, k *kv.KeyValue) bool {
 	return slices.ContainsFunc(entries, func(e applyrecord.Entry) bool { return e.Version == applyrecord.VersionOf(k) })
 }
 
-// otherRecords reads the records of all other configurations when they are first needed.
+// otherRecords contains the lists of the keys that the other configurations own. It reads these lists from the store when they are first
+// needed.
 type otherRecords struct {
 	store  kv.KV
 	except string // the key of the configuration's own record
@@ -99,7 +101,7 @@ type otherRecords struct {
 	denied bool // the caller has no permission for all records
 }
 
-// entries returns the entry of key in each record that lists it.
+// entries returns the entries for key from the other configurations' lists of owned keys.
 func (o *otherRecords) entries(ctx context.Context, key string) ([]applyrecord.Entry, error) {
 	if o.keys != nil {
 		return o.keys[key], nil

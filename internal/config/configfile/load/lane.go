@@ -59,7 +59,7 @@ func (l *lane) run(ctx context.Context, input <-chan item) error {
 	return l.flush(ctx)
 }
 
-// earlierImport is the progress of an interrupted import of the same input.
+// earlierImport describes how far an interrupted, earlier import of the same input has got.
 type earlierImport struct {
 	done     int
 	revision kv.Revision // the revision of its last write
@@ -67,9 +67,9 @@ type earlierImport struct {
 	bytes    int
 }
 
-// repair checks the items that the earlier import has written. If the key of an item was deleted or changed after the
-// interruption, repair writes the item again. This write also counts as a change, so later lines with the same key are written
-// again too.
+// repair checks that the keys which an interrupted import has written are still unchanged. If a key was deleted or changed after the
+// interruption, repair writes its input line again. That write also changes the key, so later lines with the same key are written again
+// too.
 func (l *lane) repair(ctx context.Context, e *earlierImport) error {
 	if len(e.items) == 0 {
 		return nil
