@@ -54,7 +54,8 @@ func newRecordSet(endpoints []Endpoint) *recordSet {
 	return set
 }
 
-// isAlias reports whether the set has only host names. Its name then has a CNAME record instead of addresses.
+// isAlias reports whether the set contains only host names and no IP addresses. The DNS name of such a set has a CNAME record instead
+// of A and AAAA records.
 func (set *recordSet) isAlias() bool { return len(set.v4)+len(set.v6) == 0 && len(set.targets) > 0 }
 
 // index contains the record sets of one Service. The index builds each set for the first query

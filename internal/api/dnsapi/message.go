@@ -94,8 +94,8 @@ type response struct {
 	name string
 	// aliases is the number of CNAME records at the start of Answer that the server has followed.
 	aliases int
-	// rfc2782 means that name has the form _NAME._TAG. Such a name is never an alias, because
-	// resolvers would then return the SRV records of the target.
+	// rfc2782 is true if the queried name has the form _NAME._TAG (RFC 2782). The server never answers such a name with a CNAME
+	// record, because resolvers would then return the SRV records of the CNAME's target.
 	rfc2782 bool
 	// currentOnly means that the client prefers an error to records that can be outdated.
 	currentOnly bool

@@ -38,8 +38,9 @@ func (r *response) soa(zone, domain string) dns.RR {
 	}
 }
 
-// markMassFailure adds the Extended DNS Error "Stale Answer" and a TXT record. The TXT record is
-// the answer to a TXT query, and an additional record in other responses.
+// markMassFailure tells the client that most instances of the service have failed within seconds, so that the response lists the last
+// healthy ones. It adds the Extended DNS Error "Stale Answer" and a TXT record. The TXT record is the answer to a TXT query, and an
+// additional record in other responses.
 func (r *response) markMassFailure() {
 	r.explain(dns.ExtendedErrorCodeStaleAnswer, massFailureText)
 	record := &dns.TXT{Hdr: r.header(r.name, dns.TypeTXT), Txt: []string{massFailureText}}

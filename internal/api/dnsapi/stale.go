@@ -34,7 +34,7 @@ func wantsCurrentOnly(opt *dns.OPT, via delivery) bool {
 	return via == overUDP && opt != nil && slices.ContainsFunc(opt.Option, isOption)
 }
 
-// mustDelay reports whether the response to a packet must wait for staleDelay.
+// mustDelay reports whether the response to a packet must be delayed by [staleDelay], because this member's data may be outdated.
 func (s *Server) mustDelay(packet []byte, via delivery) bool {
 	defer s.recoverPanic()
 	if len(packet) < headerSize || s.src.Current() || !s.hasData() {
@@ -65,8 +65,8 @@ func (s *Server) delay(ctx context.Context, wg *sync.WaitGroup, packet []byte, r
 	})
 }
 
-// markStale completes the response of a member without a leader. If the name does not exist or has no instances, the
-// response becomes an error, because other members may know a newer registration.
+// markStale marks the response of a member without a leader as possibly outdated. If the name does not exist or has no instances, the
+// response becomes an error instead, because other members may know a newer registration.
 func (r *response) markStale() {
 	if r.Rcode == dns.RcodeNameError || r.noEndpoints {
 		r.failStale()

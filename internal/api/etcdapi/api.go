@@ -38,8 +38,8 @@ type Options struct {
 	// Progress is the idle time after which a watch with progress_notify sends a
 	// progress notification; default 10 min, as in etcd. Up to 10 % is added at random.
 	Progress time.Duration
-	// AcceptsBatches reports whether SendMsg of the stream with the context ctx accepts a pointer
-	// to a Batch of package flat; default: no stream does.
+	// AcceptsBatches reports whether a gRPC stream can send several encoded responses with one call of SendMsg, as a pointer to a
+	// Batch of package flat. ctx is the context of the stream. By default, no stream can.
 	AcceptsBatches func(ctx context.Context) bool
 	// Logger is the logger; default: no log output.
 	Logger *slog.Logger
@@ -169,13 +169,14 @@ func requiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// whileUseful returns the context for a call that can wait for a long time. The context ends, with a gRPC status as its
-// cause, if the API is closed or the member cannot follow the leader. It also ends if the client requires a leader and the
-// cluster has none. The caller must call done at the end of the call.
+// whileUseful returns the context for a call that can wait for a long time. The context ends, with a gRPC status as its cause, if the
+// API is closed, or if the member receives no changes because it cannot write its log or lacks memory. It also ends if the client
+// requires a leader and the cluster has none. The caller must call done at the end of the call.
 func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel context.CancelCauseFunc, done func()) {
 	ctx, end := context.WithCancelCause(parent)
 	cancel = func(cause error) { end(a.interruption(cause)) }
-	// Fail at once, so that a client that tries its endpoints in turn does not wait at this member each time.
+	// If this member cannot receive changes from the leader, fail at once. Otherwise a client that tries its endpoints in turn would
+	// wait at this member each time.
 	if a.cluster.Status().Blocked {
 		end(blockedStatus())
 	}
@@ -193,8 +194,9 @@ func (a *API) whileUseful(parent context.Context) (_ context.Context, cancel con
 	}
 }
 
-// interruption returns the gRPC error to send when err ends a stream. Usually this is err itself. If the member cannot follow the
-// leader ([kv.Status.Blocked]), the error "no leader" is replaced with blockedStatus, because the cluster may have a leader.
+// interruption returns the gRPC error to send when err ends a stream. Usually this is err itself. If the member receives no changes
+// because it cannot write its log or lacks memory ([kv.Status.Blocked]), interruption replaces the error "no leader" with the result
+// of blockedStatus, because the cluster may have a leader.
 func (a *API) interruption(err error) error {
 	if isNoLeader(err) && a.cluster.Status().Blocked {
 		return blockedStatus()

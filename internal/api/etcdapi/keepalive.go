@@ -195,8 +195,8 @@ func (k *keepAliveStream) renewEach(batch []renewal, results []kv.LeaseResult) {
 	}
 }
 
-// renewMany renews leases with one command, which needs less CPU time than a goroutine and a command per lease. The
-// TTL in a result is 0 if the lease was not renewed.
+// renewMany renews all leases of the batch with one request to the store, which needs less CPU time than a goroutine and a request per
+// lease. The TTL in a result is 0 if the lease was not renewed.
 func (s *leaseServer) renewMany(ctx context.Context, batch []renewal) ([]kv.LeaseResult, error) {
 	ids := make([]kv.LeaseID, len(batch))
 	for i, r := range batch {

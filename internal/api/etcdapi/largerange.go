@@ -12,8 +12,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// A read whose result has at least largeResult bytes must hold a slot of the semaphore API.largeReads. The code calls this slot a
-// turn. If the result also has at least manyKeys keys, the read keeps the slot until the response is encoded.
+// A read whose result has at least largeResult bytes must hold a slot (called a turn) of the semaphore API.largeReads, which limits
+// the number of concurrent large reads. If the result also has at least manyKeys keys, the read keeps the slot until the response is
+// encoded.
 const largeResult, manyKeys = 4 << 20, 1024
 
 var errNoTurn = errors.New("too many large results are being built")

@@ -23,8 +23,8 @@ const (
 // be delayed and batched; see [kv.AllowDelay]. The zero value is ready for use.
 type renewingConns struct {
 	mu sync.Mutex
-	// current and previous contain the connections that renewed a lease in the current period and in the
-	// previous period.
+	// current and previous contain the connections that have renewed a lease in the current and in the previous time window.
+	// [renewalPeriod] is the length of a window.
 	current, previous map[netip.AddrPort]struct{}
 	since             time.Time // start of the current period
 }

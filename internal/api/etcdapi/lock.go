@@ -194,9 +194,9 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release deletes the key of c, even if ctx has ended. Unless c.isPrivate is set, release deletes the key only while an
-// older key exists. The reason is that the deletion can be delayed: by then, the client may have repeated its call at
-// another member, and may hold the lock with the same key.
+// release deletes the key with which c waits for a lock, even if ctx has ended. Unless the key belongs to this call alone
+// (c.isPrivate), release deletes it only while an older key exists, which means that it does not own the lock. The reason is that the
+// deletion can be delayed: by then, the client may have repeated its call at another member, and may hold the lock with the same key.
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

@@ -28,7 +28,8 @@ func (s *maintenanceServer) Status(_ context.Context, r *pb.StatusRequest) (*pb.
 	}
 	st := s.cluster.Status()
 	inUse := gate.StoreSize(&st)
-	// For etcd's clients, keep the size between 1 and DbSize: etcd never reports 0, and etcdctl subtracts the size from DbSize.
+	// For etcd's clients, keep DbSizeInUse between 1 and DbSize, because etcd never reports 0, and etcdctl subtracts DbSizeInUse from
+	// DbSize.
 	if !x.GetWanted() {
 		inUse = min(max(inUse, 1), st.MemoryBytes)
 	}

@@ -27,8 +27,8 @@ func (a *API) releaseAfter(m *gate.ResultMemory, response any) {
 	}
 }
 
-// ReleaseFunc returns the function that releases the memory of response, or nil. The codec of the
-// server must call it after response was sent.
+// ReleaseFunc returns the function that releases the memory reserved for response, or nil. The server's gRPC codec must call the
+// returned function after response was sent.
 func (a *API) ReleaseFunc(response any) func() {
 	if part, ok := response.(*pb.RangeStreamResponse); ok {
 		response = part.RangeResponse

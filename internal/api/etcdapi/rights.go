@@ -114,8 +114,8 @@ var requestRights = map[string]func(request any) right{
 // errMethodWithoutRight rejects the calls of a gRPC method that has no entry in the map named rights.
 var errMethodWithoutRight = status.Error(codes.PermissionDenied, "etcdserver: permission denied")
 
-// MethodsWithoutRight returns the gRPC methods of services that have no entry in the
-// table rights, in alphabetical order.
+// MethodsWithoutRight returns the gRPC methods in services for which this package does not define the permission that a caller needs
+// (see the map named rights). The result is in alphabetical order.
 func MethodsWithoutRight(services map[string]grpc.ServiceInfo) (methods []string) {
 	for service, info := range services {
 		if service == extension.KVStream {

@@ -414,7 +414,8 @@ func (ws *watchStream) remove(id int64) {
 // ends the whole stream instead of canceling w. The reason is that clients reconnect when a stream
 // ends, but they do not retry a canceled watch.
 func (ws *watchStream) fail(w *watch, err error) {
-	// Report the error to the caller limits, except for ResourceExhausted, which they counted when they rejected the watch.
+	// Record the error with [gate.CallerLimits.Failed]. Skip errors with the code ResourceExhausted, because CallerLimits has already
+	// counted them when it rejected the watch.
 	if err != nil && kv.CodeOf(err) != kv.ResourceExhausted {
 		ws.api.callerLimits.Failed(ClientOf(ws.ctx), err)
 	}

@@ -34,7 +34,7 @@ type combinedResponses struct {
 // response at once. The caller holds mu.
 func (ws *watchStream) combine(w *watch, events []*kv.SharedEvent, how eventEncoding) bool {
 	c, rev := &ws.combined, events[len(events)-1].KV.ModRevision
-	// The first response for a new revision does not wait, because it is often the only one.
+	// Do not hold back the first response for a new revision to combine it with others, because it is often the only response.
 	if !c.allowed || c.batch == nil && rev > ws.delivered {
 		return false
 	}

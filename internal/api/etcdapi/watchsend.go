@@ -28,8 +28,8 @@ type progress struct {
 	// higher revision are sent only after that response, because clients expect revisions in
 	// ascending order.
 	minRevision kv.Revision
-	// admitted is the highest revision that [watch.Admit] has returned. For later progress requests, minRevision is at least this
-	// revision.
+	// admitted is the highest revision up to which [watch.Admit] has allowed the store to deliver events. For later progress requests,
+	// minRevision is at least this revision.
 	admitted kv.Revision
 	wake     sync.Cond
 }
@@ -67,8 +67,8 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch w belongs to an etcd client, and starts in the future: its start revision is greater than
-// the argument at plus one. As in etcd, such a watch sends no progress notifications.
+// startsAfter reports whether the watch w starts at a revision greater than at+1, and its client has not requested Concord's extension
+// fields. As in etcd, such a watch of a future revision sends no progress notifications.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to

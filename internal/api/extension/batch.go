@@ -38,7 +38,7 @@ const (
 	KindPart
 )
 
-// CombinedKinds maps methods of etcd's service KV to the kinds of their requests.
+// CombinedKinds maps each method of etcd's service KV to the [ItemKind] that its requests have on a stream of [CombinedMethod].
 var CombinedKinds = map[string]ItemKind{
 	"/etcdserverpb.KV/Range": KindRange, "/etcdserverpb.KV/Put": KindPut,
 	"/etcdserverpb.KV/DeleteRange": KindDeleteRange, "/etcdserverpb.KV/Txn": KindTxn,

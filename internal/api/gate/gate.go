@@ -43,7 +43,7 @@ type Config struct {
 	AuthRequired bool
 }
 
-// Gate admits the requests for one member. All methods are safe for concurrent use.
+// Gate authenticates the requests for one member, and applies its quota and memory limits. All methods are safe for concurrent use.
 type Gate struct {
 	// Set by New, then read only.
 	cfg     Config
@@ -52,8 +52,8 @@ type Gate struct {
 	feeder  kv.CallbackWatcher
 	stopped context.Context
 	stop    context.CancelFunc
-	// identified is the store for calls whose context already contains the caller. renewing wraps it for long-running requests,
-	// which must survive changes of users and roles; see [Gate.Renewing].
+	// identified is the store for calls whose context already contains the caller. The field renewing wraps that store for
+	// long-running requests, which must continue after changes of users and roles; see [Gate.Renewing].
 	identified, renewing kv.Store
 
 	// Safe for concurrent use.

@@ -8,21 +8,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RequireLeader calls cancel with [kv.ErrNoLeader] if the member has no leader, or is [kv.Status.Blocked], for the time
-// [Config.NoLeader]. The caller must call done when its stream ends. cancel must not block.
+// RequireLeader calls cancel with [kv.ErrNoLeader] if, for the duration [Config.NoLeader], the member has no leader or cannot receive
+// the leader's changes ([kv.Status.Blocked]). The caller must call done when its stream ends. cancel must not block.
 func (g *Gate) RequireLeader(cancel context.CancelCauseFunc) (done func()) {
 	return g.leader.watch(cancel)
 }
 
-// ErrBlocked is the error of a member that cannot follow the leader. It wraps [kv.ErrNoLeader], so that clients try another member.
+// ErrBlocked is the error of a member that receives no changes because it cannot write its log or lacks memory. It wraps
+// [kv.ErrNoLeader], so that clients try another member.
 var ErrBlocked = &kv.Error{
 	Code: kv.Unavailable, Err: kv.ErrNoLeader,
 	Message: "this member cannot follow the leader, because its memory or its disk is full, or its disk is stalled; use another member",
 }
 
-// RequireProgress calls cancel with [ErrBlocked] if the member is [kv.Status.Blocked] for the time [Config.NoLeader].
-// Otherwise the clients of this member would keep waiting for changes that the other members applied long ago. See also
-// RequireLeader.
+// RequireProgress calls cancel with [ErrBlocked] if the member receives no changes for the duration [Config.NoLeader], because it
+// cannot write its log or lacks memory ([kv.Status.Blocked]). Without this cancellation, the clients of this member would keep waiting
+// for changes that the other members applied long ago. See also RequireLeader.
 func (g *Gate) RequireProgress(cancel context.CancelCauseFunc) (done func()) {
 	return g.progress.watch(cancel)
 }
@@ -40,7 +41,8 @@ type monitor struct {
 	heldAt  time.Time   // the last time at which holds returned true, or the start of the timer
 }
 
-// watch registers a stream. The caller must call done when the stream ends.
+// watch registers the cancel function of a stream, so that the monitor can end the stream. The caller must call done when the stream
+// ends.
 func (m *monitor) watch(cancel context.CancelCauseFunc) (done func()) {
 	key := &cancel
 	m.mu.Lock()

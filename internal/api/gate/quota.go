@@ -87,8 +87,7 @@ func (q *quotaStore) checkUser(ctx context.Context) error {
 // StoreSize returns the size of keys, values and history, which the quota limits.
 func StoreSize(st *kv.Status) int64 { return st.LiveBytes + st.HistoryBytes + st.Keys*putCost }
 
-// txnCost returns the maximum number of bytes that t can add to the store: the cost of
-// its larger branch.
+// txnCost returns the maximum number of bytes that t can add to the store: the cost of t.Success or of t.Failure, whichever is larger.
 func txnCost(t *kv.Txn) int64 { return max(opsCost(t.Success), opsCost(t.Failure)) }
 
 func opsCost(ops []kv.Op) (cost int64) {

@@ -30,8 +30,8 @@ func (g *Gate) Renewing(store kv.Store) kv.Store {
 	return &renewingStore{g, store}
 }
 
-// renew returns ctx with the current auth revision. It returns ctx and false if the caller is
-// already current, or is no longer valid.
+// renew updates the caller in ctx to the current auth revision, and returns the new context and true. It returns the unchanged ctx and
+// false if the caller's auth revision needs no update, or if the caller is no longer valid.
 func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	if g.IsCurrent(ctx) {
 		return ctx, false
@@ -44,8 +44,8 @@ func (g *Gate) renew(ctx context.Context) (_ context.Context, renewed bool) {
 	return kv.WithCaller(ctx, caller), true
 }
 
-// withRenewal runs call with the current auth revision. It repeats call if the revision has changed
-// before the member executed it. This is safe, because the rejected call had no effect.
+// withRenewal runs call after updating the caller in ctx to the current auth revision. If the member rejects the call because the auth
+// revision has changed again, withRenewal repeats the call. This is safe, because the rejected call had no effect.
 func withRenewal[R any](ctx context.Context, g *Gate, call func(context.Context) (R, error)) (R, error) {
 	ctx, _ = g.renew(ctx)
 	for {

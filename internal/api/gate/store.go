@@ -15,8 +15,8 @@ type callerStore struct {
 	credentials func(context.Context) Credentials
 }
 
-// Store returns a store that applies the quota, and identifies the caller of each call whose context
-// has none. credentials returns the credentials of the request with the given context.
+// Store returns a store that enforces the storage quota. If the context of a call contains no caller yet, the store authenticates the
+// caller with the credentials that the function credentials returns for this context.
 func (g *Gate) Store(credentials func(context.Context) Credentials) kv.Store {
 	return &callerStore{g, credentials}
 }

@@ -75,8 +75,8 @@ func (g *Gate) issueToken(ctx context.Context, c kv.Caller) (string, kv.Header, 
 	return token, h, err
 }
 
-// KeepLogin authenticates with a login token regularly until ctx ends. Each use extends the token, so that the token does
-// not expire while its request waits. Other credentials cannot be extended.
+// KeepLogin prevents a login token from expiring while its request waits. Each use extends such a token, so KeepLogin authenticates
+// with it regularly until ctx ends. Other kinds of credentials cannot be extended.
 func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 	if g.auth == nil || !c.HasToken || strings.HasPrefix(c.Token, kv.TokenPrefix) {
 		return
@@ -108,9 +108,9 @@ func (g *Gate) tokenCaller(ctx context.Context, token string) (kv.Caller, error)
 	return g.auth.TokenCaller(ctx, sha256.Sum256([]byte(token)))
 }
 
-// mayBeNewer reports whether the token may have been issued at a log index that this member has not
-// applied yet. This matters if another member has already enabled authentication. For a simple
-// token, mayBeNewer uses the applied index that was stored in the token at login.
+// mayBeNewer reports whether the token may have been issued at a log index that this member has not applied yet. This matters if
+// another member has already enabled authentication. A simple token (etcd's default kind of login token) ends with the applied index
+// at the time of the login, and mayBeNewer compares that index.
 func (g *Gate) mayBeNewer(token string) bool {
 	if strings.HasPrefix(token, kv.TokenPrefix) || strings.HasPrefix(token, trust.TokenPrefix) ||
 		g.cfg.Tokens.jwt != nil && strings.Count(token, ".") == 2 {

@@ -99,7 +99,7 @@ type Stream struct {
 	ended bool
 }
 
-// Hooks contains the callbacks of an event stream, and their memory usage.
+// Hooks contains the callbacks of an event stream, and the amount of additional memory that the stream needs.
 type Hooks struct {
 	// KeepAlive is called when the stream has been idle for the keep-alive interval. The function
 	// must cause the stream to send data soon. If KeepAlive is nil, the stream sends a comment
@@ -114,8 +114,8 @@ type Hooks struct {
 
 // Event is one server-sent event.
 type Event struct {
-	// ID is the ID that a browser sends in the header Last-Event-ID when it reconnects. If ID is
-	// empty, the last ID remains valid.
+	// ID is the event ID, which a browser sends in the header Last-Event-ID when it reconnects. If ID is empty, the browser keeps the
+	// ID of an earlier event.
 	ID string
 	// Type is the event type that the browser reports; default "message".
 	Type string

@@ -35,7 +35,8 @@ func (route *Route) checkHeaders(w http.ResponseWriter, r *Request) error {
 	return r.RejectConditions()
 }
 
-// applyWriteHeaders adds the request ID and the fence of a request to its store.
+// applyWriteHeaders makes the writes through r.Store use the request ID and the lock's fencing token ([wire.FenceHeader]) that the
+// client has sent.
 func (route *Route) applyWriteHeaders(r *Request) error {
 	ids, fences := len(r.Header[wire.RequestIDHeader])+len(r.Header[wire.IdempotencyHeader]), r.Header[wire.FenceHeader]
 	ids += len(r.Params.All(wire.RequestIDParam))

@@ -18,7 +18,8 @@ const (
 	clientLifetime = 5 * time.Minute
 )
 
-// recentClients contains the client IDs that this member has admitted within clientLifetime. The zero value is empty.
+// recentClients tracks the clients that have sent a request with a request ID to this member within [clientLifetime], so that the
+// member can limit their number. The zero value is empty.
 type recentClients struct {
 	mu      sync.Mutex
 	byID    map[[16]byte]*list.Element

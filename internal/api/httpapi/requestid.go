@@ -49,7 +49,8 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	return id, r.Member.clients.admit(trust.Account(user), id.Client, clientsPerUser)
 }
 
-// Seed returns bytes that are equal for all copies of a request, and differ between requests. Without a request ID, it returns nil.
+// Seed returns bytes that are derived from the request ID: they are equal for all retries of a request, and differ between requests.
+// It returns nil if the request has no request ID.
 func (r *Request) Seed() []byte {
 	if r.once == nil {
 		return nil
@@ -71,9 +72,9 @@ func (r *Request) Repeatable() Store {
 	return r.once.Store
 }
 
-// UnlessDone is for a handler that refuses to write because of the state that it has read. An earlier request with the same
-// request ID may have caused this state. In that case, UnlessDone returns nil. Otherwise it returns the error refusal. key
-// is any key that the caller may read and write.
+// UnlessDone detects a retry of a request that has already succeeded. A handler calls it before it rejects a write with the error
+// refusal, because the first attempt may itself have caused the state that the handler objects to. UnlessDone returns nil if a request
+// with the same request ID has already been executed, and otherwise refusal. key is any key that the caller may read and write.
 func (r *Request) UnlessDone(key string, refusal error) error {
 	if r.once == nil {
 		return refusal

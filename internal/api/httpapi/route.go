@@ -75,7 +75,8 @@ type Route struct {
 	// because that transaction carries the ID. Fence is true if the route supports [wire.FenceHeader]. A route that writes rejects
 	// these headers unless it supports them.
 	RequestID, Fence bool
-	// Declaration is nil for the handwritten routes, which serve raw values and streams.
+	// Declaration describes the [wire.Endpoint] from which the route was built. It is nil for the handwritten routes, which serve raw
+	// values and event streams.
 	Declaration *Declaration
 }
 
@@ -94,14 +95,15 @@ type Store interface {
 	Release()
 }
 
-// Member contains the functions of the member that requests need, and the state that they share.
+// Member contains the functions of the local cluster member that HTTP handlers call, and the state that all requests share.
 type Member struct {
 	Cluster func() kv.ClusterID
 	// Stopping ends when waiting requests must fail.
 	Stopping context.Context
 	// RequireLeader calls cancel if the cluster has had no leader for some seconds. Calling done stops this monitoring.
 	RequireLeader func(cancel context.CancelCauseFunc) (done func())
-	// RequireProgress is like RequireLeader, but calls cancel if this member cannot follow the leader.
+	// RequireProgress is like RequireLeader, but calls cancel if this member receives no changes from the leader for some seconds,
+	// because it cannot write its log or lacks memory.
 	RequireProgress func(cancel context.CancelCauseFunc) (done func())
 	// KeepLogin prevents the expiry of a request's login token until ctx ends.
 	KeepLogin func(ctx context.Context, r *http.Request)
@@ -135,8 +137,8 @@ func NewRequest(ctx context.Context, r *http.Request, store Store, streams *Stre
 	return &Request{Request: r, Store: store, ctx: ctx, streams: streams}
 }
 
-// Context returns the context of the request with the caller. Except for event streams, it has a
-// deadline.
+// Context returns the context of the request, which contains the identity of the caller. The context has a deadline, unless the route
+// serves event streams.
 func (r *Request) Context() context.Context { return r.ctx }
 
 // ReadBody returns the request body.
@@ -171,8 +173,8 @@ func (r *Request) errTooLarge(limit int64) error {
 	return kv.WithNextStep(err, "send a smaller body; no setting changes the limit of this route")
 }
 
-// Handle checks the parameters of a request, serves it and writes its error, if any. status is the HTTP
-// status of the error, or 200. It calls failed, if that is not nil, before it writes an error.
+// Handle checks the parameters of a request and serves the request. After an error, Handle calls the callback failed, unless that is
+// nil, and then writes the error response. The result is the HTTP status of the error, or 200 if there was no error.
 func (route *Route) Handle(w http.ResponseWriter, r *Request, failed func(error)) (status int) {
 	err := route.serve(w, r)
 	if err == nil {

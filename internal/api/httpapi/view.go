@@ -34,7 +34,8 @@ func (r *Request) WantsStream() (bool, error) {
 	return wanted, r.Params.Err()
 }
 
-// StreamView sends a view as an event, and again after it has changed. It returns when the stream has ended.
+// StreamView starts an event stream that sends the result of v.Read, first at once and then whenever this result has changed. It
+// returns when the stream has ended.
 func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	stream, err := r.NewStream(Hooks{Memory: waiterBytes + int64(len(r.URL.RawQuery))})
 	if err != nil {
@@ -68,11 +69,11 @@ func (r *Request) StreamView(w http.ResponseWriter, v View) error {
 	return nil
 }
 
-// After each read, a stream pauses for restFactor times the duration of the read, but at most one second. The pause limits
-// the CPU time for a large view that changes often.
+// After each call of [View.Read], an event stream pauses for restFactor times the duration of the call, but at most one second. The
+// pause limits the CPU time for a large response whose keys change often.
 const restFactor = 4
 
-// follow calls send at the start and after changes, until an error occurs.
+// follow calls send with the result of v.Read, first at once and then after changes of the keys with v.Prefix, until an error occurs.
 func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) error {
 	for {
 		began := time.Now()
@@ -94,7 +95,7 @@ func (v *View) follow(ctx context.Context, s Store, send func([]byte) error) err
 	}
 }
 
-// read returns the data of the view, and a revision. The data includes at least all changes up to this revision.
+// read returns the result of v.Read, and a revision. The result reflects at least all changes up to this revision.
 func (v *View) read(ctx context.Context, s kv.KV) ([]byte, kv.Revision, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()

@@ -14,8 +14,9 @@ const (
 	waiterBytes = 48 << 10
 )
 
-// Wait returns the context for a request that waits for the given time, which can be 0. The context ends [CallTimeout] later, or
-// when the client disconnects, or the member stops or cannot follow the leader. The caller must call done.
+// Wait returns the context for a request that may block for the duration wait, which can be 0. The timeout of the context is wait plus
+// [CallTimeout]. The context also ends if the client disconnects, if the member stops, or if the member receives no more changes from
+// the leader ([kv.Status.Blocked]). The caller must call done.
 func (r *Request) Wait(wait time.Duration) (_ context.Context, done func(), _ error) {
 	switch {
 	case wait == 0:

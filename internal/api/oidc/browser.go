@@ -49,8 +49,8 @@ func (s *Service) BrowserIssuers() (names []string) {
 	return names
 }
 
-// configure returns the issuer of an attempt and its OAuth configuration. If a.Issuer is empty, exactly one issuer for
-// browsers must exist, and configure sets a.Issuer to its name.
+// configure returns the issuer for the login attempt a, and the OAuth configuration for this issuer. If a.Issuer is empty, exactly one
+// issuer must support browser logins, and configure sets a.Issuer to the name of that issuer.
 func (s *Service) configure(a *Attempt, issuers []trust.Issuer) (trust.Issuer, *oauth2.Config, error) {
 	issuers = slices.DeleteFunc(issuers, func(i trust.Issuer) bool { return !i.Browser || a.Issuer != "" && a.Issuer != i.Name })
 	if len(issuers) != 1 {

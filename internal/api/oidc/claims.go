@@ -67,9 +67,9 @@ func (c claims) values(name string) (texts []string) {
 
 func (c claims) first(name string) string { return cmp.Or(c.values(name)...) }
 
-// name returns the name of the caller. The name includes the Kubernetes pod, the GitHub Actions run or the GitLab CI job.
-// For a person without a verified email address, it includes the stated name, marked as unverified. The person may have
-// chosen that name, so it is never used to select a caller.
+// name returns the name of the caller. The name includes the Kubernetes pod, the GitHub Actions run or the GitLab CI job. For a person
+// without a verified email address, it includes the unverified address or the claim preferred_username, marked as unverified. The
+// person may have chosen that text freely, so it is never used to select a caller.
 func (c claims) name(i *trust.Issuer, subject, unverifiedEmail string) string {
 	const maxStated = 64
 	issuer, stated := i.Name, cmp.Or(unverifiedEmail, c.first("preferred_username"))
@@ -180,7 +180,8 @@ var ownerClaims = map[string][]string{
 // For an issuer in ownerClaims, a condition must require an exact value for one of the listed claims.
 func checkConditions(conditions []string, issuer *trust.Issuer) error {
 	owners, selects := ownerClaims[issuer.URL], false
-	// A JWT from a browser login identifies a person, and has no claims about a project.
+	// A JWT from a browser login identifies a person, and has no claims about a CI project. A condition must therefore require a
+	// certain person or group instead.
 	if owners != nil && issuer.Browser && !slices.Contains(owners, "sub") {
 		owners = []string{"sub", "email", "groups_direct"}
 	}

@@ -30,7 +30,8 @@ const (
 	maxKeys, minRSABits = 100, 2048
 )
 
-// contact is what this member knows about an issuer. Service.mu guards its fields.
+// contact contains this member's state for one OpenID Connect issuer, such as the issuer's signing keys and the result of the last
+// request for these keys. Service.mu guards the fields.
 type contact struct {
 	issuer trust.Issuer
 	keys   []jose.JSONWebKey // issuer.Keys, decoded
@@ -43,7 +44,8 @@ type contact struct {
 	rejectedSecret      *string // the client secret of the last code exchange, if the issuer has rejected the secret
 }
 
-// fetch is one request for keys. keys is set before done is closed, and is nil after a failure.
+// fetch is one HTTP request for the signing keys of an issuer. The field keys is set before the channel done is closed, and is nil if
+// the request has failed.
 type fetch struct {
 	done chan struct{}
 	keys []jose.JSONWebKey
@@ -79,8 +81,8 @@ func (s *Service) storedKeys(i trust.Issuer) []jose.JSONWebKey {
 	return s.contactOf(i).keys
 }
 
-// nextFetch returns a fetch whose request starts after this call. The result of the fetch therefore includes the signing key
-// of each JWT that was issued before the call.
+// nextFetch schedules a request for the issuer's signing keys, or returns a scheduled request that has not been sent yet. Because the
+// request starts after this call, its result includes the signing key of each JWT that was issued before the call.
 func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +106,7 @@ func (s *Service) nextFetch(i trust.Issuer) *fetch {
 	return f
 }
 
-// refresh requests the keys, and stores them in the cluster if they have changed.
+// refresh fetches the public signing keys of the issuer that c describes, and stores them in the cluster if they have changed.
 func (s *Service) refresh(c *contact) []jose.JSONWebKey {
 	s.mu.Lock()
 	c.next, c.fetchedAt = nil, time.Now()
@@ -143,8 +145,8 @@ func (s *Service) recentlyFailed(ctx context.Context, i trust.Issuer) bool {
 	return time.Since(failedAt) < recoveryTime || !s.nextFetch(i).wait(ctx)
 }
 
-// Run keeps the stored keys of the issuers current until ctx ends. The cluster thus knows a new key before the issuer signs
-// with it, and removes a key that the issuer has withdrawn.
+// Run regularly fetches the public signing keys of the OpenID Connect issuers and stores them in the cluster, until ctx ends. The
+// cluster thus learns a new key before the issuer signs with it, and removes a key that the issuer has withdrawn.
 func (s *Service) Run(ctx context.Context) {
 	for pause := minInterval; retry.Sleep(ctx, pause); pause = retryInterval {
 		issuers := s.store.Issuers()
@@ -173,7 +175,8 @@ func (s *Service) Status(i trust.Issuer) (keys int, problem error) {
 	return len(c.keys), c.problem
 }
 
-// Findings returns a finding for each issuer that this member cannot reach, or that rejects its client secret.
+// Findings returns a problem report for each OpenID Connect issuer that this member cannot reach, or that rejects this member's client
+// secret.
 func (s *Service) Findings(member string) (found []kv.Finding) {
 	for _, i := range s.store.Issuers() {
 		if _, problem := s.Status(i); problem != nil {

@@ -127,7 +127,8 @@ func (s *Service) Explain(ctx context.Context, jwt string, q *kv.AccessQuery) (e
 	return e, nil
 }
 
-// SetRule adds or replaces a rule. A TTL of 0 selects the default for its issuer.
+// SetRule adds or replaces a rule that grants roles to the JWTs of an issuer. If r.TTL is 0, the rule gets the default TTL for this
+// kind of issuer.
 func (s *Service) SetRule(ctx context.Context, r trust.Rule) error {
 	issuers, _, err := s.store.ReadTrust(ctx)
 	if err != nil {

@@ -35,7 +35,8 @@ const (
 	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount/"
 )
 
-// SetIssuer reads the endpoints and the keys of an issuer, and stores it. Later requests go only to the stored addresses.
+// SetIssuer discovers the endpoint URLs of an OpenID Connect issuer, fetches its signing keys, and stores the issuer in the cluster.
+// Later requests to the issuer go only to the stored URLs.
 func (s *Service) SetIssuer(ctx context.Context, name string, settings trust.IssuerSettings) error {
 	return s.store.SetIssuer(ctx, func() (trust.Issuer, error) {
 		i := trust.Issuer{Name: name, IssuerSettings: settings}

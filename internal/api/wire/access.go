@@ -46,7 +46,7 @@ type Offboarding struct {
 	Steps []OffboardingStep `json:"credentials"`
 }
 
-// OffboardingStep says what happens to one credential.
+// OffboardingStep describes what an [Offboard] request does with one credential, for example whether it revokes or keeps it.
 type OffboardingStep struct {
 	Credential string `json:"credential" doc:"user:NAME, token:NAME, rule:NAME, issuer:NAME, or an external identity."`
 	Action     string `json:"action" schema:"enum: [revoke, delete, disable-password, keep, unknown]"`
@@ -82,7 +82,7 @@ type SecretKeysChange struct {
 	Remove   bool     `json:"remove,omitempty"`
 }
 
-// HideValues removes the values and their sizes from the changes of the selected keys.
+// HideValues removes the old and new values and their sizes from each change for whose key the function hides returns true.
 func HideValues(changes []KeyChange, hides func(key []byte) bool) {
 	for i := range changes {
 		if c := &changes[i]; c.Omitted == "" && hides(c.bytes()) {

@@ -24,9 +24,9 @@ type Backups struct {
 // minutes. A full backup is too old after twice the backup interval plus maxUploadAge. The alerts use the same limits.
 const maxUploadAge = 10 * time.Minute
 
-// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It prefers the leader's
-// report, because only the leader checks the backup destination. If that report is missing, it uses the report with the most recent
-// upload, which comes from a former leader.
+// fromBackups returns the state of the scheduled backups, or nil if no member has scheduled backups. It prefers the status report of
+// the leader, because only the leader checks the backup destination. If that status report is missing, it uses the one with the most
+// recent backup upload, which comes from a former leader.
 func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	var all kv.BackupStats
 	var leader *kv.MemberOverview
@@ -75,7 +75,7 @@ func fromBackups(o *kv.Overview, now time.Time) *Backups {
 	return b
 }
 
-// storedSchedule returns the newest schedule that a member has applied.
+// storedSchedule returns the newest version of the cluster's backup schedule that any member in o reports.
 func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
 	for _, m := range o.Members {
 		if m.Report != nil && m.Report.Backups.Stored.Version > newest.Version {
@@ -85,7 +85,8 @@ func storedSchedule(o *kv.Overview) (newest kv.StoredBackupSchedule) {
 	return newest
 }
 
-// failedTests describes the members that cannot use the destination. Members with the same reason have one description.
+// failedTests returns warnings about the members that have tested the backup destination and cannot use it. Members whose tests have
+// failed for the same reason share one warning.
 func failedTests(o *kv.Overview) (notes []string) {
 	var reasons []string
 	names := map[string][]string{}
@@ -104,7 +105,8 @@ func failedTests(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// ignoredSettings describes the members whose own settings differ from the stored schedule.
+// ignoredSettings returns a warning for each member whose own backup settings differ from the backup schedule that the cluster stores.
+// The stored schedule overrides these settings.
 func ignoredSettings(o *kv.Overview) (notes []string) {
 	stored := storedSchedule(o)
 	want := stored.Settings()
@@ -125,8 +127,9 @@ func ignoredSettings(o *kv.Overview) (notes []string) {
 	return notes
 }
 
-// backupNotes returns the notes about backups for the cluster status: the current problem, failed tests of the destination, and
-// ignored settings. It returns nil if b is nil.
+// backupNotes returns the warnings about backups for the cluster status. They describe the current problem of the backups, the members
+// that cannot use the backup destination, and the member settings that the cluster's backup schedule overrides. The result is nil if b
+// is nil.
 func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	if b == nil {
 		return nil

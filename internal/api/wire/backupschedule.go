@@ -28,7 +28,7 @@ test fails. The other members test it afterwards. The cluster needs feature leve
 	}
 )
 
-// BackupSchedule is the schedule that a cluster stores.
+// BackupSchedule contains the settings for scheduled backups that the cluster stores for all its members.
 type BackupSchedule struct {
 	Destination    string         `json:"destination" doc:"A directory or an S3 URL; empty if the cluster stores no schedule."`
 	Recipients     []string       `json:"recipients" doc:"The public keys for which backups are encrypted."`
@@ -50,7 +50,7 @@ const (
 	TestUnknown = "unknown"
 )
 
-// BackupMember describes whether a member can use the destination.
+// BackupMember describes whether a member can use the backup destination, which is the place where backups are stored.
 type BackupMember struct {
 	Name           string `json:"name"`
 	Test           string `json:"test" schema:"enum: [passed, failed, pending, unknown]" doc:"unknown: the member does not respond."`
@@ -71,7 +71,7 @@ type BackupScheduleChange struct {
 	Confirm        bool      `json:"confirm,omitempty" doc:"Resume a paused schedule, and accept a directory that was replaced or emptied."`
 }
 
-// FromBackupChange returns the JSON form of a change.
+// FromBackupChange returns the JSON form of a request to change the backup schedule.
 func FromBackupChange(c *kv.BackupScheduleChange) BackupScheduleChange {
 	out := BackupScheduleChange{
 		Destination: c.Destination, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly, KeepMonthly: c.KeepMonthly,
@@ -142,8 +142,8 @@ func backupMembers(s *kv.StoredBackupSchedule, o *kv.Overview) []BackupMember {
 	return all
 }
 
-// testOf returns the result of the member's test of the backup destination, or nil if m has not tested this version of the
-// schedule.
+// testOf returns the result of the test in which the member m has tried to use the backup destination. It returns nil if m has not
+// reported such a test for the given version of the backup schedule.
 func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	if m.Report == nil || m.Report.Backups.Test == nil || m.Report.Backups.Test.Version != version {
 		return nil
@@ -151,8 +151,8 @@ func testOf(m *kv.MemberOverview, version uint64) *kv.BackupTest {
 	return m.Report.Backups.Test
 }
 
-// otherStorage returns a message if m and the leader have the same backup destination, but reach different storage through
-// it. m must have a test result; see testOf.
+// otherStorage returns a warning if the member m and the leader have the same setting for the backup destination, but do not share the
+// storage, for example because the setting names a local directory. m must have tested the destination; see testOf.
 func otherStorage(m *kv.MemberOverview, version uint64, o *kv.Overview) string {
 	i := slices.IndexFunc(o.Members, func(l kv.MemberOverview) bool { return l.ID == o.Leader })
 	if i < 0 {

@@ -141,7 +141,7 @@ type MemberChange struct {
 	Member Member `json:"member"`
 }
 
-// Autopilot contains the settings of the autopilot and its next action.
+// Autopilot contains the settings and the next action of the autopilot, which promotes, replaces and removes members.
 type Autopilot struct {
 	Enabled           bool     `json:"enabled"`
 	Voters            int      `json:"voters" doc:"The target number of voters."`
@@ -207,7 +207,7 @@ type Reads struct {
 	HistoryBytes  int64 `json:"history_bytes" doc:"The maximum size of the old revisions in memory. If the current keys use more memory, their size is the limit instead."`
 }
 
-// FromReadRules returns the JSON form of the read settings.
+// FromReadRules returns the JSON form of the cluster's settings for reads; see [kv.ReadRules].
 func FromReadRules(r kv.ReadRules) Reads {
 	return Reads{LeaderReads: r.LeaderReads, HistoryMillis: r.History.Milliseconds(), HistoryBytes: r.HistoryBytes}
 }
@@ -217,7 +217,7 @@ func ToReadRules(r Reads) kv.ReadRules {
 	return kv.ReadRules{LeaderReads: r.LeaderReads, History: duration(r.HistoryMillis), HistoryBytes: r.HistoryBytes}
 }
 
-// ReadsChange contains new read settings. Nil fields change nothing.
+// ReadsChange is a request to change the cluster's settings for reads; see [kv.ReadRules]. Nil fields change nothing.
 type ReadsChange struct {
 	_             struct{} `doc:"The fields have the same meaning as in the schema Reads."`
 	LeaderReads   *bool    `json:"leader_reads,omitempty"`
@@ -225,7 +225,7 @@ type ReadsChange struct {
 	HistoryBytes  *int64   `json:"history_bytes,omitempty"`
 }
 
-// FromReadChange returns the JSON form of a change of the read settings.
+// FromReadChange returns the JSON form of a request to change the cluster's settings for reads.
 func FromReadChange(c kv.ReadChange) ReadsChange {
 	return ReadsChange{LeaderReads: c.LeaderReads, HistoryMillis: OptionalMillis(c.History), HistoryBytes: c.HistoryBytes}
 }

@@ -51,7 +51,8 @@ type Spec struct {
 	Example string
 	// Result describes a successful response; empty means "Done."
 	Result string
-	// Alternative is a value of a second JSON type that the response can have, or nil.
+	// Alternative is set if the response can have a second JSON type besides the endpoint's response type. It is then a value of that
+	// second Go type, and otherwise nil.
 	Alternative any
 	// Text is true if the response can be plain text.
 	Text bool
@@ -79,7 +80,7 @@ const (
 	Repeated = "type: array, items: {type: string}"
 )
 
-// Consistency returns the parameter that selects the level of a read.
+// Consistency returns the query parameter that selects the consistency level of a read: strong, leader or eventual.
 func Consistency() Param {
 	return Param{
 		Name: "consistency", Schema: "type: string, enum: [strong, leader, eventual]",
@@ -87,7 +88,8 @@ func Consistency() Param {
 	}
 }
 
-// Heartbeat returns the parameter that all event streams have.
+// Heartbeat returns the query parameter "heartbeat", which sets the longest time that an event stream may stay silent. All event
+// streams accept it.
 func Heartbeat() Param {
 	return Param{Name: "heartbeat", Example: "1s", Description: "For a stream: the longest time without data, from 100ms to 15s (default)."}
 }

@@ -17,8 +17,8 @@ type errorRow struct {
 	// errors.
 	reason string
 	grpc   grpcStatus
-	// sendMessage is true if the gRPC status must also contain the message of err, for clients that do not know the value of the
-	// field reason.
+	// sendMessage is true if the gRPC status must also contain the message of err. Clients need the message if they do not recognize
+	// the string in the field reason, which identifies the error.
 	sendMessage bool
 	// http is the HTTP status of the error. If it is 0, the status is derived from the error's code; see codeTable.
 	http int
@@ -29,7 +29,7 @@ type errorRow struct {
 	oldMessage string
 }
 
-// findRow returns the first row that satisfies match, or nil.
+// findRow returns the first row of errorTable for which match returns true, or nil.
 func findRow(match func(*errorRow) bool) *errorRow {
 	for i := range errorTable {
 		if match(&errorTable[i]) {
@@ -69,7 +69,7 @@ func withCause(code kv.Code, message string, cause *kv.Error) *kv.Error {
 	return err
 }
 
-// knownCode returns the code of err. A store can return a code that this version does not define.
+// knownCode returns the code of err, or [kv.Internal] if the store has returned a code that this version does not define.
 func knownCode(err error) kv.Code {
 	if code := kv.CodeOf(err); int(code) < len(codeTable) {
 		return code
@@ -77,8 +77,8 @@ func knownCode(err error) kv.Code {
 	return kv.Internal
 }
 
-// Advice returns the next step that suits all users, and the error variable to which it applies. It returns
-// "" and nil if the table has no such advice for err.
+// Advice returns a text that tells the user what to do about err and that is not specific to one API. cause is the error variable in
+// errorTable for which the text was written. Advice returns "" and nil if errorTable has no such text for err.
 func Advice(err error) (advice string, cause error) {
 	row := findRow(func(r *errorRow) bool { return r.advice != "" && errors.Is(err, r.err) })
 	if row == nil {

@@ -41,11 +41,12 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like returns the status sent for an error that a client cannot identify by the message alone. This is the case if sent is also
-// used for another error, or if etcd does not have the error. The error details of such a status must contain a reason.
+// like describes an error that is sent as the gRPC status in the argument sent, and that a client cannot identify by the message of
+// this status alone. This is the case if another error uses the same status, or if etcd does not have the error. The details of the
+// status must therefore contain the reason string that identifies the error.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
-// ownStatus returns a fixed status in the style of etcd.
+// ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.
 func ownStatus(err *kv.Error) error {
 	return status.Error(codeTable[err.Code].grpc, etcdPrefix+err.Message)
 }
@@ -90,9 +91,9 @@ func StartingStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), reasonStarting, map[string]string{"message": message})
 }
 
-// BlockedStatus returns the gRPC status of a member that cannot follow the leader. Concord's client converts the status to
-// [kv.ErrNoLeader]. The message differs from etcd's "no leader" on purpose: after that message, etcd's client would give up
-// its watches and leases.
+// BlockedStatus returns the gRPC status of a member that receives no changes because it cannot write its log or lacks memory.
+// Concord's client converts the status to [kv.ErrNoLeader]. The message differs from etcd's "no leader" on purpose: after that
+// message, etcd's client would give up its watches and leases.
 func BlockedStatus(message string) error {
 	return withDetail(status.New(codes.Unavailable, message), rowOf(kv.ErrNoLeader).reason, map[string]string{"message": message})
 }
@@ -143,7 +144,7 @@ func FromStatus(st *status.Status) error {
 	return withCause(known.Code, message, known)
 }
 
-// fromOwnStatus converts a status that consists of the code and the message of an error.
+// fromOwnStatus converts a gRPC status back to an error, if the status contains the error's own code and message instead of etcd's.
 func fromOwnStatus(st *status.Status, reason string) error {
 	code, message := CodeOfStatus(st.Code()), strings.TrimPrefix(st.Message(), etcdPrefix)
 	known := recognize(reason, code, message)

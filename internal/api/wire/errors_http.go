@@ -66,7 +66,7 @@ func ErrorOf(err error) (e Error, status int) {
 	return e, status
 }
 
-// Err converts the body of a response back to an error. [kv.NextStep] returns its next step.
+// Err converts the body of an error response back to a Go error. For that error, [kv.NextStep] returns the advice in e.Next.
 func (e *Error) Err() error {
 	code := kv.Internal
 	for c := range kv.Code(len(codeTable)) {

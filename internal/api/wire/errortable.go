@@ -262,7 +262,8 @@ var errorTable = []errorRow{
 	{err: ErrUnsupportedMedia, reason: "UNSUPPORTED_MEDIA", http: http.StatusUnsupportedMediaType},
 }
 
-// codeTable contains the statuses of errors whose row does not specify one, or that have no row.
+// codeTable maps each [kv.Code] to a default gRPC code and a default HTTP status. The defaults apply to an error that is not in
+// errorTable, or whose row in errorTable specifies no status.
 var codeTable = [...]struct {
 	grpc codes.Code
 	http int

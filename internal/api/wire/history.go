@@ -124,7 +124,7 @@ type Limits struct {
 
 var allSeries = []kv.Series{kv.SeriesMain, kv.SeriesBusy, kv.SeriesAdmin}
 
-// SeriesNames returns the names of the kinds of history records in set, separated by commas; see [kv.Series].
+// SeriesNames returns a comma-separated list that names each kind of history record in set; see [kv.Series].
 func SeriesNames(set kv.Series) string {
 	var names []string
 	for _, s := range allSeries {

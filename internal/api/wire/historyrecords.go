@@ -258,7 +258,7 @@ type PastKey struct {
 	KeyVersion
 }
 
-// OmittedKey is a key that a result or an undo omits.
+// OmittedKey names a key that is missing from the result of a history query, or that an undo skips, and gives the reason.
 type OmittedKey struct {
 	KeyName
 	Reason string `json:"reason" doc:"excluded, purged, too_large or gap. For an undo also changed, unverified, unchecked, lease_ended, ttl_ended, temporary or coordination."`
@@ -298,7 +298,8 @@ func ToPastKeys(p *PastKeys) (kv.PastRangeResult, error) {
 
 func fromNext(key []byte) string { return base64.RawURLEncoding.EncodeToString(key) }
 
-// ToNext returns the key in the field next of a page, or nil for "".
+// ToNext decodes the JSON field "next" of a paginated response, which contains the key at which the next page starts. It returns nil
+// if text is empty.
 func ToNext(text string) ([]byte, error) {
 	key, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {

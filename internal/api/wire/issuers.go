@@ -72,7 +72,7 @@ type JWTLogin struct {
 	AwaitsJWT bool `json:"awaits_jwt,omitempty" doc:"The platform will replace an expired JWT, so that error has the status 503."`
 }
 
-// ExternalLogin is the token of an external identity.
+// ExternalLogin contains the login token that Concord has issued to a person or workload after an OpenID Connect login.
 type ExternalLogin struct {
 	Token     string `json:"token"`
 	Name      string `json:"name" doc:"The name of the caller in the history."`
@@ -85,7 +85,8 @@ type BrowserLoginStart struct {
 	RedirectURI string `json:"redirect_uri" doc:"The address to which the browser returns. It must be registered at the issuer."`
 }
 
-// LoginAttempt is what a client keeps, as a secret, until the browser returns.
+// LoginAttempt is the state of an OpenID Connect login in a browser. The client keeps it secret until the issuer has redirected the
+// browser back, and then uses it to complete the login.
 type LoginAttempt struct {
 	Issuer      string `json:"issuer"`
 	RedirectURI string `json:"redirect_uri"`
@@ -138,7 +139,7 @@ type Issuers struct {
 	Rules   []IssuerRule `json:"rules"`
 }
 
-// IssuerLogin is a current login of an external identity.
+// IssuerLogin describes an active login of a person or workload that has authenticated through an OpenID Connect issuer.
 type IssuerLogin struct {
 	ID        string    `json:"id"`
 	Name      string    `json:"name" doc:"The name of the caller in the history."`

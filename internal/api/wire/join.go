@@ -25,7 +25,7 @@ type Identity struct {
 	NoJoin           string `json:"no_join,omitempty" doc:"The reason why the member accepts no join tokens."`
 }
 
-// Join is the endpoint that exchanges a join token for the keys of a cluster.
+// Join is the endpoint at which a new machine exchanges a join token for the secrets that it needs to become a member.
 var Join = Endpoint[JoinRequest, JoinResponse]{
 	Method: http.MethodPost, Path: "/v1/cluster/join", Public: true, MaxBody: 4 << 10,
 	Summary: "Exchange a join token for the keys of the cluster.",

@@ -6,7 +6,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// RotateKeys is the endpoint that replaces the keys of a cluster.
+// RotateKeys is the endpoint that replaces the cluster's secret, its certificate authority and the root tokens of its machines.
 var RotateKeys = Endpoint[KeyRotation, KeyRotationResult]{
 	Method: http.MethodPost, Path: "/v1/cluster/rotate-keys", Right: kv.ManageCluster,
 	Summary: "Make one step of the replacement of the secret, the authority and the root tokens of the machines.",

@@ -10,7 +10,7 @@ import (
 const (
 	// MaxLeases is the maximum number of leases in a response.
 	MaxLeases = 200
-	// MaxLeaseKeys is the maximum number of listed keys of a lease.
+	// MaxLeaseKeys is the maximum number of attached keys that a response lists for one lease.
 	MaxLeaseKeys = 10
 )
 

@@ -102,7 +102,7 @@ type AccessQuestion struct {
 	Permission
 }
 
-// Rule is a permission and the role that contains it.
+// Rule is a permission, together with the name of the role that grants it.
 type Rule struct {
 	_    struct{} `doc:"A permission and its role."`
 	Role string   `json:"role" doc:"Empty for a permission of the token itself."`

@@ -8,7 +8,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The name of a queue can contain slashes, so each kind of resource has its own path.
+// Queues, job claims and failed jobs have separate path prefixes. A suffix after the name of the queue would be ambiguous, because
+// this name can contain slashes.
 const (
 	queuePath  = "/v1/queues/{name...}"
 	claimPath  = "/v1/queue-claims/{name...}"

@@ -104,7 +104,7 @@ type PlannedWrites struct {
 	Writes []PlannedWrite `json:"writes"`
 }
 
-// PlannedWrite is a put, or the deletion of one key.
+// PlannedWrite is a write that a client wants to check against the schemas: a put, or the deletion of one key.
 type PlannedWrite struct {
 	_ struct{} `doc:"A put, or without a value the deletion of the key."`
 	KeyName
@@ -112,7 +112,8 @@ type PlannedWrite struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty" doc:"Replaces value if the value is not valid UTF-8."`
 }
 
-// FromWrites returns the JSON form of the operations that a schema can reject.
+// FromWrites returns the JSON form of those operations in ops that the schema of a key prefix can reject: puts that set a value, and
+// deletions of single keys.
 func FromWrites(ops []kv.Op) PlannedWrites {
 	all := []PlannedWrite{}
 	for _, op := range ops {
@@ -149,7 +150,7 @@ type Violations struct {
 	Violations []Violation `json:"violations"`
 }
 
-// FromViolations returns the JSON form of violations.
+// FromViolations returns the JSON form of schema violations, which describe writes that do not match the schema of a key prefix.
 func FromViolations(all []kv.Violation) Violations {
 	return Violations{convertAll(all, func(v *kv.Violation) Violation { return Violation(*v) })}
 }

@@ -83,7 +83,7 @@ type Report struct {
 	NoValidator  bool      `json:"no_validator,omitempty" doc:"Whether the member cannot check schemas, and rejects the writes below them."`
 }
 
-// Copy is the progress of a snapshot that a member receives.
+// Copy describes how much of a Raft snapshot a member has received so far.
 type Copy struct {
 	Received int64 `json:"received_bytes"`
 	Size     int64 `json:"size_bytes" doc:"0 if unknown."`
@@ -106,7 +106,7 @@ type Memory struct {
 	Full          bool  `json:"full" doc:"Whether writes that need memory are rejected; for a voter, by all members."`
 }
 
-// Problem is a health condition that a member does not meet.
+// Problem describes a health check that a member fails, with the reason and advice for the operator.
 type Problem struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`

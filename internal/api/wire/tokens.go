@@ -37,7 +37,7 @@ secret is then never sent to a member before it is used.`,
 	}
 )
 
-// Header identifies the state that a response describes.
+// Header contains the store revision and the cluster time to which a response refers.
 type Header struct {
 	Revision kv.Revision `json:"revision" doc:"The revision of the store in this response."`
 	Time     kv.Time     `json:"time_ms" doc:"The cluster time of this revision."`

@@ -1,4 +1,5 @@
-// Package workloads finds the failures of services and queues.
+// Package workloads diagnoses the services and job queues that applications store in the cluster. It finds failed service instances,
+// and jobs that have failed permanently.
 package workloads
 
 import (
@@ -12,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/service"
 )
 
-// Examine returns findings for services with failed instances, and for queues with dead letters. It reads all services, and
-// the names of all keys.
+// Examine returns a problem report ([kv.Finding]) for each service with failed instances, and for each queue with jobs that have
+// failed permanently (dead letters). It reads all services, and the names of all keys.
 func Examine(ctx context.Context, s kv.KV) (found []kv.Finding, _ error) {
 	add := func(kind, name, key, next, format string, args ...any) {
 		f := kv.NewFinding(kind, name, fmt.Sprintf(format, args...), next)

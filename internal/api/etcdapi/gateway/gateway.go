@@ -46,10 +46,11 @@ const Prefix = "/v3/"
 
 // Limits limits the memory of requests and responses. Its methods are safe for concurrent use.
 type Limits interface {
-	// LimitBody replaces the body of a request that contains one message of at most maxBytes.
+	// LimitBody replaces r.Body with a reader that enforces the server's limits. It is for a request that contains a single message,
+	// which may have at most maxBytes bytes. The caller must call release when the request has ended.
 	LimitBody(w http.ResponseWriter, r *http.Request, maxBytes int64) (release func())
-	// LimitStreamBody replaces the body of a request that contains many messages. The new body has
-	// a method MessageComplete. abort ends the request.
+	// LimitStreamBody is like LimitBody, for a request that contains many messages. The reader must call the method MessageComplete of
+	// the new r.Body after each message. The function abort must end the request.
 	LimitStreamBody(r *http.Request, abort func()) (release func())
 	// ResponseSentFunc returns a function that the gateway calls each time it has sent a response of a stream on the given
 	// connection. The function releases the memory that was reserved for the response.

@@ -20,9 +20,9 @@ import (
 	"github.com/concord-kv/concord/internal/api/extension"
 )
 
-// MinStreams is the lowest limit of streams per connection with which a server should offer the
-// service. Open streams of the service count towards that limit. With a low limit, other calls on
-// the same connection might have to wait for a free stream.
+// MinStreams is the number of concurrent streams per connection that a server should at least allow if it offers the service KVStream.
+// The open streams of KVStream count towards the server's limit, so with a lower limit, other calls on the same connection might have
+// to wait for a free stream.
 const MinStreams = 256
 
 // Limits applies the limits of the server to the streams.
@@ -99,7 +99,7 @@ func (k *kvStreams) serve(name string, srv any, handle grpc.MethodHandler, strea
 	})
 }
 
-// decode decodes a request, and returns the same error as gRPC.
+// decode decodes a request into v. If this fails, it returns the error that gRPC itself returns for a malformed message.
 func (k *kvStreams) decode(data mem.BufferSlice, v any) error {
 	if err := k.codec.Unmarshal(data, v); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)

@@ -21,7 +21,7 @@ type workers struct {
 	mu sync.Mutex
 	// idle contains the channel on which each idle goroutine waits for a task.
 	idle []chan func()
-	// timer calls endIdle. It is nil if no goroutine has become idle since the last call.
+	// timer calls the method endIdle. It is nil if no goroutine has become idle since endIdle last ran.
 	timer *time.Timer
 }
 

@@ -15,7 +15,8 @@ import (
 
 type accessAPI struct{ wiring.Member }
 
-// AccessRoutes returns the routes of [wiring.Access].
+// AccessRoutes returns the routes that revoke the credentials of a user, token or machine (offboarding), list expired tokens, and
+// manage the rules for keys with secret values; see [wiring.Access].
 func AccessRoutes(m wiring.Member) []httpapi.Route {
 	a := &accessAPI{m}
 	return []httpapi.Route{

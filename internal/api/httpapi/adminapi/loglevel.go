@@ -45,7 +45,7 @@ func (l *logLevel) set(ctx context.Context, to *wire.LogLevel) (out wire.LogLeve
 	logChange := func() {
 		l.log.Warn("changed the log level", "from", before.Level, "to", wire.FromLogLevel(level).Level)
 	}
-	// When raising the level, log the change first, because the new level could suppress the message.
+	// If the new log level is higher, log the change before applying it, because the new log level could suppress this message.
 	if level > l.level.Level() {
 		logChange()
 		l.level.Set(level)

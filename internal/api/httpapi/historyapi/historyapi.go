@@ -21,7 +21,8 @@ type api struct {
 	limits  kv.Limits
 }
 
-// Routes returns the routes. If journal is nil, they return an error with the code [kv.Unsupported].
+// Routes returns the routes of this package. journal is the on-disk history of the keys. If it is nil, the routes return an error with
+// the code [kv.Unsupported].
 func Routes(journal kv.History, schemas kv.SchemaAdmin, limits kv.Limits) []httpapi.Route {
 	a := &api{journal, schemas, limits.WithDefaults()}
 	return []httpapi.Route{

@@ -55,7 +55,8 @@ func (a *api) undoRequest(ctx context.Context, body *wire.UndoRequest) (r histor
 	case body.Limit < 0:
 		problem = "the field limit is negative"
 	case body.Revisions != nil && len(body.Revisions) == 0:
-		// Reject an empty list, so that it is not treated like a missing list, which undoes the last change.
+		// Reject an empty list. Otherwise it would be treated like a request without the list, and such a request undoes the last
+		// change.
 		problem = "the field revisions is empty"
 	case body.Rev != nil && body.At != nil:
 		problem = "the fields rev and at cannot be combined"

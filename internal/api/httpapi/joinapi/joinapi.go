@@ -75,8 +75,8 @@ func (c *Config) keysError(err error) error {
 	return kv.WithNextStep(kv.Errorf(kv.FailedPrecondition, "the member cannot read its keys; nothing was done"), "read the log of the member")
 }
 
-// join sends the keys of the cluster to a machine with a join token. A token permits a limited number of uses. join makes
-// all checks before it consumes a use, so that the user can correct a mistake and try again.
+// join sends the cluster's secrets to a machine that has a join token. A join token can be used only a limited number of times. join
+// makes all checks before it counts the request as a use, so that the user can correct a mistake and try again.
 func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.JoinResponse, err error) {
 	ctx := kv.WithoutCaller(r.Context())
 	token, rootToken, err := c.checkRequest(body)
@@ -120,9 +120,9 @@ func (c *Config) join(r *httpapi.Request, body *wire.JoinRequest) (out wire.Join
 
 const newToken = "run 'concord cluster invite' on a member for a new token"
 
-// keysFor returns the keys of the cluster if the join token was created under the current certificate authority, which token.Pin
-// identifies. A client cannot forge the pin, because the cluster stores no access tokens for a modified join token and therefore
-// rejects it; see [invitation.Token.Entries].
+// keysFor returns the cluster's secrets for a joining machine, but only if its join token was created under the current certificate
+// authority. token.Pin identifies the authority of the join token. A client cannot forge token.Pin: the cluster accepts a join token
+// only if it stores matching access tokens, and none match a modified join token; see [invitation.Token.Entries].
 func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 	keys, err := c.Keys()
 	if err != nil {
@@ -141,7 +141,7 @@ func (c *Config) keysFor(token *invitation.Token) (Keys, error) {
 	return keys, nil
 }
 
-// checkRequest makes the checks that need no other member.
+// checkRequest validates a join request as far as this is possible without contacting another member.
 func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, rootToken kv.TokenID, err error) {
 	if c.Capabilities.Auth == nil || c.Capabilities.AccessTokens == nil || c.Capabilities.ClusterAdmin == nil {
 		return token, rootToken, kv.ErrUnsupported
@@ -152,8 +152,8 @@ func (c *Config) checkRequest(r *wire.JoinRequest) (token invitation.Token, root
 	if rootToken, err = wire.ToTokenID(r.RootToken); err != nil {
 		return token, rootToken, err
 	}
-	// Check the expiry of the token with the local clock. The expiry of its entries in the cluster is not sufficient,
-	// because cluster time stops while the cluster is down.
+	// Check the expiry of the join token with the local clock. The cluster stores access tokens for the join token, and these also
+	// expire. That is not sufficient, because they expire in cluster time, which stops while the cluster is down.
 	now, other := time.Now(), time.Unix(r.Time, 0)
 	switch {
 	case r.Name == "" || len(r.Name) > maxNameBytes || strings.ContainsFunc(r.Name, unicode.IsControl):
@@ -174,8 +174,8 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime + " MS
 
 var errUsedUp = kv.WithNextStep(kv.Errorf(kv.Unauthenticated, "the join token is used up or was revoked"), newToken)
 
-// unusedEntries returns the remaining uses of a join token. Each use is stored as an access token, called an entry. Only
-// entries with the role root count. Otherwise a caller with the role concord:auth could create its own join token.
+// unusedEntries returns the IDs of the access tokens that represent the remaining uses of a join token, one access token per use. Only
+// access tokens with the role root count, because otherwise a caller with the role concord:auth could create its own join token.
 func (c *Config) unusedEntries(ctx context.Context, token *invitation.Token) (unused []kv.TokenID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()

@@ -17,7 +17,7 @@ const (
 	// dialTimeout is the timeout for a test connection to a new member. It is long enough for one retransmission of a lost
 	// packet.
 	dialTimeout = 2 * time.Second
-	// maxPeerAddrs is the number of addresses that a member can publish.
+	// maxPeerAddrs is the maximum number of peer addresses that a member can have.
 	maxPeerAddrs = 8
 	// reservationTTL is how long the name of a joining machine stays reserved. The machine must start its member within this time.
 	reservationTTL = time.Minute
@@ -33,7 +33,7 @@ func checkPeerAddrs(ctx context.Context, r *wire.JoinRequest, members []wire.Mem
 	}
 	for _, m := range members {
 		at := slices.IndexFunc(r.PeerAddrs, func(addr string) bool { return slices.Contains(m.PeerAddrs, addr) })
-		// The new member may reuse the address of a learner, because the cluster removes a learner that is absent.
+		// The new member may reuse the address of a learner, because the cluster removes a learner that stays unreachable.
 		if at >= 0 && m.Name != r.Name && m.Name != "" && !m.Learner {
 			return kv.WithNextStep(kv.Errorf(kv.Exists, "the member %s already has the peer address %s", m.Name, r.PeerAddrs[at]),
 				"to replace that member, add --name "+m.Name+", or remove it first; otherwise "+otherAddr)
@@ -76,9 +76,9 @@ func connectAny(ctx context.Context, addrs []string) error {
 	return errors.New(strings.Join(reasons, ", "))
 }
 
-// reserveName rejects a second machine with the same name, until the first one is in the member list. The
-// reservation is an access token without permissions, because the names of tokens are unique in the cluster.
-// Its ID depends on the peer addresses, so the same machine can repeat its request.
+// reserveName reserves the member name of a joining machine, so that a second machine cannot take this name before the first one is in
+// the member list. The reservation is an access token without permissions, because token names are unique in the cluster. The ID of
+// this token depends on the machine's peer addresses, so that the same machine can repeat its request.
 func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []kv.TokenID) (release func(), err error) {
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}

@@ -67,7 +67,7 @@ func (a *api) recentRevision(ctx context.Context, at time.Time) (kv.Revision, er
 	return rev, nil
 }
 
-// withHistory makes the reads of a handler use the journal for compacted revisions.
+// withHistory wraps a handler so that it reads compacted revisions from the on-disk history of the keys (the journal).
 func (a *api) withHistory(serve httpapi.Handler) httpapi.Handler {
 	return func(w http.ResponseWriter, r *httpapi.Request) error {
 		if a.Capabilities.History != nil && (r.Params.Has("rev") || r.Params.Has("at")) {
@@ -104,8 +104,8 @@ func (s *pastStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, erro
 
 const gapHeader = "Concord-History-Gap"
 
-// clockInterval is how long the type clock computes the cluster time from its last reading and the
-// local time. After this interval, it writes a log entry to get a new reading.
+// clockInterval is the time for which a reading of the cluster time is reused. Within this interval, [clock] adds the elapsed local
+// time to the reading. Afterwards, it writes a log entry to get a new reading.
 const clockInterval = time.Second
 
 // clock provides the current cluster time. The timestamp of the last log entry is not sufficient:

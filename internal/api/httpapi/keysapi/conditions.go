@@ -31,7 +31,8 @@ func etag(rev kv.Revision) string {
 
 func conditionsOf(r *httpapi.Request) (c conditions, err error) {
 	h := r.Header
-	// Reject an empty header only in writes. In a read, it can come from a cache that has no ETag yet.
+	// Reject an empty If-Match or If-None-Match header only in writes, because in a read, it can come from a cache that has no ETag
+	// yet.
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		for _, name := range []string{"If-Match", "If-None-Match"} {
 			if len(h[name]) > 0 && strings.Trim(strings.Join(h[name], ""), ", \t") == "" {
@@ -158,8 +159,8 @@ func (c *conditions) write(w http.ResponseWriter, r *httpapi.Request, op kv.Op) 
 	return c.update(w, r, read, &op, func(*kv.KeyValue, kv.Time) error { return nil })
 }
 
-// update reads a key, checks the conditions, lets prepare complete op, and executes op. If another client changes the key in
-// the meantime, update starts again.
+// update reads a key and checks the request's preconditions against it. It then calls the function prepare to fill in op, and executes
+// op. If another client changes the key in the meantime, update starts again.
 func (c *conditions) update(
 	w http.ResponseWriter, r *httpapi.Request, read kv.Range, op *kv.Op, prepare func(*kv.KeyValue, kv.Time) error,
 ) (kv.TxnResult, error) {

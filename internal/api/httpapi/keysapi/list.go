@@ -112,9 +112,9 @@ func (l *list) keys(out *listWriter) error {
 	}
 }
 
-// levels lists keys like the entries of a directory. A key that contains the delimiter after the
-// prefix belongs to a group, like a file in a subdirectory. For each group, it reads only one key,
-// and writes the common prefix and the number of keys.
+// levels lists keys like the entries of a directory. A key that contains the delimiter after the requested prefix belongs to a group,
+// like a file in a subdirectory. For each group, the method reads only one key, and writes the group's common prefix and its number of
+// keys to out.
 func (l *list) levels(out *listWriter) error {
 	end := l.Rest.End
 	for {
@@ -211,8 +211,8 @@ func (o *listWriter) key(k *kv.KeyValue) bool {
 	return !o.failed
 }
 
-// level adds a level, which is a group of keys with a common prefix, to the response. A negative size means that the size of
-// the values is unknown.
+// level adds one entry to the response for a group of count keys with a common prefix, like a subdirectory in a directory listing.
+// size is the total size of their values, or negative if it is unknown.
 func (o *listWriter) level(prefix []byte, count, size int64) {
 	o.begin()
 	o.buf = appendNumber(httpapi.AppendText(append(o.buf, '{'), "prefix", prefix), "count", count)
@@ -294,7 +294,8 @@ func (l *list) nextPage(last []byte) string {
 	return "?" + q.Encode()
 }
 
-// find returns the first keys that match the filter f. Keys that the list omits (see list.hides) do not count towards the limit.
+// find returns the first keys that match the filter f, up to the limit of the request. Keys that the response hides (see list.hides)
+// do not count towards this limit.
 func (l *list) find(f *filter.Filter) (filter.Result, error) {
 	read := l.Rest
 	for read.Limit, read.Reserve = l.limit, l.store.Reserve; ; read.Limit *= 8 {

@@ -34,9 +34,9 @@ func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	return true
 }
 
-// deliverPending delivers the pending batches of each revision that the store watches of all ranges
-// have reached. If there is no such batch and the argument progress is true, it sends a progress
-// event. It returns false if the stream has ended.
+// deliverPending sends pending changes to the client. An event stream has one store watch per key range, and the changes of a revision
+// are sent only after all these watches have reached the revision. If there is nothing to send and the argument progress is true,
+// deliverPending sends an event that reports only the revision. It returns false if the stream has ended.
 func (ws *watch) deliverPending(progress bool) bool {
 	for {
 		rev, complete := ws.nextRevision()

@@ -18,7 +18,8 @@ type sizeBudget struct{ keys, bytes int64 }
 
 func (b *sizeBudget) remains() bool { return b.keys > 0 && b.bytes > 0 }
 
-// spend subtracts the number of keys and the total size of their values from l.budget. It returns this total size.
+// spend subtracts the number of keys and the total size of their values from l.budget, which limits how much the request may read to
+// compute sizes. It returns this total size.
 func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	for i := range keys {
 		size += int64(len(keys[i].Value))
@@ -36,7 +37,8 @@ func (l *list) next(most int64) (kv.RangeResult, error) {
 	return res, err
 }
 
-// levelBytes returns the total size of the values of the count keys with a prefix, or -1 if this exceeds the budget.
+// levelBytes returns the total size of the values of all keys with the given prefix. count is the number of these keys. The result is
+// -1 if the request would have to read more keys or bytes than l.budget still allows.
 func (l *list) levelBytes(prefix []byte, count int64) (size int64, err error) {
 	if count > l.budget.keys {
 		return -1, nil

@@ -99,7 +99,7 @@ func (ws *watch) eventID(rev kv.Revision) string {
 	return httpapi.Position{Revision: rev, Cluster: ws.cluster}.String()
 }
 
-// rangeBytes is the approximate memory of the watch of one range.
+// rangeBytes is the approximate number of bytes of memory that a watch of one key range uses.
 const rangeBytes = 1 << 10
 
 // memory estimates how many bytes the key ranges and the filter use. It returns 0 if the estimate
@@ -110,7 +110,8 @@ func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 		n += ws.selection.Where.Bytes()
 	}
 	if ws.combiner != nil {
-		// The combiner stores the collected keys, a copy of each key in its index, and the events.
+		// With the parameter "interval", the stream also stores the keys that have changed during an interval, a copy of each key in
+		// an index, and the events.
 		n += 4 * maxCombinedBytes
 	}
 	if n < rangeBytes {
@@ -164,8 +165,8 @@ func (ws *watch) begin(w http.ResponseWriter) error {
 	return nil
 }
 
-// synced returns the revision up to which the store watches of all ranges have delivered their
-// changes.
+// synced returns the revision up to which all changes have been received. The event stream has one store watch per key range, and each
+// of these watches has delivered its changes up to this revision.
 func (ws *watch) synced() kv.Revision {
 	least := ws.parts[0].synced
 	for _, s := range ws.parts[1:] {
@@ -296,7 +297,8 @@ func (ws *watch) deliver(rev kv.Revision, events []kv.Event, progress bool) erro
 	return nil
 }
 
-// sendEvents sends changes up to revision rev. omitted is the number of further changes.
+// sendEvents sends changes up to revision rev as one server-sent event. omitted is the number of changes that were left out because
+// they exceeded the size limit of the event.
 func (ws *watch) sendEvents(rev kv.Revision, events []kv.Event, omitted int64) error {
 	buf := eventBuffers.Get().(*[eventBytes]byte)
 	defer eventBuffers.Put(buf)

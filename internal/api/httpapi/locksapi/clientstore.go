@@ -21,10 +21,11 @@ type clientStore struct {
 	kv.Store
 	member kv.Store       // see [Routes]
 	client map[string]any // description of the client; nil in an election, where the client chooses the value
-	// provisional is true if the key of the lock has its own TTL until [clientStore.confirm] is called.
+	// provisional is true if the key of the lock gets a short TTL in addition to its lease while the client waits.
+	// [clientStore.confirm] removes this TTL after the lock is acquired.
 	provisional bool
-	// put is the operation that writes the key of the lock without the provisional TTL. It is nil until package coord writes
-	// the key.
+	// put is the operation that writes the key of the lock, without the short TTL that the key has while the client waits. It is nil
+	// until package coord writes the key.
 	put    atomic.Pointer[kv.Op]
 	retain atomic.Bool // do not revoke the lease, because the client holds the lock
 }

@@ -19,7 +19,8 @@ func list(r *httpapi.Request, _ *wire.None) (wire.Locks, error) {
 	return clients(r.Context(), r.Store, prefix, func(*coord.LockInfo) bool { return true })
 }
 
-// get sends the clients of one lock, or a stream of its holders. The list is empty if no client uses the lock.
+// get responds with the clients that hold or wait for one lock. The list is empty if there are none. If the request asks for an event
+// stream, the events contain only the holders of the lock.
 func get(w http.ResponseWriter, r *httpapi.Request, _ *wire.None) error {
 	if r.Name == "" {
 		return httpapi.Invalid("the name of the lock is missing", "GET /v1/locks lists all locks")

@@ -24,7 +24,8 @@ const minTTL = time.Second
 
 type api struct{ member kv.Store }
 
-// Routes returns the routes for locks. member must be safe for concurrent use, and must accept calls without a caller.
+// Routes returns the routes for locks. member is the member's own store. It must be safe for concurrent use, and must accept calls
+// whose context contains no authenticated user.
 func Routes(member kv.Store) []httpapi.Route {
 	a := &api{member}
 	return []httpapi.Route{
@@ -137,7 +138,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 	}
 	remove := kv.Op{Kind: kv.OpDelete, Key: []byte(key)}
 	t := kv.Txn{Compare: []kv.Compare{{Key: remove.Key, Target: kv.CompareLease, Number: int64(p.Lease)}}}
-	// The client may acquire the lock again with the same lease. A delayed duplicate of this transaction must not release it then.
+	// A client that keeps its lease may acquire the lock again with this lease. A delayed duplicate of this transaction must not
+	// release that later lock, so the transaction deletes the key only if it was created at or before the current revision.
 	if keepLease {
 		found, err := r.Store.Range(r.Context(), kv.Range{Key: remove.Key, KeysOnly: true})
 		if err != nil {
@@ -146,9 +148,9 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		t.Compare = append(t.Compare, kv.Compare{Key: remove.Key, Target: kv.CompareCreate, Relation: kv.Less, Number: int64(found.Revision + 1)})
 		t.Success = []kv.Op{remove}
 	} else if r.Seed() != nil {
-		// The revocation of the lease deletes all keys at one revision, so this transaction only checks the holder. It still
-		// contains a delete that never runs, because the store saves a result under the request ID only if the transaction
-		// can write.
+		// The lock is released below by revoking the lease, which deletes all keys of the lease at one revision. This transaction
+		// therefore only checks that the client holds the lock. It still contains a delete that never runs, because the store saves a
+		// result under the request ID only if the transaction can write.
 		t.Success = []kv.Op{{Kind: kv.OpTxn, Txn: new(httpapi.Never(remove))}}
 	}
 	res, err := r.Store.Txn(r.Context(), t)

@@ -10,9 +10,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The lease of a waiting client can last hours, and the client does not know its ID. If the member fails,
-// nobody revokes the lease. Therefore the key of the client also has the TTL provisionalTTL, and the member
-// writes the key again after each refreshInterval.
+// The lease of a client that waits for a lock can last hours, and the client does not know the lease ID yet. If the member fails,
+// nobody revokes the lease. Therefore the client's lock key also has the short TTL [provisionalTTL]. The member restarts this TTL by
+// writing the key again once per [refreshInterval].
 const (
 	provisionalTTL  = 6 * time.Second
 	refreshInterval = provisionalTTL / 3
@@ -40,8 +40,8 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	return coord.Acquire(ctx, s, name, options...)
 }
 
-// refresh restarts the provisional TTL of the key. It has no effect if the key is missing, or if confirm has removed the
-// TTL. This matters because the store can still execute a canceled refresh after confirm.
+// refresh restarts the short TTL that the lock key has while its client waits. It has no effect if the key is missing, or if the
+// method confirm has removed the TTL. This is necessary because the store can still execute a canceled refresh after confirm.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {

@@ -15,11 +15,12 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The default delays of a failed job are those of 'concord queue work'.
+// These constants are the defaults for the first and the longest delay before a failed job is retried. The command 'concord queue
+// work' has the same defaults.
 const defaultDelay, defaultMaxDelay = time.Second, 5 * time.Minute
 
-// workerOf returns the worker of a request and the options of its queue. The error describes the first invalid parameter,
-// which can also be a parameter that the caller has read earlier.
+// workerOf returns the queue worker that the query parameter "lease" identifies, and the retry options that the request specifies. The
+// error describes the first invalid query parameter, even if the calling function has read that parameter earlier.
 func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	p := &r.Params
 	p.Require("lease", "694d, from POST /v1/leases")
@@ -123,7 +124,8 @@ func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wi
 	if errors.Is(err, coord.ErrLost) {
 		err = r.UnlessDone(r.Name+"/", err)
 	} else if err == nil {
-		// After ErrNoSpace, report an unknown outcome, because package coord may have delayed the job instead of moving it.
+		// Report an unknown outcome after ErrNoSpace, because the job may have changed despite the error: package coord may have
+		// delayed the job instead of moving it to another key.
 		if err = end(j, r.Context()); errors.Is(err, kv.ErrNoSpace) {
 			err = wire.WithOutcome(err, wire.OutcomeUnknown)
 		}

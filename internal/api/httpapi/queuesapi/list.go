@@ -18,7 +18,8 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting returns a store that reserves memory for the keys that a list retains: all claims, and the name of each queue.
+// collecting returns a store that reserves memory for the data that a listing of queues keeps: the keys and values that record which
+// worker has claimed a job, and the name of each queue.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
@@ -109,7 +110,7 @@ func listJobs(r *httpapi.Request, _ *wire.None) (wire.Jobs, error) {
 	return out, nil
 }
 
-// jsonCopies is the approximate memory for one byte of data in a response.
+// jsonCopies is the approximate number of bytes of memory that a JSON response needs for each byte of data.
 const jsonCopies = 4
 
 // truncate returns at most n bytes of data. Text remains valid UTF-8.

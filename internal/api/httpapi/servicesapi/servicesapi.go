@@ -241,8 +241,8 @@ func renew(ctx context.Context, s kv.Leaser, lease kv.LeaseID) (ttl time.Duratio
 	return l.TTL, err
 }
 
-// addStoredState adds the lease and the maintenance state, if the caller may read them. The registration has just brought this
-// member up to date, so local reads are sufficient.
+// addStoredState adds two facts about a registered instance to out, if the caller may read them: the instance's lease, and whether it
+// is disabled for maintenance. Local reads are sufficient, because the registration has just brought this member up to date.
 func addStoredState(ctx context.Context, s kv.KV, out *wire.Registered) {
 	ref := servicekey.Ref{Service: out.Service, ID: out.ID}
 	if k, err := kv.Get(ctx, s, ref.InstanceKey(), kv.Eventual); err == nil && k.Lease != 0 {

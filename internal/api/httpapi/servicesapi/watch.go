@@ -52,8 +52,8 @@ type encoded struct {
 	hash uint64
 }
 
-// Each value of the type update caches its encoded events, one per query. maxEncoded limits the
-// number of cached events, and maxEncodedBytes limits their approximate size.
+// Each state of a watched service (the type update) caches its encoded events, one for each distinct query of the clients. maxEncoded
+// limits the number of events in this cache, and maxEncodedBytes limits their approximate size.
 const maxEncoded, maxEncodedBytes = 16, 1 << 20
 
 // eventBytes returns the approximate size of an event with all instances of a service.
@@ -147,8 +147,9 @@ func (q *query) eventData(services []service.Service, single bool) []byte {
 	return []byte("# no instances") // a browser ignores an event without data
 }
 
-// listDelay is the delay before a stream reads the list of all services after a change. The delay combines changes that
-// follow each other quickly, and gives the leader time to detect a mass failure.
+// listDelay is the delay before an event stream reads the list of all services after a change. The delay combines changes that follow
+// each other quickly. It also gives the leader time to detect a mass failure, in which most instances of a service fail within
+// seconds.
 const listDelay = 100 * time.Millisecond
 
 // watchAll streams the list of all services.
@@ -242,7 +243,8 @@ func (s *sender) sendLatest(ctx context.Context, f *feed, authorize func() error
 		}
 		defer release()
 	}
-	// Get the state only now, so that a stream does not keep an old state in memory while it waits for memory above.
+	// Get the latest state of the service only now. Otherwise the stream would keep an old state in memory while the code above waits
+	// for a memory reservation.
 	u := f.latest()
 	if err := cmp.Or(u.err, authorize()); err != nil || u.service == nil {
 		return u.replaced, err
