@@ -7,9 +7,9 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// serverMethods contains the methods of [Node] that concord.go does not declare. They exist because released programs call
-// them. Do not add methods here: package internal/keys/wiring describes how to make a new function of a member available to a
-// server.
+// serverMethods contains the methods of [Node] that concord.go does not declare. They remain because programs that were written
+// for earlier releases call them. Do not add methods here: package internal/keys/wiring describes how to make a new function of
+// a member available to a server.
 type serverMethods interface {
 	Admin
 	kv.CallbackWatcher
@@ -18,8 +18,8 @@ type serverMethods interface {
 	// Bootstrap enables authentication and creates an access token with the role root. If authentication was ever
 	// configured before, it changes nothing and returns false. It does not check the rights of the caller.
 	Bootstrap(ctx context.Context, id kv.TokenID) (done bool, err error)
-	// EnsureRootToken makes sure that the access token id exists, has the role root and does not expire. It does
-	// not check the rights of the caller.
+	// EnsureRootToken makes sure that the access token with the given ID exists, has the role root and does not expire. It does
+	// not check the permissions of the caller.
 	EnsureRootToken(ctx context.Context, id kv.TokenID) error
 	// Responds returns an error if the Raft loop of this member does not respond before ctx ends.
 	Responds(ctx context.Context) error

@@ -98,9 +98,9 @@ func AutoCompaction(how Compaction) Option {
 // enable history there, and to change the limits.
 func EnableHistory() Option { return func(c *config) { c.History = true } }
 
-// InitialLevel limits the feature level of a new cluster, so that older programs can join it. The default is
-// [FeatureLevel], and [EnableHistory] needs at least 2. It has no effect on a cluster that exists; use
-// [kv.Capabilities.Level] to raise the level there.
+// InitialLevel limits the feature level of a new cluster, so that older versions of Concord can join it. The default is
+// [FeatureLevel], and [EnableHistory] needs at least 2. The option has no effect on an existing cluster; use
+// [kv.Capabilities.Level] to raise the feature level of such a cluster.
 func InitialLevel(level uint32) Option { return func(c *config) { c.InitialLevel = level } }
 
 // Observe registers functions that the member calls for its events. It can be used

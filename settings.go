@@ -5,9 +5,9 @@ import "time"
 // Settings apply to the whole cluster. They are replicated. The defaults are the values of a new cluster; see
 // [Node.ChangeSettings].
 type Settings struct {
-	// LeaderReads allows the leader to serve reads of level [kv.Leader] from its lease, without
-	// contacting a majority. These reads are linearizable if the clock rates of the members differ
-	// by less than one eighth. Default: off.
+	// LeaderReads allows the leader to serve reads with the consistency level [kv.Leader] without contacting a majority, while it
+	// holds a leader lease. These reads are linearizable if the clock rates of the members differ by less than one eighth.
+	// Default: off.
 	LeaderReads bool
 	// Retention is how long old revisions are retained, for reads at old revisions
 	// and for watches that resume. Default: 10 minutes.
@@ -18,9 +18,9 @@ type Settings struct {
 	// Autopilot allows the leader to manage members: it promotes learners and
 	// replaces dead members. Default: on. It has no effect with [OperatorManaged].
 	Autopilot bool
-	// Voters is the number of voters that autopilot maintains, an odd number. 0, the
-	// default, means 5 if the cluster was formed by 5 or more members, otherwise 3. At feature
-	// level 3, a cluster that was formed by 7 or more members keeps the largest odd number of them.
+	// Voters is the number of voters that autopilot maintains, an odd number. 0, the default, means 5 if the cluster was formed by
+	// 5 or more members, otherwise 3. From feature level 3 on, the default for a cluster that was formed by 7 or more members is
+	// that number, rounded down to an odd number.
 	Voters int
 	// DeadAfter is how long a member must be unreachable before autopilot may replace it. The
 	// value must be in whole milliseconds and at least 1s. 0 means the default, 5 minutes.

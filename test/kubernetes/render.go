@@ -30,7 +30,7 @@ const (
 type release struct {
 	name   string
 	values map[string]any
-	// installed contains the services that the template function lookup finds.
+	// installed contains the Kubernetes Services that already exist. Helm's template function "lookup" returns them.
 	installed []*corev1.Service
 }
 

@@ -83,7 +83,8 @@ func (texts errorTexts) isMessage(e ast.Expr) bool {
 var embedded = strings.Fields(`. kv client config coord history service server internal/api/wire internal/cluster internal/journal
 	internal/member internal/setup/profile internal/registry internal/replica internal/state internal/storage`)
 
-// statusReports lists the functions that write the status report for operators, which is not an error.
+// statusReports lists the functions that write the cluster status for operators. Their texts may suggest a concord command,
+// because they are not error messages.
 var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice", "kv.majorityAdvice"}
 
 // checkCommandAdvice reports texts in embedded packages that name a command.

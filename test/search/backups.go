@@ -19,21 +19,22 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// backupDisk is the destination of the scheduled backups, which all machines share.
+// backupDisk is the simulated storage to which the members upload their scheduled backups. All machines share it.
 type backupDisk struct {
 	objects sync.Map // []byte by name
 	hangs   atomic.Int64
-	// hasWrongData is true after a member that has skipped a command has stored a backup before its quarantine.
+	// hasWrongData is true if a stored backup may be wrong: it comes from a member that had ignored a write (the fault skipCommand).
 	hasWrongData atomic.Bool
 }
 
-// backupAccess is the access of one process to the destination. It implements [destination.Store].
+// backupAccess gives one member process access to the shared backup storage. It implements [destination.Store].
 type backupAccess struct {
 	disk    *backupDisk
 	process *process // nil for the operator
 }
 
-// reach lets a member wait while the destination hangs.
+// reach blocks a member while an injected fault makes the backup storage hang. It returns an error if ctx ends during this
+// time, or if the member's process has crashed.
 func (b backupAccess) reach(ctx context.Context) error {
 	for b.process != nil && b.disk.hangs.Load() > 0 {
 		if !sleep(ctx, 100*time.Millisecond) {
@@ -154,7 +155,8 @@ func (c *cluster) checkBackups() error {
 	return nil
 }
 
-// rebuildFrom restores the state at a time, or the newest state, and compares it with that of the members.
+// rebuildFrom uses the scheduled backups to restore the state at the given time, or the newest state if the time is zero. It
+// compares the hash of the restored state with the hash that the members had at the same log index.
 func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, error) {
 	rebuilt, err := reader.Rebuild(context.Background(), at)
 	if err != nil {
@@ -172,8 +174,10 @@ func (c *cluster) rebuildFrom(reader *series.Reader, at time.Time) (kv.Status, e
 	return rebuilt.Status(), checkRestoredTime(at, rebuilt, c.raft.appliedAt(index), c.raft.appliedAt(index+1))
 }
 
-// checkRestoredTime checks that a restore has no later change, and that it lacks earlier ones only if it says so.
-// The cluster has applied the last restored entry at lastChange, and the following entry at nextChange.
+// checkRestoredTime checks a state that was restored from backups for the time at. The state must contain no change from after
+// this time. It may lack a change from more than 5 s before this time only if the restore warns of missing changes. lastChange
+// is the time when the cluster applied the last restored log entry, and nextChange is the time when it applied the following
+// entry.
 func checkRestoredTime(at time.Time, rebuilt *series.Rebuilt, lastChange, nextChange time.Time) error {
 	const precision = 5 * time.Second               // during a failure
 	if lastChange.After(at.Add(time.Millisecond)) { // backups store milliseconds

@@ -15,18 +15,18 @@ import (
 	"github.com/concord-kv/concord/kv/kvtest/lincheck"
 )
 
-// history contains everything that the clients have seen.
+// history records the results that the clients have received, so that they can be checked at the end of the scenario.
 type history struct {
 	operations *lincheck.History
 
 	mu sync.Mutex
-	// seen contains the changes that results outside of operations prove.
+	// seen contains further key changes that clients have observed, in requests that the linearizability check does not cover.
 	seen       []change
 	watches    []watchRecord
 	keyWatches []keyWatch
 	expiries   []expiry
 	tokens     []tokenUse
-	// rejected contains the final errors of writes, by their values.
+	// rejected maps the value of each rejected write to its error. It contains only errors that guarantee that the write had no effect.
 	rejected map[string]error
 }
 
@@ -48,21 +48,21 @@ func changeOf(k kv.KeyValue) change {
 	return change{revision: k.ModRevision, key: string(k.Key), value: string(k.Value)}
 }
 
-// watchRecord is what one watch of all keys has delivered.
+// watchRecord contains the events that one watch has delivered to a client.
 type watchRecord struct {
 	member  string
 	start   kv.Revision
 	batches []watchBatch
-	// compacted is the revision in the error with which a compaction has ended the watch, or 0.
+	// compacted is 0 unless the watch failed because of a compaction. It is then the compacted revision that the error reported.
 	compacted kv.Revision
 }
 
-// keyWatch records the events that a watch of one key has received. Its first batch has the revision at which it starts.
+// keyWatch records the events of a watch of a single key. The revision of the first batch is the revision at which the watch started.
 type keyWatch struct {
 	watchRecord
 	key string
-	// memberSawAll is true if one member has served the watch, and has applied each entry since its start. After a snapshot
-	// or a change of the member, nobody can know whether the compacted revisions contained an event.
+	// memberSawAll is true if a single member has served the watch, and has loaded no snapshot in this time. Only such a member
+	// can know that the compacted revisions contained no event for the key, and must then keep the watch open.
 	memberSawAll bool
 }
 
@@ -71,15 +71,17 @@ type watchBatch struct {
 	changes  []change
 }
 
-// expiry is a read that has not found the key of a lease.
+// expiry records that a read no longer found a key with a TTL or a lease, which means that the key has expired.
 type expiry struct {
 	key string
 	ttl time.Duration
-	// age is the time from the start of the last successful renewal to the end of the read.
+	// age is an upper bound for how long the key lived after its TTL last started. It is measured from the start of the request
+	// that set or renewed the TTL to the end of the read that no longer found the key.
 	age time.Duration
 }
 
-// newHistory numbers the calls and the returns, because many of them happen at the same virtual time.
+// newHistory returns an empty record of client operations. It orders the starts and ends of operations with a counter instead
+// of a clock, because many of them happen at the same virtual time.
 func newHistory() *history {
 	var clock atomic.Int64
 	return &history{operations: lincheck.NewHistory(func() int64 { return clock.Add(1) }), rejected: map[string]error{}}
@@ -109,8 +111,9 @@ func (h *history) reject(t kv.Txn, err error) {
 	}
 }
 
-// check must run outside the bubble, because the check for linearizability needs a limit in real time. A lost write is
-// not linearizable, because the clients read all keys after each round.
+// check verifies all results that the clients have recorded. It must run outside the testing/synctest bubble, because the
+// linearizability check needs a timeout in real time. That check also detects lost writes, because the clients read all keys
+// after each round of faults.
 func (h *history) check() error {
 	changes, err := checkWatches(h.watches)
 	proven := slices.Concat(h.seen, provenChanges(h.operations.Operations()))
@@ -130,7 +133,8 @@ func (h *history) check() error {
 	return errors.Join(errs...)
 }
 
-// checkOnce checks that no repeated request was executed twice.
+// checkOnce returns an error if the watches have delivered the same unique value at two revisions, which means that a retried
+// write was executed twice.
 func checkOnce(delivered map[kv.Revision][]change) error {
 	written := map[string]kv.Revision{}
 	for _, revision := range slices.Sorted(maps.Keys(delivered)) {
@@ -147,7 +151,7 @@ func checkOnce(delivered map[kv.Revision][]change) error {
 	return nil
 }
 
-// checkRejected checks that a final error means no effect.
+// checkRejected returns an error if a write has taken effect although the client received an error that guarantees the opposite.
 func checkRejected(rejected map[string]error, changes []change) error {
 	for _, c := range changes {
 		if err := rejected[c.value]; err != nil {
@@ -157,7 +161,8 @@ func checkRejected(rejected map[string]error, changes []change) error {
 	return nil
 }
 
-// check compares w with the changes that the watches of all keys have delivered.
+// check returns an error if the single-key watch w has omitted or reordered changes, or if a compaction ended it without need.
+// The argument contains the expected changes, which the watches of the whole key space have delivered.
 func (w keyWatch) check(all map[kv.Revision][]change) error {
 	if len(w.batches) == 0 {
 		return nil
@@ -210,7 +215,8 @@ func checkWatches(watches []watchRecord) (map[kv.Revision][]change, error) {
 	return all, nil
 }
 
-// revisions relies on the rule that each revision changes a key.
+// revisions groups the delivered changes by revision. It returns an error if the watch has skipped or repeated a revision. A
+// watch of all keys must deliver every revision, because every revision changes at least one key.
 func (w watchRecord) revisions() (map[kv.Revision][]change, error) {
 	own := map[kv.Revision][]change{}
 	next := w.start
@@ -233,7 +239,7 @@ func (w watchRecord) revisions() (map[kv.Revision][]change, error) {
 	return own, nil
 }
 
-// provenChanges returns the acknowledged writes, and the writes that reads have returned.
+// provenChanges returns the key changes that have certainly happened: acknowledged writes, and writes whose value a read has returned.
 func provenChanges(operations []lincheck.Operation) (changes []change) {
 	for _, o := range operations {
 		a := o.Answer
@@ -250,7 +256,9 @@ func provenChanges(operations []lincheck.Operation) (changes []change) {
 	return changes
 }
 
-// checkDelivered checks that the watches agree with the other results. A compaction can hide a revision from all watches.
+// checkDelivered returns an error if a change in proven, which a client has observed, is missing from the watch events of its
+// revision. It skips revisions that no watch has delivered, because they may have been compacted before a watch could read
+// them.
 func checkDelivered(delivered map[kv.Revision][]change, proven []change) error {
 	for _, c := range proven {
 		if events, known := delivered[c.revision]; known && !slices.Contains(events, c) {

@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// raftChecker compares the entries that the members apply, and the votes that they send.
+// raftChecker checks the safety of Raft across all members. For example, all members must apply the same entry at a log index,
+// and no member may vote twice in a term.
 type raftChecker struct {
 	report *report
 
@@ -25,7 +26,8 @@ type raftChecker struct {
 	hashes     map[uint64]uint64       // of the state, by index
 	lastChange uint64                  // the highest index of a membership change
 	votes      map[ballot]kv.MemberID
-	// forbidden contains the members that have lost a vote or an entry and can know it, with the cause.
+	// forbidden contains the member IDs that must never send a Raft message again, each with the reason. These members have lost
+	// votes or log entries, and are able to detect this loss.
 	forbidden map[kv.MemberID]string
 	appends   map[[2]kv.MemberID]repeatedAppend // by leader and follower
 	suspended bool                              // while a disaster breaks the conditions of Raft
@@ -37,13 +39,14 @@ type appliedEntry struct {
 	changesMembers bool
 }
 
-// repeatedAppend counts the consecutive messages with entries that start at the same position.
+// repeatedAppend counts how often in a row a leader has sent a follower the log entries that start at the same index.
 type repeatedAppend struct {
 	term, index uint64
 	copies      int
 }
 
-// maxCopies is far more than lost messages explain, because a leader learns of a loss only from a response.
+// maxCopies is how often in a row a leader may send the same log entries to a follower. Lost messages cause far fewer
+// repetitions, because a leader resends entries only after a response from the follower.
 const maxCopies = 10
 
 type ballot struct {
@@ -131,7 +134,7 @@ func (r *raftChecker) hashed(name string, index, hash uint64) {
 	}
 }
 
-// sent checks a message of a member that has applied the entries up to the index applied.
+// sent checks a Raft message that a member sends. The argument applied is the index of the last entry that this member has applied.
 func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -157,7 +160,8 @@ func (r *raftChecker) sent(name string, applied uint64, m *raftpb.Message) {
 	}
 }
 
-// checkAppend checks that a leader does not fill a link with copies, behind which a follower would never catch up.
+// checkAppend checks that a leader does not send the same log entries to a follower too often. The duplicates could otherwise
+// use up the bandwidth, so that the follower would never catch up.
 func (r *raftChecker) checkAppend(name string, m *raftpb.Message) {
 	if len(m.GetEntries()) == 0 {
 		return
@@ -182,8 +186,8 @@ func (r *raftChecker) checkVote(name string, b ballot, candidate kv.MemberID) {
 	r.votes[b] = candidate
 }
 
-// checkCampaign checks that the configuration of a candidate is at most one change behind its log. Otherwise its
-// majority and that of the current configuration need not have a common member.
+// checkCampaign checks that the log of a Raft candidate contains at most one membership change that the candidate has not
+// applied. Otherwise, the majority that elects it might share no member with a majority of the current voters.
 func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Message) {
 	last := m.GetIndex()
 	if r.entries[last].term != m.GetLogTerm() {
@@ -200,7 +204,8 @@ func (r *raftChecker) checkCampaign(name string, applied uint64, m *raftpb.Messa
 	}
 }
 
-// observedMachine reports the entries that a member applies. It also executes the fault skipCommand.
+// observedMachine wraps the state machine of a member, and passes each applied entry to the raftChecker. For the fault
+// skipCommand, it also makes the member ignore a write.
 type observedMachine struct {
 	replica.Machine
 	process *process
@@ -272,7 +277,7 @@ func (o observedMachine) record(index uint64, e appliedEntry) {
 	}
 }
 
-// observedTransport reports the Raft messages of a member, except heartbeats.
+// observedTransport wraps the transport of a member, and passes the outgoing Raft messages, except heartbeats, to the raftChecker.
 type observedTransport struct {
 	replica.Transport
 	process *process

@@ -14,8 +14,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// cluster is the world of one scenario. No goroutine may wait for time while it holds a mutex of this package: virtual
-// time stands still while another goroutine waits for that mutex.
+// cluster contains the simulated machines, the network and the checkers of one test scenario. A goroutine must not sleep while
+// it holds a mutex of this package, because virtual time does not advance while another goroutine waits for that mutex.
 type cluster struct {
 	// Set by newCluster, then read only.
 	settings
@@ -27,9 +27,11 @@ type cluster struct {
 	raft   *raftChecker
 	locks  *lockChecker
 
-	// rootToken is empty without authentication. It is set while no client runs.
+	// rootToken is the access token with the role root that the network clients use. It is empty if authentication is disabled. It
+	// needs no lock, because it changes only while no client runs.
 	rootToken string
-	// histories has one element for the start, and one for each disaster. Only runRounds changes it.
+	// histories contains the recorded results of the clients. A new element begins each time that the cluster is rebuilt after a
+	// loss of its data. Only the function runRounds changes the slice.
 	histories []*history
 	// initialSize is the number of members with which the cluster was created. It determines the default number of voters.
 	initialSize int
@@ -64,9 +66,9 @@ type machine struct {
 // machineState is guarded by machine.mu.
 type machineState struct {
 	process *process // the current or the last one; nil before the first
-	// holds is the number of faults that prevent a start.
+	// holds is the number of active faults that keep the member stopped. The member is restarted only when it is 0.
 	holds int
-	// beforeStart contains changes of the disk that need a stopped member.
+	// beforeStart contains functions that modify the disk. They run once, after the member has stopped and before it starts again.
 	beforeStart []func()
 	lastChange  uint64 // the index of the newest membership change that a process has applied
 	syncDelay   time.Duration
@@ -74,14 +76,15 @@ type machineState struct {
 	fillers     int // the number of faults that keep the disk full
 
 	rejoin bool // the next start has the flag --rejoin
-	// parked is true if systemd does not restart the member, and retired if the machine is switched off for good.
+	// parked is true if the member has exited in a way after which systemd does not restart it. retired is true if the machine is
+	// switched off permanently.
 	parked, retired bool
 	destroyed       bool // by a disaster
-	// refusals counts the failures since the last successful start or the last fault.
+	// refusals counts how often the member has exited with an error since its last successful start, or since the faults last ended.
 	refusals int
 	exit     error // with which the member has last ended by itself
 
-	// id is that of the last process that has opened its member, and faultyID its value at the last damage.
+	// id is the member ID at the last successful start on this machine. faultyID is the value that id had when a fault last damaged the disk.
 	id, faultyID kv.MemberID
 
 	// These fields excuse failures.
@@ -96,7 +99,8 @@ func (s *machineState) markDamaged() {
 	s.faultyID = s.id
 }
 
-// endExcuses is called when the cluster has its shape. Damage can remain unnoticed until the member has a new ID.
+// endExcuses is called after the cluster has recovered. It clears the flags that let the checks accept a failure of this
+// member. The flags for disk damage remain until the member has a new ID, because the member may detect the damage much later.
 func (s *machineState) endExcuses() {
 	s.diverged = false
 	s.removing = false
@@ -132,14 +136,14 @@ func (c *cluster) addMachine() *machine {
 	return m
 }
 
-// planned returns the machines on which the operator wants a member.
+// planned returns the machines that should run a member, which are all machines that were not switched off permanently.
 func (c *cluster) planned() []*machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.state().retired })
 }
 
-// expectedNumbers returns the numbers of the planned machines, and of those that can join in a round.
+// expectedNumbers returns the numbers of the machines in use, and of the machines that the faults of the round r may add.
 func (c *cluster) expectedNumbers(r round) (numbers []int) {
 	for _, m := range c.planned() {
 		numbers = append(numbers, m.number)
@@ -170,7 +174,7 @@ func (m *machine) update(change func(*machineState)) {
 	change(&m.machineState)
 }
 
-// running returns the process of m if its member is open, and otherwise nil.
+// running returns the current process on machine m. It returns nil if the member is still starting, is stopping or has stopped.
 func (m *machine) running() *process {
 	p := m.state().process
 	if p == nil || p.node.Load() == nil || p.ctx.Err() != nil {
@@ -188,7 +192,8 @@ func (c *cluster) running() (all []*process) {
 	return all
 }
 
-// resolve returns the machine for the target of a step, or nil for anyMember.
+// resolve returns the machine that a fault affects. The argument is theLeader, a number that selects a machine, or anyMember,
+// for which the result is nil.
 func (c *cluster) resolve(target int) *machine {
 	if target == anyMember {
 		return nil
@@ -220,7 +225,7 @@ func (c *cluster) retire(m *machine) {
 	c.crash(m, false)
 }
 
-// sleep reports whether d has passed before ctx has ended.
+// sleep waits for the duration d and returns true. It returns false as soon as ctx ends.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -230,7 +235,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// await returns nil as soon as check does, and otherwise the last error of check after the time limit.
+// await calls check repeatedly until it returns nil. If the time limit passes first, await returns the last error.
 func await(limit time.Duration, check func() error) error {
 	deadline := time.Now().Add(limit)
 	for {

@@ -16,7 +16,7 @@ import (
 
 // holder is one acquisition of a lock or a job.
 type holder struct {
-	// ctx ends when the client knows that it holds the lock no more.
+	// ctx ends when the client learns that it no longer holds the lock.
 	ctx   context.Context
 	lease kv.LeaseID
 	token kv.Revision
@@ -28,7 +28,8 @@ type lockChecker struct {
 
 	mu      sync.Mutex
 	holders map[string][]holder // by the name of the lock or the job
-	// revoked contains the leases that an operator has tried to revoke. Their holders learn this only afterwards.
+	// revoked contains the leases that the simulated operator has tried to revoke. A client with such a lease no longer counts as
+	// a lock holder, because it learns of the revocation only after a delay.
 	revoked  map[kv.LeaseID]bool
 	added    []string // the jobs whose creation was acknowledged
 	finished map[string]bool
@@ -74,7 +75,7 @@ func (l *lockChecker) acquired(name string, h holder) {
 	l.holders[name] = append(l.holders[name], h)
 }
 
-// currentLeases returns the leases of the current holders.
+// currentLeases returns the leases of the clients that currently hold a lock or a job.
 func (l *lockChecker) currentLeases() (leases []kv.LeaseID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,8 +100,8 @@ func (l *lockChecker) checkFinished() error {
 	return nil
 }
 
-// hold works under a lock for a while, and reports whether the work is complete. After the loss of the lock, the
-// work needs some time to stop.
+// hold simulates work under a lock for a random time, and reports whether the work was completed. If the lock is lost first,
+// hold returns false after a random delay, because real work cannot stop instantly.
 func (c *client) hold(ctx context.Context, name string, l *coord.Lock) bool {
 	c.log.Info("HOLDER", "of", name, "client", c.number, "token", l.Token(), "lease", l.Lease().ID())
 	c.locks.acquired(name, holder{ctx: l.Context(), lease: l.Lease().ID(), token: l.Token()})

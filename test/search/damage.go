@@ -15,7 +15,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// whileDown changes the disk of the target between two processes. change runs with the mutex of the machine.
+// whileDown stops or crashes the target member, and calls change before the member restarts, so that change can damage the
+// disk. The mutex of the machine is held during this call.
 func (a *action) whileDown(change func(*machineState)) {
 	pick(a.rng, kill, failPower, stop)(a)
 	a.target.update(func(s *machineState) {
@@ -26,14 +27,16 @@ func (a *action) whileDown(change func(*machineState)) {
 	})
 }
 
-// damageFile damages one file of a running or a stopped member. used is the length of the file without the zeros at its end.
+// damageFile calls damage for a random file of the target member, which may be running or stopped at that time. The argument
+// used is the length of the file without trailing zeros.
 func (a *action) damageFile(damage func(name string, used, size int64) error) {
 	disk := a.target.disk
 	apply := func(s *machineState) {
 		s.markDamaged()
 		files, _ := walk(disk, dataDir)
 		a.rng.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
-		// The segments are few, but have the acknowledged data. The end of the newest one also resembles an interrupted write.
+		// Prefer the segment files of the Raft log: there are few of them, but they contain the acknowledged writes. Prefer the
+		// newest segment most, because damage at its end looks like a write that a crash has interrupted.
 		segments := slices.DeleteFunc(slices.Clone(files), func(name string) bool { return path.Ext(name) != ".wal" })
 		newest := newestWritten(disk, segments)
 		identity := []string{path.Join(dataDir, memberfile.Name)}
@@ -50,11 +53,11 @@ func (a *action) damageFile(damage func(name string, used, size int64) error) {
 		return
 	}
 	a.target.update(apply)
-	// The next round may damage another member, so this one must find its damage first.
+	// Restart the member at the end of the fault, so that it detects the damage before the next round of faults damages another member.
 	a.undo(func() { <-a.target.terminate() })
 }
 
-// newestWritten returns the segments that have more than their header, newest first.
+// newestWritten returns the Raft log segment files that contain more than a header, newest first.
 func newestWritten(disk *vfs.Mem, segments []string) []string {
 	written := slices.DeleteFunc(slices.Sorted(slices.Values(segments)), func(name string) bool {
 		used, _ := usedLength(disk, name)
@@ -102,7 +105,8 @@ func deleteDirectories(a *action) {
 	})
 }
 
-// replaceDisk starts the member with an empty directory. For that, the manual demands --rejoin.
+// replaceDisk deletes the data directory of a member. It restarts the member with --rejoin, as the manual requires after a disk
+// was replaced.
 func replaceDisk(a *action) {
 	a.whileDown(func(s *machineState) {
 		a.log.Info("DAMAGE", "member", a.target.name, "directory", dataDir, "error", removeDurably(a.target.disk, dataDir))
@@ -110,7 +114,8 @@ func replaceDisk(a *action) {
 	})
 }
 
-// restoreOldCopy copies the directory of a member, and later puts the copy back. The member then has forgotten entries.
+// restoreOldCopy copies the data directory of a member, and later replaces the directory by this outdated copy. The member thus
+// loses the log entries that it has written in between.
 func restoreOldCopy(a *action) {
 	m, old := a.target, new(vfs.Mem)
 	whileStopped := func(f func() error) {
@@ -128,7 +133,8 @@ func restoreOldCopy(a *action) {
 			})
 			return errors.Join(removeDurably(m.disk, dataDir), copyData(old, m.disk))
 		})
-		// A member that has noticed its loss must be safe without the help of the others.
+		// Disconnect or crash the member as soon as it detects that it has lost log entries. This tests that it then behaves safely
+		// even if no other member can tell it about the loss again.
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		a.lasts = 10*time.Second + upTo(a.rng, 20*time.Second) // a member asks the others for 14 s whether it may heal
@@ -136,7 +142,7 @@ func restoreOldCopy(a *action) {
 	})
 }
 
-// skippedKey is the key whose writes a member ignores while it is marked as diverged.
+// skippedKey is the key whose writes a member ignores during the fault skipCommand, so that its data differs from that of the others.
 const skippedKey = "skipped"
 
 // detectionLimit is the time in which the cluster must quarantine a member with different data.

@@ -21,10 +21,11 @@ import (
 // A disaster ends the history of a cluster. After the other faults of its round, the clients stop, and the operator starts a
 // new history on one machine. The other machines join it with empty disks, and the scenario continues with new checkers.
 
-// rebuild creates a new history in the data directory of a stopped machine, and returns the status of that history.
+// rebuild is a function that restores or recovers a destroyed cluster in the data directory of one stopped machine. It returns
+// this machine and the status of the restored data.
 type rebuild func() (*machine, kv.Status, error)
 
-// destroy stops all machines until the operator rebuilds the cluster.
+// destroy cuts the power of all machines. They stay off until the simulated operator restores the cluster by calling r.
 func (a *action) destroy(r rebuild) {
 	for _, m := range a.planned() {
 		m.update(func(s *machineState) { s.destroyed = true })
@@ -33,7 +34,8 @@ func (a *action) destroy(r rebuild) {
 	a.rebuild.Store(&r)
 }
 
-// startNewHistory returns the first revision of the new history.
+// startNewHistory restores a destroyed cluster on one machine by calling r, lets the other machines rejoin with empty disks,
+// and resets the checkers. It returns the revision at which the restored cluster starts.
 func (c *cluster) startNewHistory(r rebuild) (kv.Revision, error) {
 	c.stopAll()
 	founder, status, err := r()
@@ -68,8 +70,9 @@ func wipe(disk *vfs.Mem) error {
 	return removeDurably(disk, dataDir)
 }
 
-// onRealDisk runs a command of package backup, which uses the real file system, on a copy of the data directory of m. If
-// the command succeeds, the copy replaces the directory.
+// onRealDisk copies the in-memory data directory of m to a temporary directory, and calls command on the copy. This is needed
+// because package backup works only on the real file system. If command succeeds, the modified copy replaces the data directory
+// of m.
 func onRealDisk(m *machine, command func(dir string) error) error {
 	root, err := os.MkdirTemp("", "concord-search-disk-")
 	if err != nil {
@@ -103,8 +106,8 @@ func onRealDisk(m *machine, command func(dir string) error) error {
 	})
 }
 
-// recoverFromOne loses all disks but that of the target, and runs 'concord cluster recover'. If the target is no member
-// with data, the operator finds another disk.
+// recoverFromOne simulates the loss of all disks except that of the target machine, and runs 'concord cluster recover' on this
+// disk. If the disk has no usable member data, the disk of another machine is used instead.
 func recoverFromOne(a *action) {
 	a.destroy(func() (m *machine, status kv.Status, err error) {
 		for _, m = range slices.Concat([]*machine{a.target}, a.others()) {
@@ -129,7 +132,7 @@ func recoverFromOne(a *action) {
 	})
 }
 
-// flipBitInLog damages the only remaining disk, so that the recovery must salvage the log.
+// flipBitInLog inverts a bit in the Raft log on machine m, so that a recovery from this disk must handle a damaged log.
 func (a *action) flipBitInLog(m *machine) {
 	files, _ := walk(m.disk, path.Join(dataDir, "wal"))
 	for _, name := range files {
@@ -178,7 +181,8 @@ func checkRecovery(preview, recovered kv.Status) error {
 	return nil
 }
 
-// takeBackup tries all members. It returns nil if none succeeds.
+// takeBackup requests a backup from each running member until one succeeds. It returns a function that restores this backup, or
+// nil if all members have failed.
 func (a *action) takeBackup() rebuild {
 	for _, p := range a.running() {
 		ctx, cancel := context.WithTimeout(p.ctx, requestTimeout)
@@ -195,7 +199,8 @@ func (a *action) takeBackup() rebuild {
 	return nil
 }
 
-// restore runs 'concord restore' with a backup that has begun after a write at the given revision.
+// restore restores a backup file on a random machine, like 'concord restore'. The backup must contain the revision in the
+// argument written, which was acknowledged before the backup started.
 func (a *action) restore(file []byte, written kv.Revision) (*machine, kv.Status, error) {
 	m := pick(a.rng, a.planned()...)
 	if err := wipe(m.disk); err != nil {
@@ -251,7 +256,7 @@ func checkBackup(s kv.Status, written kv.Revision) error {
 	return nil
 }
 
-// restoreBackup takes a backup, and later loses all disks.
+// restoreBackup is a fault that takes a backup, later destroys the data of all members, and then restores the cluster from the backup.
 func restoreBackup(a *action) {
 	a.later(func() {
 		if restore := a.takeBackup(); restore != nil {
@@ -261,8 +266,9 @@ func restoreBackup(a *action) {
 	})
 }
 
-// restoreOldCopies puts old copies back on all machines but the target. That loses acknowledged writes, so the only
-// remaining promise is that the target, which has these writes, stops serving. The operator then restores a backup.
+// restoreOldCopies replaces the data directories of all machines except the target by outdated copies, which loses acknowledged
+// writes. Concord then guarantees only that the target, which still has these writes, stops serving requests. Afterwards, the
+// simulated operator restores a backup.
 func restoreOldCopies(a *action) {
 	a.later(func() {
 		restore := a.takeBackup()
@@ -286,7 +292,9 @@ func restoreOldCopies(a *action) {
 	})
 }
 
-// splitHistory lets the cluster write a key, and then lets the old copies write another value.
+// splitHistory makes the data of the target differ from that of the other members. It writes a key, resets the other members to
+// the outdated copies of their data, and writes another value while the target is down. It then restarts the target, which must
+// stop serving the first value.
 func (a *action) splitHistory(copies map[*machine]*vfs.Mem) error {
 	const key = "split"
 	a.raft.suspend()

@@ -13,8 +13,8 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// processDisk is the access of one process to the disk of its machine. It reports each change before it happens, so that
-// a step can crash the process there. After a crash, all changes fail without an effect.
+// processDisk wraps the disk of a machine for one member process. It signals an event before each modification of the disk, so
+// that a fault can crash the process at exactly this point. After a crash, all modifications fail and have no effect.
 type processDisk struct {
 	*vfs.Mem
 	process *process
@@ -78,7 +78,7 @@ func (d processDisk) SyncDir(dir string) error {
 	return err
 }
 
-// snapshotIndex returns 0 for the name of another file.
+// snapshotIndex returns the log index in the name of a snapshot file, or 0 if the name is not that of a snapshot.
 func snapshotIndex(name string) uint64 {
 	digits, isSnapshot := strings.CutSuffix(name, ".snap")
 	index, err := strconv.ParseUint(digits, 16, 64)
@@ -110,8 +110,8 @@ func (f processFile) Allocate(off, n int64) error {
 	return f.disk.change(func() error { return f.File.Allocate(off, n) })
 }
 
-// Sync is slow or hangs only for log segments and snapshots. A member holds a mutex while it syncs other files, and virtual time
-// would stand still as soon as another goroutine waits for that mutex.
+// Sync applies injected delays and hangs only to Raft log segments and snapshots. A member holds a mutex while it syncs other
+// files, and virtual time would stop advancing as soon as another goroutine waits for that mutex.
 func (f processFile) Sync() error {
 	p := f.disk.process
 	mayWait := strings.HasSuffix(f.name, ".wal") || path.Base(path.Dir(f.name)) == "snap"

@@ -8,42 +8,46 @@ import (
 	"time"
 )
 
-// fault is something that goes wrong, or an action of the operator.
+// fault is an event that a test injects into the cluster: a failure, or a command of an operator.
 type fault struct {
 	name  string
 	class class
-	// begin must not block, because a goroutine of the member can call it. It uses action.later and action.undo for the rest.
+	// begin starts the fault. It must not block, because it may run on a goroutine of a member. It passes slow work to
+	// action.later, and the code that ends the fault to action.undo.
 	begin func(*action)
 }
 
-// class tells which faults can happen in the same round without breaking the conditions of the guarantees.
+// class is a category of faults. It determines which faults may be combined in one round, because some combinations cause more
+// damage than Concord promises to survive.
 type class int
 
 const (
 	// passing faults destroy nothing that was synced.
 	passing class = iota
-	// harmless operations reduce neither the data nor the members.
+	// harmless is the class of operator commands that remove no member and no vote, and damage no data.
 	harmless
 	// shrinking operations remove a member or its vote.
 	shrinking
-	// lasting faults are checked while they last, so all other members must work.
+	// lasting is the class of long failures of one member. The cluster is checked during the failure, so all other members must work.
 	lasting
-	// destroying faults damage the data of one member. They need three voters.
+	// destroying is the class of faults that damage the data of one member. They are injected only if there are at least three voters.
 	destroying
-	// undetectable faults destroy data in a way that only the other members reveal, so these members must work.
+	// undetectable is the class of faults that damage the data of a member in a way that it cannot detect alone. The other members
+	// must work during such a fault, because only they can reveal the damage.
 	undetectable
-	// disasters lose the disks of a majority; see disaster.go.
+	// disaster is the class of faults that destroy the disks of a majority of the members; see disaster.go.
 	disaster
-	// undetectableDisaster is a disaster that needs working members, like an undetectable fault.
+	// undetectableDisaster is the class of faults that destroy data of a majority in a way that these members cannot detect alone.
+	// No other fault is injected in the same round, because only working members can reveal the loss.
 	undetectableDisaster
 )
 
 func (c class) needsThreeVoters() bool { return c >= lasting && c != disaster }
 
-// needsOwnRound reports whether faults of this class are never the companions of another fault.
+// needsOwnRound reports whether a fault of this class can only be the main fault of a round, and is never added to another fault.
 func (c class) needsOwnRound() bool { return c >= lasting }
 
-// permits reports whether a round whose main fault has the class c can also have faults of the class other.
+// permits reports whether faults of the class other may be injected in a test round whose main fault has the class c.
 func (c class) permits(other class) bool {
 	switch c {
 	case lasting, undetectable, undetectableDisaster:
@@ -132,10 +136,11 @@ func (a *action) others() []*machine {
 	return slices.DeleteFunc(a.planned(), func(m *machine) bool { return m == a.target })
 }
 
-// momentWindow is the time from the start of a round after which no step waits for its moment any more.
+// momentWindow limits how long faults wait for the event that triggers them, counted from the start of a round. A fault whose
+// event has not occurred by then is skipped.
 const momentWindow = faultWindow + 6*time.Second
 
-// runSteps returns when all faults of a round have ended.
+// runSteps injects the faults of the round r, and returns when all of them have ended.
 func (c *cluster) runSteps(r round, voters int) {
 	ctx, cancel := context.WithTimeout(context.Background(), momentWindow)
 	defer cancel()
@@ -177,7 +182,7 @@ func failPower(a *action) {
 	a.crash(a.target, true)
 }
 
-// blackout is a power failure of all machines. They return at different times.
+// blackout cuts the power of all machines. Each machine restarts after its own random delay.
 func blackout(a *action) {
 	for _, m := range a.planned() {
 		own := *a
@@ -191,7 +196,8 @@ func stop(a *action) {
 	a.target.terminate()
 }
 
-// restartIsolated crashes a member and starts it again. It has to act on its own disk, because no member can correct it.
+// restartIsolated crashes a member and restarts it while it is disconnected from the others. The member must then behave
+// correctly with only the data on its own disk.
 func restartIsolated(a *action) {
 	crash := *a
 	crash.lasts = time.Millisecond
@@ -200,7 +206,7 @@ func restartIsolated(a *action) {
 	isolate(a)
 }
 
-// lag isolates a member while the others cut their logs, so that it needs a snapshot afterwards.
+// lag disconnects a member while the others compact their Raft logs, so that it needs a snapshot to catch up afterwards.
 func lag(a *action) {
 	a.lasts = 2*time.Second + min(a.lasts, 4*time.Second)
 	isolate(a)
@@ -223,7 +229,7 @@ func lag(a *action) {
 	}
 }
 
-// pause suspends a process like SIGSTOP: its replica stands still at its next look at the clock, and no data moves.
+// pause simulates SIGSTOP for a member: its Raft loop blocks the next time that it reads the clock, and all its network traffic stops.
 func pause(a *action) {
 	isolate(a)
 	for host := range clientHosts {
@@ -239,8 +245,8 @@ func hangDisk(a *action) {
 	a.undo(func() { a.target.update(func(s *machineState) { s.hangs-- }) })
 }
 
-// fillMemory lets the heap of the target reach the memory limit. A full member collects the real garbage every second, so
-// this fault is short.
+// fillMemory makes the target member believe that its heap has reached the memory limit. The fault lasts at most 5 s, because
+// such a member runs the real garbage collector every second, which slows the test.
 func fillMemory(a *action) {
 	a.lasts = min(a.lasts, 5*time.Second)
 	a.target.heap.Add(memoryLimit)
@@ -256,7 +262,7 @@ func (a *action) delaySyncs(delay time.Duration) {
 	a.undo(func() { a.target.update(func(s *machineState) { s.syncDelay -= delay }) })
 }
 
-// fillDisk leaves only the space that the member already uses.
+// fillDisk makes the disk of the target member full, by shrinking it to the space that is in use.
 func fillDisk(a *action) {
 	disk := a.target.disk
 	a.target.update(func(s *machineState) {

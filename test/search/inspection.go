@@ -12,7 +12,8 @@ import (
 
 // The clients in this file call the members directly, and change no keys.
 
-// monitor does what dashboards and operators do during faults. It must disturb nothing, and must not wait for a majority.
+// monitor requests status and diagnostic information, as dashboards and operators do during faults. These requests must not
+// disturb the cluster, and the cluster status must be returned even without a majority.
 func (c *client) monitor(ctx context.Context, conn connection) error {
 	ctx, cancel := conn.withTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -45,7 +46,8 @@ func (c *client) monitor(ctx context.Context, conn connection) error {
 	return err
 }
 
-// readJournal reads a page of the history, and the pair of keys at one of its revisions.
+// readJournal reads and checks one page of the change history that a member has recorded. It then reads the keys pair/a and
+// pair/b at a random revision of this page.
 func (c *client) readJournal(ctx context.Context, conn connection) error {
 	ctx, cancel := conn.withTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -80,7 +82,8 @@ func (c *client) readJournal(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkRecords checks that a page has a record or a gap for each revision between its first and its last record.
+// checkRecords checks that a page of the change history omits no revision between its first and its last record, unless the
+// page reports this revision as missing (a gap).
 func checkRecords(page kv.HistoryPage) error {
 	next := page.Records[0].Revision
 	for _, record := range page.Records {

@@ -14,7 +14,8 @@ import (
 // progressLimit is ten election timeouts.
 const progressLimit = 10 * time.Second
 
-// lastingFailures concern only their target. All other members work, and are fully connected.
+// lastingFailures lists the failures from which failForLong chooses. With each of them, all members except the target keep
+// working and can reach each other.
 var lastingFailures = []*fault{
 	{name: "kill", begin: kill}, {name: "stop", begin: stop}, {name: "pause", begin: pause}, {name: "isolation", begin: isolate},
 	{name: "one-way-links", begin: cutOneWay}, {name: "small-packets", begin: dropLargePackets},
@@ -23,12 +24,13 @@ var lastingFailures = []*fault{
 	{name: "slow-disk", begin: slowDiskThatWorks}, {name: "slow-disk", begin: slowDiskThatWorks},
 }
 
-// slowDiskThatWorks is too fast to count as stalled.
+// slowDiskThatWorks delays each sync by 100 to 400 ms, which is too short for the member to consider its disk stalled.
 func slowDiskThatWorks(a *action) {
 	a.delaySyncs(100*time.Millisecond + upTo(a.rng, 300*time.Millisecond))
 }
 
-// failForLong lets one member fail until the checks have ended.
+// failForLong injects a long failure into one member. During the failure, it checks that the other members accept writes and
+// report a correct status.
 func failForLong(a *action) {
 	failure := pick(a.rng, lastingFailures...)
 	a.log.Info("FAULT "+failure.name, "member", a.target.name)
@@ -67,7 +69,8 @@ func (a *action) checkWhileFailed() {
 	a.checkTolerance(&overview)
 }
 
-// checkStatusOfWriter checks the status of a member that can write. A change of the leader is no lost majority.
+// checkStatusOfWriter returns an error if a member that has just completed a write reports that the cluster has no majority. A
+// status without a leader is accepted, because the leader may be changing.
 func checkStatusOfWriter(h kv.Health) error {
 	if !h.Serving() && h.Up <= h.Voters/2 {
 		return fmt.Errorf("can write, but reports %q", h.Summary)
@@ -75,7 +78,8 @@ func checkStatusOfWriter(h kv.Health) error {
 	return nil
 }
 
-// checkTolerance kills as many voters as the status permits. It avoids the member that has failed already.
+// checkTolerance kills as many voters as the cluster status claims can fail, and checks that writes still succeed. It chooses
+// among the voters other than the target, which has already failed.
 func (a *action) checkTolerance(o *kv.Overview) {
 	health := o.Health()
 	if health.Survives < 1 {

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// moment is the time at which the nth event of a kind happens on the target. The zero moment is immediately.
+// moment specifies when a fault starts: at the n-th occurrence of an event on the affected machine. The zero value means immediately.
 type moment struct {
 	event event
 	n     int
@@ -36,14 +36,14 @@ type trigger struct {
 	fired  chan struct{}
 }
 
-// triggers contains the triggers that have not fired.
+// triggers contains the callbacks that still wait for an event in a member, such as a won election.
 type triggers struct {
 	mu      sync.Mutex
 	waiting []*trigger
 }
 
-// await calls f at the moment, and reports whether that has come before the end of ctx. The member does not continue
-// until f has returned.
+// await waits until the event specified by at occurs on the target machine, calls f, and returns true. It returns false if ctx
+// ends first. The goroutine of the member that caused the event is blocked until f returns.
 func (all *triggers) await(ctx context.Context, target *machine, at moment, f func(*machine)) bool {
 	if at.event == "" {
 		f(target)
@@ -78,7 +78,8 @@ func (all *triggers) take(selected func(*trigger) bool) (taken []*trigger) {
 	return taken
 }
 
-// notify fires the triggers whose moment has come. If number is 0, each trigger counts the events since its creation.
+// notify signals that the event e has occurred on m, and runs the callbacks that wait for this occurrence. The argument number
+// says which occurrence it is. If number is 0, each callback counts the occurrences since it began to wait.
 func (m *machine) notify(e event, number int) {
 	due := m.triggers.take(func(t *trigger) bool {
 		if t.event != e || cmp.Or(t.target, m) != m {

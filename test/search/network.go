@@ -19,8 +19,8 @@ const clientHosts = 3
 
 func clientHost(number int) string { return fmt.Sprintf("app%d", number) }
 
-// endpoint returns the address under which a client host reaches a machine. It contains both numbers, because all clients
-// share one dial function. With a name, the client would ask a real name server.
+// endpoint returns the fake IP address at which a client host reaches a machine. The address encodes the numbers of both,
+// because the dial function, which all clients share, must know who is connecting. A host name would cause a real DNS query.
 func endpoint(host, machine int) string { return fmt.Sprintf(endpointFormat, host, machine) }
 
 const endpointFormat = "127.1.%d.%d:2379"
@@ -42,7 +42,8 @@ func (c *cluster) dialServer(ctx context.Context, addr string) (net.Conn, error)
 	return trustedConn{Conn: conn, machine: planned[i]}, nil
 }
 
-// trustedConn fails when its member skips commands; see skipCommand.
+// trustedConn is a client connection whose reads fail while the fault skipCommand affects its member, because that member may
+// return wrong data.
 type trustedConn struct {
 	net.Conn
 	machine *machine
@@ -98,7 +99,7 @@ func (c *client) newNetworkClient(token string) *netclient.Client {
 	return remote
 }
 
-// route contains the addresses of the dialing and the listening side.
+// route identifies the connections from one address (the side that dials) to another (the side that listens).
 type route struct{ from, to string }
 
 // routeFaults is the sum of the faults on a route.
@@ -126,7 +127,7 @@ func (c *cluster) addRouteFaults(r route, f routeFaults) {
 	c.net.SetRoute(r.from, r.to, effect)
 }
 
-// disturbRoute changes a route until the fault ends.
+// disturbRoute adds the network faults f to the connections of the route r, and removes them when the action ends.
 func (a *action) disturbRoute(r route, f routeFaults) {
 	a.addRouteFaults(r, f)
 	a.undo(func() {
@@ -134,13 +135,13 @@ func (a *action) disturbRoute(r route, f routeFaults) {
 	})
 }
 
-// disturb changes the connections that one machine opens to another.
+// disturb injects the network faults f into the connections that one machine opens to another.
 func (a *action) disturb(from, to *machine, f routeFaults) {
 	a.disturbRoute(route{from.addr, to.addr}, f)
 }
 
-// disturbClients cuts or delays the connections of a client host to the target or to all members. A client can then repeat
-// a request whose first copy arrives later.
+// disturbClients blocks or delays the connections from one client host to the target member or to all members. A client may
+// then retry a request, and the original request may arrive after the retry.
 func disturbClients(a *action) {
 	host := clientHost(a.rng.IntN(clientHosts))
 	f := pick(a.rng, routeFaults{cuts: 1}, routeFaults{delay: upTo(a.rng, 2*time.Second)})
@@ -184,7 +185,7 @@ func cutOneWay(a *action) {
 	}
 }
 
-// dropLargePackets is a wrong MTU on the target: heartbeats pass, but many entries do not.
+// dropLargePackets simulates a wrong MTU on the target machine: heartbeats arrive, but larger messages with log entries do not.
 func dropLargePackets(a *action) {
 	for _, other := range a.others() {
 		a.disturb(a.target, other, routeFaults{smallPackets: 1})

@@ -17,7 +17,7 @@ const (
 	maxMachines    = 7
 )
 
-// command sends a command to the member of m, if it runs.
+// command runs an operator's command in the background against the member on machine m. It does nothing if this member is not running.
 func (a *action) command(name string, m *machine, run func(context.Context, *member.Node) error) {
 	a.later(func() {
 		p := m.running()
@@ -71,7 +71,8 @@ func changeVoters(a *action) {
 	})
 }
 
-// missChanges isolates a member while the operator adds a learner that never starts, and removes it again.
+// missChanges makes a member miss two membership changes. While the member is disconnected, the operator adds a learner that
+// never starts, and then removes this learner.
 func missChanges(a *action) {
 	others := a.others()
 	if len(others) == 0 {
@@ -89,7 +90,7 @@ func missChanges(a *action) {
 	})
 }
 
-// demote takes the vote of a member. The operator permits it again after the faults.
+// demote turns the target member into a learner. The simulated operator promotes it again after the faults have ended.
 func demote(a *action) {
 	p := a.target.running()
 	if p == nil {
@@ -100,7 +101,7 @@ func demote(a *action) {
 	})
 }
 
-// setSchema rejects the padded values of the pair of keys for a time.
+// setSchema temporarily sets a schema for the keys under "pair/", which the long values that clients write there violate.
 func setSchema(a *action) {
 	rules := kv.Schema{Prefix: "pair/", Document: `{"additionalProperties": {"type": "string", "maxLength": 20}}`}
 	rules.Warn = pick(a.rng, false, false, true)
@@ -115,7 +116,7 @@ func setSchema(a *action) {
 	})
 }
 
-// setQuota limits the pair of keys for a time, so that some of its writes fail because of the state.
+// setQuota temporarily sets a small quota for the keys under "pair/", so that some writes to these keys are rejected.
 func setQuota(a *action) {
 	a.command("quota", a.target, func(ctx context.Context, n *member.Node) error {
 		quotas := n.Capabilities().Quotas
@@ -127,7 +128,7 @@ func setQuota(a *action) {
 	})
 }
 
-// purge makes all members rewrite files of their journals.
+// purge deletes the keys under "created/" from the change history, which makes all members rewrite their history files.
 func purge(a *action) {
 	a.command("purge", a.target, func(ctx context.Context, n *member.Node) error {
 		prefix := []byte("created/")
@@ -136,7 +137,8 @@ func purge(a *action) {
 	})
 }
 
-// cutLog makes a member send a snapshot to each follower that is behind.
+// cutLog makes the target member take a snapshot and compact its Raft log. If it is the leader, it must then send a snapshot to
+// each follower that is behind.
 func cutLog(a *action) {
 	p := a.target.running()
 	a.command("snapshot", a.target, func(ctx context.Context, _ *member.Node) error {
@@ -164,8 +166,8 @@ func remove(a *action) {
 	})
 }
 
-// removeMember switches the machine of p off as soon as the request has succeeded. It keeps a machine whose member has
-// restarted in the meantime, because that member can have a new ID.
+// removeMember calls request to remove the member of p, and switches its machine off as soon as the request succeeds. If the
+// member has restarted in the meantime, the machine stays on, because the member may have rejoined with a new ID.
 func (c *cluster) removeMember(p *process, request func() error) error {
 	m := p.machine
 	m.update(func(s *machineState) { s.removing = true })

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// mechanism is something that a member does by itself. A text in its log shows that it has run.
+// mechanism is an automatic action of a member, such as an election or a repair. The test recognizes it by a text in the
+// member's log output.
 type mechanism struct {
 	name string
-	// evidence is a part of the message, or of the attribute "reason".
+	// evidence is the text that shows that the mechanism has run. It appears in a log message, or in the message's attribute "reason".
 	evidence string
 }
 
@@ -59,7 +60,8 @@ const (
 	tokenExpired    = "an expired token was rejected"
 )
 
-// states must also occur in a campaign. Otherwise a client or a fault has silently stopped working.
+// states lists rare situations that must each occur at least once in a long series of scenarios. If one never occurs, a
+// simulated client or a fault has stopped working without an error.
 var states = []string{
 	pausedReplica, "request of a network client", "a client has held a lock", "a worker has finished a job", tokenRevoked,
 	"a lease has expired", "a progress request was answered", "a compaction has ended a watch", "successful recovery", "restore",
@@ -69,7 +71,8 @@ var states = []string{
 	"successful raise-level", "successful compaction", "successful snapshot", "successful quota", "successful schema", "successful purge",
 }
 
-// checkReach returns an error unless each mechanism has run, and each state has occurred.
+// checkReach checks the coverage of a series of scenarios. It returns an error unless each item of the lists mechanisms and
+// states was counted at least once.
 func checkReach(counts map[string]int) error {
 	var missing []string
 	for _, m := range mechanisms {
@@ -88,11 +91,11 @@ func checkReach(counts map[string]int) error {
 	return nil
 }
 
-// quarantineEnded is in the log of a member that serves again. The time until its next quarantine can be too short for a
-// client to notice.
+// quarantineEnded is the text that a member logs when it leaves the quarantine and serves requests again. The test looks for it
+// in the log, because the next quarantine can begin before any client has noticed.
 const quarantineEnded = "the data mismatch has ended"
 
-// lostWrites is in the log of a member that finds committed entries which the leader lacks.
+// lostWrites is the text that a member logs when it has committed entries that the leader lacks.
 const lostWrites = "acknowledged writes were lost"
 
 // observedLog reads the log of a process.

@@ -12,10 +12,11 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// recoveryLimit is the time after the last fault in which a cluster must regain its shape.
+// recoveryLimit is the time after the last fault within which all members must accept writes again, with enough voters among them.
 const recoveryLimit = 2 * time.Minute
 
-// recover waits until the cluster has its shape, and returns the number of its voters.
+// recover waits until the cluster is healthy again (see checkShape), and returns the number of voters. Meanwhile, it performs
+// the repairs that the manual requires from an operator.
 func (c *cluster) recover() (voters int, err error) {
 	for _, m := range c.planned() {
 		m.update(func(s *machineState) { s.refusals = 0 })
@@ -36,7 +37,8 @@ func (c *cluster) recover() (voters int, err error) {
 	return voters, nil
 }
 
-// followManual restarts a member with --rejoin in the cases of docs/reference/recovery.md and membership.md.
+// followManual acts as an operator who follows docs/reference/recovery.md and membership.md. It restarts a member with --rejoin
+// if the member was removed, is quarantined, or has damage that it cannot repair by itself.
 func (c *cluster) followManual(m *machine) {
 	s, p := m.state(), m.running()
 	var cause string
@@ -64,8 +66,8 @@ func isQuarantined(p *process) bool {
 	return errors.Is(err, kv.ErrQuarantined)
 }
 
-// checkShape returns nil if each planned machine has a member that writes, and if the member list is as it should be.
-// It promotes the members that the operator has demoted.
+// checkShape returns an error unless the cluster is healthy: each machine in use runs a member that accepts a write, no alarm
+// is raised, and the member list has these members and enough voters. It also promotes members that the operator has demoted.
 func (c *cluster) checkShape() (voters int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -96,7 +98,8 @@ func (c *cluster) checkShape() (voters int, err error) {
 	return checkMembers(members, running, cmp.Or(last.Settings().Voters, c.initialSize))
 }
 
-// leaderZoneLimit is the longest pause of a voter that has failed repeatedly, and some time for the transfer.
+// leaderZoneLimit is the time within which the leadership must move to the configured leader zone. It is the longest time for
+// which a voter that has failed repeatedly is not made the leader, plus some time for the transfer.
 const leaderZoneLimit = 11 * time.Minute
 
 // checkLeaderZone returns an error if a voter is in the leader zone, but the leader is not.
@@ -118,7 +121,9 @@ func checkRolesInLeaderZone(roles []kv.Role) error {
 	return nil
 }
 
-// checkMembers returns the number of voters. An absent learner is no fault, because it stays in the list for days.
+// checkMembers returns the number of voters. It returns an error if a voter is not running, if a running member is not listed,
+// or if there are too few voters. It accepts listed learners that are not running, because by default they are removed only
+// after days.
 func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int) (voters int, err error) {
 	listed := 0
 	for _, m := range members {
@@ -144,14 +149,15 @@ func checkMembers(members []kv.Member, running map[kv.MemberID]bool, target int)
 }
 
 const (
-	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. For a minute after a
-	// large message, the probes of a link need 18 KB.
+	// maxIdleTraffic limits the bytes per second from one member to another while no client runs. It leaves room for the messages
+	// that test a link, which need 18 KB per second for a minute after a large message.
 	maxIdleTraffic = 32 << 10
-	// maxDiskUse is the constant part of the limit in docs/reference/limits.md. The data of a scenario is small.
+	// maxDiskUse limits the size of a data directory. docs/reference/limits.md allows this size plus an amount that depends on the
+	// stored data. That amount is ignored, because a scenario stores little data.
 	maxDiskUse = 256 << 20
 )
 
-// checkBounds checks the traffic and the disks of a cluster without clients.
+// checkBounds returns an error if an idle cluster sends too much network traffic, or if a data directory is too large.
 func (c *cluster) checkBounds() error {
 	const seconds = 2
 	time.Sleep(time.Second) // for the last requests

@@ -33,7 +33,7 @@ func newReport(log *slog.Logger) *report {
 	return &report{log: log, formats: map[string]bool{}, counts: map[string]int{}}
 }
 
-// fail records only the first finding of each format, because one fault can cause thousands.
+// fail records a failed check. It keeps only the first failure for each format string, because one bug can cause thousands of them.
 func (r *report) fail(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,8 +57,9 @@ func (r *report) count(what string) {
 	r.counts[what]++
 }
 
-// execute runs a scenario, and saves its evidence in dir. bubble must run a function in a bubble of testing/synctest.
-// The scenario and the log are written early, because a panic of a member ends the program.
+// execute runs a scenario, and saves the files for debugging it in dir. The argument bubble must run a function with
+// synctest.Test. The scenario description and the log are written before the result is known, because a panic in a member ends
+// the program.
 func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	if err := os.WriteFile(filepath.Join(dir, "scenario.txt"), []byte(s.String()), 0o600); err != nil {
 		return nil, err
@@ -102,7 +103,8 @@ func execute(s scenario, dir string, bubble func(func())) (*report, error) {
 	return r, os.WriteFile(filepath.Join(dir, "history.txt"), text.Bytes(), 0o600)
 }
 
-// newLogger omits the date, because each bubble starts at the same midnight.
+// newLogger returns a logger whose timestamps have only minutes and seconds, because the virtual time of each run starts at the
+// same midnight.
 func newLogger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey && a.Value.Kind() == slog.KindTime {
@@ -164,7 +166,8 @@ func (c *cluster) surviveDisaster(r rebuild) (*workload, error) {
 	return newWorkload(c, first), nil
 }
 
-// form starts the cluster, and returns the number of its voters. Two clusters would never have the planned shape.
+// form starts a new cluster while it injects the given faults, and returns the number of voters. If the members formed two
+// separate clusters, form fails, because no member list then contains all members.
 func (c *cluster) form(faults round) (voters int, err error) {
 	for range c.founders {
 		c.addMachine()
@@ -203,11 +206,11 @@ func (c *cluster) form(faults round) (voters int, err error) {
 	return c.recover()
 }
 
-// freezeLimit is the real time in which virtual time must advance. It stands still in an endless loop, in a deadlock,
-// and while a goroutine waits for a mutex whose holder sleeps.
+// freezeLimit is the longest real time for which virtual time may stand still before the test is aborted. Virtual time stands
+// still in an endless loop, in a deadlock, and while a goroutine waits for a mutex whose holder sleeps.
 const freezeLimit = time.Minute
 
-// tick counts virtual time in the bubble until stop is called.
+// tick increments ticks once per second of virtual time until stop is called, so that a watchdog can see that virtual time advances.
 func tick(ticks *atomic.Int64) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -218,8 +221,9 @@ func tick(ticks *atomic.Int64) (stop func()) {
 	return cancel
 }
 
-// startWatchdog calls frozen if ticks does not change for the time limit. It must be called outside the bubble. It waits
-// in many short steps, so that the limit grows on a machine that gives this process no CPU time.
+// startWatchdog calls frozen if the counter ticks does not change within the time limit. It must be called outside the
+// testing/synctest bubble, because it needs real time. It counts many short sleeps, so that periods in which this process gets
+// no CPU time hardly count.
 func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (stop func()) {
 	const step = 50 * time.Millisecond
 	ctx, cancel := context.WithCancel(context.Background())
@@ -239,7 +243,8 @@ func startWatchdog(ticks *atomic.Int64, limit time.Duration, frozen func()) (sto
 	return cancel
 }
 
-// abortFrozen ends the program, because nothing can end the goroutines of a frozen bubble.
+// abortFrozen saves the stacks of all goroutines in dir and panics. It is called when virtual time no longer advances, because
+// the stuck goroutines cannot be ended in any other way.
 func abortFrozen(dir string) {
 	var stacks bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a buffer returns no error

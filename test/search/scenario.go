@@ -14,14 +14,15 @@ import (
 type scenario struct {
 	seed uint64
 	settings
-	// formation contains the faults while the founders start for the first time.
+	// formation contains the faults that are injected while the initial members form the cluster.
 	formation round
 	rounds    []round
 }
 
 // settings describe the cluster at its start.
 type settings struct {
-	// founders is the number of members that form the cluster. The latecomers join before the first round.
+	// founders is the number of members that form the cluster. latecomers is the number of members that join it before the first
+	// round of faults.
 	founders, latecomers int
 	level                uint32
 	snapshotBytes        int64         // 0: the default
@@ -30,7 +31,7 @@ type settings struct {
 	leaderReads          bool
 	canExchange          bool // see vfs.Mem
 	latency              time.Duration
-	// servers is true if the members serve clients over the network, and auth if these clients need tokens.
+	// servers is true if the members serve clients over the network. auth is true if these clients need access tokens.
 	servers, auth bool
 	backups       bool // the members have a schedule for backups
 	zones         int  // 0: the members have no zones
@@ -38,31 +39,31 @@ type settings struct {
 	lockTTL       time.Duration
 }
 
-// round is a time with faults, after which the cluster must recover.
+// round is one phase of a scenario: clients send requests while faults are injected, and afterwards the cluster must recover.
 type round struct {
-	// pause is the longest time between two requests of a client. Some faults need an idle cluster.
+	// pause is the longest time between two requests of a client. It is long in some rounds, because some bugs appear only in an idle cluster.
 	pause time.Duration
-	// locks and jobs enable the clients of package coord.
+	// locks enables the clients that compete for a lock, and jobs enables those that use a job queue. Both use package coord.
 	locks, jobs bool
-	// inspection enables the clients that read the status and the journal.
+	// inspection enables the clients that read the cluster status and the change history.
 	inspection bool
 	steps      []step
 }
 
-// step applies faults to one member at the same moment.
+// step is a group of faults that are injected into one member at the same time.
 type step struct {
 	at     time.Duration // from the start of the round until the step begins to wait for its moment
 	moment moment
-	// target is theLeader, anyMember or a number, which selects one of the machines that exist at that time.
+	// target selects the affected machine. It is theLeader, anyMember, or an index into the machines in use, modulo their number.
 	target int
-	// repeats is the number of further times that the step waits for its moment.
+	// repeats is how many more times the faults are injected after the first time. Each repetition waits for the triggering event again.
 	repeats int
 	faults  []plannedFault
 }
 
 const (
 	theLeader = -1
-	// anyMember is the member on which the moment comes first.
+	// anyMember selects the first member on which the event that triggers the fault occurs.
 	anyMember = -2
 )
 
@@ -79,7 +80,7 @@ type plannedFault struct {
 	seed  uint64 // for the details, such as the bit to flip
 }
 
-// faultWindow is the part of a round in which its steps begin.
+// faultWindow is the time from the start of a round within which each fault starts, or begins to wait for the event that triggers it.
 const faultWindow = 8 * time.Second
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
@@ -91,8 +92,8 @@ func upTo(rng *rand.Rand, limit time.Duration) time.Duration {
 
 func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
-// drawScenario enables a random subset of the faults, so that each of them is frequent in some scenarios.
-// Source: Groce et al., "Swarm Testing", ISSTA 2012.
+// drawScenario generates the random scenario for a seed. It enables only a random subset of the faults, so that each fault is
+// frequent in some scenarios. Source: Groce et al., "Swarm Testing", ISSTA 2012.
 func drawScenario(seed uint64, faults []*fault) scenario {
 	rng := newRand(seed)
 	s := scenario{seed: seed, settings: settings{
@@ -134,12 +135,13 @@ func drawScenario(seed uint64, faults []*fault) scenario {
 // drawer draws the steps of one scenario.
 type drawer struct {
 	rng *rand.Rand
-	// enabled is the part of all from which the main faults and their companions come.
+	// all contains every kind of fault. enabled is the random subset from which this scenario chooses most of its faults.
 	all, enabled []*fault
 	trapShare    float64
 }
 
-// round draws one main fault, and only companions with which the cluster must keep its data and its majority.
+// round generates a random round with one main fault and some additional faults. It adds only faults that, together with the
+// main one, cause no more damage than Concord promises to survive.
 func (d drawer) round() round {
 	r := round{pause: pick(d.rng, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)}
 	r.locks = pick(d.rng, false, false, true)
@@ -175,7 +177,7 @@ func (d drawer) round() round {
 	return r
 }
 
-// mainFault favours the faults that have no other way into a round.
+// mainFault randomly selects the main fault of a round. Faults that can occur only as the main fault are three times as likely as others.
 func (d drawer) mainFault() *fault {
 	rare := slices.DeleteFunc(slices.Clone(d.enabled), func(f *fault) bool { return !f.class.needsOwnRound() })
 	return pick(d.rng, slices.Concat(d.enabled, rare, rare)...)
@@ -204,15 +206,17 @@ func named(faults []*fault, name string) *fault {
 	return nil
 }
 
-// causesOf contains faults that make a rare event likely. A step that waits for the event would otherwise often wait in vain.
+// causesOf maps a rare event to the names of faults that make it likely. Without these faults, another fault that is triggered
+// by the event would often never start.
 var causesOf = map[event][]string{
 	membershipChange: {"join"},
 	lateChange:       {"missed-changes"},
 	receivedSnapshot: {"lag"},
 }
 
-// traps are faults that strike any member, again and again, in moments that are too short for a fault at a random time.
-// Source: the macro BUGGIFY of FoundationDB has the same purpose.
+// traps lists events, each with the faults that may be injected whenever the event occurs on any member. The state after such
+// an event is so brief that a fault at a random time would rarely hit it. Source: the macro BUGGIFY of FoundationDB has the
+// same purpose.
 var traps = []struct {
 	event  event
 	faults []string // one of them

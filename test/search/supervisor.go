@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// dataDir must not exist on the real machine, because a member asks the operating system about its directory.
+	// dataDir is the data directory on each simulated disk. The path must not exist on the real machine, because a member also
+	// queries the real operating system about this path.
 	dataDir = "/simulated-disk/data"
 	// restartDelay is RestartSec in deploy/systemd/concord.service.
 	restartDelay = 3 * time.Second
@@ -33,12 +34,13 @@ type process struct {
 	// ctx ends when the process is told to stop, crashes, or has failed.
 	ctx  context.Context
 	stop context.CancelFunc
-	// ended is closed when the process uses the disk no more.
+	// ended is closed when the process has ended and no longer uses the disk.
 	ended chan struct{}
 
 	node  atomic.Pointer[member.Node] // nil until Open has succeeded
 	hooks testhooks.MemberHooks       // set before node
-	// After a crash, the goroutines of the member run until it is closed, but reach neither the disk nor the network.
+	// crashed is set by a simulated crash, and lostPower if the crash was a power failure. The goroutines of a crashed member keep
+	// running until it is closed, but they can no longer use the disk or the network.
 	crashed, lostPower atomic.Bool
 	sawFullDisk        atomic.Bool
 	diskChanges        atomic.Int64
@@ -55,7 +57,7 @@ func (p *process) id() kv.MemberID {
 	return id
 }
 
-// supervise runs the member of m until the machine is retired.
+// supervise starts the member on machine m in the background, and restarts it like systemd until the machine is switched off permanently.
 func (c *cluster) supervise(m *machine) {
 	c.supervisors.Go(func() {
 		for !m.state().retired {
@@ -72,7 +74,8 @@ func (c *cluster) supervise(m *machine) {
 	})
 }
 
-// newProcess returns nil if the member may not start now.
+// newProcess prepares the next run of the member on m, and returns it with its listener for peers. It returns nil if the member
+// must stay stopped.
 func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -90,7 +93,8 @@ func (c *cluster) newProcess(m *machine) (*process, net.Listener) {
 	return p, c.net.Listen(m.addr)
 }
 
-// runProcess returns when the member is closed. interrupted is true if the member has not ended by itself.
+// runProcess opens a member, runs it until it ends, and closes it. The result interrupted is true if the test has stopped or
+// crashed the member, and false if the member has ended by itself.
 func (c *cluster) runProcess(p *process, listener net.Listener) (interrupted bool, err error) {
 	m, env := p.machine, c.environment(p)
 	node, err := member.Open(testhooks.NewContext(p.ctx, env), c.config(p, listener))
@@ -155,7 +159,8 @@ func (c *cluster) environment(p *process) *testhooks.Environment {
 	}
 }
 
-// isReplicaLoop reports whether the loop of the replica has called the clock. Other callers can hold a mutex.
+// isReplicaLoop reports whether the simulated clock is being read by the replica's Raft loop, runCore. Only this caller may be
+// blocked to simulate SIGSTOP, because other callers may hold a mutex.
 func isReplicaLoop() bool {
 	pc, _, _, _ := runtime.Caller(2)
 	return strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".runCore")
@@ -211,7 +216,8 @@ func (c *cluster) handleExit(p *process, err error) time.Duration {
 	return restartDelay
 }
 
-// isExcused reports whether a fault explains the end of a member. Crashes and broken links explain none.
+// isExcused reports whether an injected fault or an operator's command justifies that a member has exited with err. An earlier
+// crash or a network fault alone does not justify an exit.
 func (c *cluster) isExcused(p *process, err error) bool {
 	s := p.machine.state()
 	switch {
@@ -268,7 +274,7 @@ func (m *machine) whileStopped(f func() error) error {
 	return f()
 }
 
-// terminate begins a clean stop, like SIGTERM. The result is closed when the process has ended.
+// terminate begins a clean stop, like SIGTERM. The returned channel is closed when the process has ended.
 func (m *machine) terminate() <-chan struct{} {
 	p := m.state().process
 	if p == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// enableAuth creates the root token of the network clients.
+// enableAuth enables authentication, and creates the access token with the role root that the network clients use.
 func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	c.rootToken = kv.NewSecretToken()
 	id, err := kv.ParseSecretToken(c.rootToken)
@@ -25,10 +25,10 @@ func (c *cluster) enableAuth(ctx context.Context, n *member.Node) error {
 	return err
 }
 
-// tokenUse is what a client has achieved with a token after its expiry, or after the acknowledgement of its revocation.
+// tokenUse records which requests still succeeded with an access token after it had expired or was revoked. None may succeed.
 type tokenUse struct {
 	read, wrote bool
-	// watched is true if a watch with the token has delivered a later write, or has not ended.
+	// watched is true if a watch with the invalid token has stayed open, or has delivered a write from after the token became invalid.
 	watched bool
 }
 
@@ -39,7 +39,7 @@ func (u tokenUse) check() error {
 	return nil
 }
 
-// useToken creates a token, uses it, revokes it or lets it expire, and tries it again.
+// useToken creates an access token, uses it, and revokes it or lets it expire. It then records whether the token still works.
 func (c *client) useToken(ctx context.Context, _ connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -96,7 +96,8 @@ func (c *client) endToken(ctx context.Context, token kv.NewAccessToken) error {
 	return err
 }
 
-// outlivesToken returns the result of the watch, or true if it is still open long after all faults of a round have ended.
+// outlivesToken reports whether a watch kept working after its access token became invalid. This is the case if the channel
+// watched delivers true, or if the watch is still open after 90 s although the cluster rejects the token.
 func outlivesToken(watched <-chan bool, owner kv.KV, key string) bool {
 	select {
 	case result := <-watched:

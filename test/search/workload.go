@@ -21,9 +21,10 @@ const (
 	keyClients     = 3
 	keysPerRound   = 4
 	requestTimeout = 3 * time.Second
-	// errorPause limits the number of writes with an unknown outcome. Each of them slows the check for linearizability.
+	// errorPause is how long a client waits after an error. The pause limits the number of writes with an unknown outcome, each of
+	// which slows the linearizability check.
 	errorPause = time.Second
-	// valuePrefix begins each value that is written only once.
+	// valuePrefix is the prefix of the unique values that clients write. A value with this prefix therefore identifies one write.
 	valuePrefix = "value-"
 )
 
@@ -40,12 +41,13 @@ type workload struct {
 	// Set by start for one round.
 	prefix         string // of its keys
 	machineNumbers []int  // which its network clients know
-	// finishing is true when the producer must add no more jobs.
+	// finishing is set at the end of a round, to tell the client that adds jobs to the queue to stop.
 	finishing atomic.Bool
 	adding    atomic.Bool // the producer waits for a response
 }
 
-// newWorkload returns the clients of a history that begins with the given revision.
+// newWorkload returns the workload for a new or restored cluster that starts at the given revision. Its results are recorded
+// separately from those of earlier workloads.
 func newWorkload(c *cluster, first kv.Revision) *workload {
 	w := &workload{cluster: c, history: newHistory(), first: first}
 	c.histories = append(c.histories, w.history)
@@ -55,7 +57,7 @@ func newWorkload(c *cluster, first kv.Revision) *workload {
 	return w
 }
 
-// connection is the access of a client to the cluster.
+// connection is the store to which a simulated client sends requests: either a member that it calls directly, or a network client.
 type connection struct {
 	kv.Store
 	history *history
@@ -72,7 +74,8 @@ func (c connection) name() string {
 
 func (c connection) isTrusted() bool { return c.process == nil || c.process.isTrusted() }
 
-// withTimeout returns a context that also ends with the process, as the program that embeds the member would.
+// withTimeout returns a context with a timeout. For a client that calls a member directly, the context also ends when the
+// member's process ends, because such a client simulates code in the same process.
 func (c connection) withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	if c.process == nil {
@@ -85,7 +88,8 @@ func (c connection) withTimeout(ctx context.Context, limit time.Duration) (conte
 	}
 }
 
-// Txn records the writes with a final error. It hides the errors of a crashed process, which would never reach a client.
+// Txn executes a transaction. If the error guarantees that its writes had no effect, Txn records them for a later check. It
+// replaces the error of a crashed member by kv.ErrUnavailable, because a real client would never receive that error.
 func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	result, err := c.Store.Txn(ctx, t)
 	if err != nil && c.process != nil && c.process.crashed.Load() {
@@ -100,7 +104,7 @@ func (c connection) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return result, err
 }
 
-// Range discards the result of a member that has begun to skip commands during the call, as Txn does.
+// Range reads keys. It returns kv.ErrUnavailable if the fault skipCommand has hit the member, because the result may then be wrong.
 func (c connection) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	result, err := c.Store.Range(ctx, r)
 	if !c.isTrusted() {
@@ -115,16 +119,16 @@ type client struct {
 	number int
 	rng    *rand.Rand
 	keys   []string
-	// remote is nil for a client that calls the members directly.
+	// remote is the client that sends requests over the network. It is nil if this simulated client calls the members directly.
 	remote *netclient.Client
-	// revisions contains the revision of the last read of the pair on each process.
+	// revisions contains, for each member process, the revision at which this client last read the keys under "pair/" from it.
 	revisions map[*process]kv.Revision
 }
 
 // request is what a client does again and again.
 type request func(*client, context.Context, connection) error
 
-// access is the way in which a client reaches the members.
+// access specifies whether a client calls the members directly or over the network.
 type access int
 
 const (
@@ -174,7 +178,7 @@ func (w *workload) start(number int, r round) (stop func()) {
 	}
 }
 
-// requests returns one element for each client of a round.
+// requests returns one function for each client of the round r. The client calls this function repeatedly.
 func (w *workload) requests(r round) []request {
 	all := slices.Repeat([]request{(*client).useKey}, keyClients)
 	all = append(all, (*client).usePair, (*client).holdLease, (*client).updateOrCreate, (*client).watchKey)
@@ -220,13 +224,14 @@ func (c *client) connect() (_ connection, ok bool) {
 	return connection{Store: p.node.Load(), history: c.history, process: p}, true
 }
 
-// isTrusted is false for a member that skips commands.
+// isTrusted reports whether clients may use the results of this member. It is false after the fault skipCommand has corrupted its data.
 func (p *process) isTrusted() bool { return !p.machine.state().diverged }
 
 func (c *client) newValue() string {
 	padding := pick(c.rng, 0, 0, 0, 0, 0, 0, 40, 700)
 	if c.rng.IntN(300) == 0 {
-		// Servers treat requests above 64 and above 256 KiB differently, and members upload the largest values in pieces.
+		// Occasionally write a large value, to cover more code paths: servers handle requests above 64 KiB and above 256 KiB
+		// differently, and members split the largest values into pieces.
 		padding = pick(c.rng, c.rng.IntN(300<<10), c.rng.IntN(300<<10), state.DirectBytes+c.rng.IntN(100<<10))
 	}
 	return fmt.Sprintf("%s%d%s", valuePrefix, c.values.Add(1), strings.Repeat(".", padding))
@@ -255,8 +260,8 @@ func (c *client) useKey(ctx context.Context, conn connection) (err error) {
 	return err
 }
 
-// updateOrCreate sends a write that fails because of the state, and then changes that state. A late copy of the
-// rejected write would succeed.
+// updateOrCreate sends an update that is rejected because its key does not exist, and then creates the key. If a delayed
+// duplicate of the rejected update were executed, it would now succeed, and the checks would detect this.
 func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -268,7 +273,7 @@ func (c *client) updateOrCreate(ctx context.Context, conn connection) error {
 	return err
 }
 
-// usePair writes one value to two keys in a transaction, or reads both keys at any level.
+// usePair either writes one value to the keys pair/a and pair/b in a transaction, or reads both keys with a random consistency level.
 func (c *client) usePair(ctx context.Context, conn connection) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -304,7 +309,8 @@ func (c *client) readPair(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// checkPair checks a read of the pair. previous is the revision of the last read on the same process.
+// checkPair checks a read of the keys pair/a and pair/b, which are always written together and so must have the same revision.
+// The read must not be older than previous, the revision of the last read from the same member process.
 func checkPair(result kv.RangeResult, previous kv.Revision) error {
 	pair := result.KVs
 	complete := len(pair) == 0 || len(pair) == 2 && pair[0].ModRevision == pair[1].ModRevision
@@ -321,10 +327,10 @@ func (c *client) see(changes ...change) {
 	c.history.update(func() { c.history.seen = append(c.history.seen, changes...) })
 }
 
-// expiringPrefix contains the keys of holdLease, whose TTL is at most four seconds.
+// expiringPrefix is the prefix of the keys that holdLease writes. Their TTL is at most four seconds.
 const expiringPrefix = "lease/"
 
-// expiryLimit is the time after the last request in which these keys must expire.
+// expiryLimit is the time after the last client request within which all keys under expiringPrefix must expire.
 const expiryLimit = 6 * time.Second
 
 func (c *cluster) checkExpired() error {
@@ -380,7 +386,8 @@ func (c *client) holdLease(ctx context.Context, conn connection) error {
 	return nil
 }
 
-// finishRound reads the keys of all rounds on each member, and waits for the workers and the watchers.
+// finishRound waits until all queued jobs are done, and reads the keys of all rounds so far on each member. It then waits until
+// the watches have delivered the latest revision.
 func (w *workload) finishRound() error {
 	w.finishing.Store(true)
 	err := await(recoveryLimit, func() error {

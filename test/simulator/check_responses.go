@@ -62,10 +62,9 @@ type response struct {
 	err    error
 }
 
-// checkRead checks that a read returned the same keys as the reference model has at the revision of
-// the response. notBefore is the newest revision and cluster time that any client had received
-// before the read started. The response must not be older, unless the read has the level
-// kv.Eventual.
+// checkRead checks that a read returned the same keys as the reference model has at the revision of the response. notBefore is
+// the newest revision and cluster time that any client had received before the read started. The response must not be older,
+// unless the read has the consistency level kv.Eventual.
 func (s *simulation) checkRead(m *member, request *kv.Range, notBefore stateVersion, got response) {
 	if err := got.err; err != nil {
 		switch {

@@ -82,8 +82,8 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// With a static list of peers, q may have formed another cluster after some server lost its disk, because q can then know that
-		// the cluster c cannot get a majority.
+		// Allow one exception if the servers use a static list of peers and one of them has lost its disk. The server q may then have
+		// concluded that the cluster c can never get a majority, and may have formed another cluster.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))

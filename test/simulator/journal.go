@@ -57,7 +57,8 @@ func (p *process) openJournal() {
 	}
 }
 
-// checkJournal returns an error if the journal proves that the log has lost entries.
+// checkJournal returns an error if the member's history journal contains changes that its Raft log lacks, which proves that the
+// log has lost entries.
 func (p *process) checkJournal(start replica.SnapshotInfo) error {
 	end, err := replica.LastTime(p.log, replica.SnapshotMeta{Index: start.Index, Time: start.Time}, p.log.LastIndex())
 	if err != nil {

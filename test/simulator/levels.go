@@ -9,7 +9,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// drawLevel selects the feature level with which the cluster starts. New clusters have the highest level, so it is the most frequent.
+// drawLevel randomly selects the feature level with which the cluster starts. The highest feature level is the most likely,
+// because real new clusters use it.
 func (set *runSettings) drawLevel(o *Options) {
 	set.level = 1
 	if o.Bug == nil {
@@ -30,8 +31,8 @@ func (s *simulation) startLevelAdmin() {
 	}
 }
 
-// raiseLater schedules the next raise of the feature level. The random delay is so long that about a third of the runs never
-// raise their level.
+// raiseLater schedules the next increase of the cluster's feature level. The random delay is so long that about a third of the
+// simulations end before the first increase.
 func (a *levelAdmin) raiseLater() {
 	a.sim.loop.after(a.random.exponential(a.sim.options.FaultTime), a.raise)
 }
@@ -74,7 +75,7 @@ func (m *member) raiseCommand(level uint32) (encoded []byte) {
 	return encoded
 }
 
-// checkLevel compares the feature level of a member with that of the model.
+// checkLevel reports a violation if the feature level of a member differs from that of the reference model.
 func (m *member) checkLevel() {
 	if got := m.process.machine.ClusterLevel(); got != m.sim.model.level {
 		violate("%s has the feature level %d, but the model has %d", m, got, m.sim.model.level)

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/internal/replica"
 )
 
-// This file simulates members at their memory limit. The simulator reports made-up sizes to the replicas, which are far larger than
-// the actual state.
+// This file simulates members at their memory limit. The simulator tells the replicas that their data has one of these sizes,
+// although the real data is far smaller.
 const (
 	smallData, largeData   = 1 << 30, 4 << 30
 	smallLimit, largeLimit = 3 << 30, 8 << 30
@@ -50,8 +50,8 @@ func (s *simulation) faultMemory() {
 	}
 }
 
-// shrinkWhileNeeded kills some followers, so that the leader has a majority only with the voters that are paused at their memory
-// limit. After a random delay, it makes the data small again.
+// shrinkWhileNeeded kills some followers, so that a majority needs the voters that have stopped applying entries for lack of
+// memory. After a random delay, it makes the simulated data size small again.
 func (s *simulation) shrinkWhileNeeded() {
 	kills := s.settings.members / 2
 	for _, m := range s.members {
@@ -91,7 +91,7 @@ func (s *simulation) measureMemory() {
 	s.loop.after(s.settings.election/4, s.measureMemory)
 }
 
-// checkPause reports a violation if a member applies entries while it is paused at its memory limit. It also counts the
+// checkPause reports a violation if a member applies entries although it has paused for lack of memory. It also counts the
 // snapshots that such a member installs.
 func (m *member) checkPause(out *replica.Output) {
 	if !out.State.Paused {

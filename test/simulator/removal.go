@@ -12,8 +12,8 @@ func (p *process) hasRemoved(id uint64) bool { return p.machine.Removed(kv.Membe
 // has a vote.
 func (p *process) rejects(id uint64) bool { return p.hasRemoved(id) && !p.member.state.HasVote(id) }
 
-// noticeRemovals finds the members whose removal this process has applied. Each of them that is running starts to wait for the
-// confirmation of its removal, see watchRemoval.
+// noticeRemovals marks a member as removed once this process has applied its removal from the cluster. If the removed member is
+// running, it then starts to wait for a peer to confirm the removal; see watchRemoval.
 func (p *process) noticeRemovals() {
 	for _, m := range p.member.sim.members {
 		if m.removed || !p.hasRemoved(m.id) {

@@ -68,7 +68,7 @@ func (p *process) createSnapshot(m snapshot.Meta, write func(io.Writer) error) (
 	return p.snapshots.Create(m, p.withJournalSync(write))
 }
 
-// freeDiskSpace removes the older snapshot, as a member with a full disk does.
+// freeDiskSpace deletes old snapshots, as a real member does when its disk is full.
 func (p *process) freeDiskSpace() {
 	err := replica.RemoveOldSnapshots(p.snapshots, p.applyLoop.applied, 1)
 	if err != nil {

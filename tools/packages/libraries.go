@@ -25,7 +25,7 @@ const pythonDir, typescriptDir = "sdk/python", "sdk/typescript"
 // libraryTime is the time of all files in the libraries, so that their archives change only with their content.
 var libraryTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// libraries creates the wheel and the npm archive, and returns their names.
+// libraries packages the client libraries for Python (a wheel) and TypeScript (an npm archive), and returns the file names.
 func libraries(out string) ([]string, error) {
 	python, pythonErr := wheel(out)
 	if _, err := exec.LookPath("npm"); err != nil { // the packages for servers need only Go
@@ -57,7 +57,7 @@ func (c contents) read(dir string, patterns ...string) error {
 
 func (c contents) names() []string { return slices.Sorted(maps.Keys(c)) }
 
-// wheelMetadata returns the start of the wheel's name, and the file METADATA.
+// wheelMetadata returns the start of the file name of the Python package (a wheel), and the content of the package's file METADATA.
 func wheelMetadata() (stem string, metadata []byte, err error) {
 	var file struct {
 		Project struct {

@@ -37,7 +37,8 @@ func consoleLibraries(list string) (all []cyclonedx.Component, err error) {
 	return all, nil
 }
 
-// writeMaterials lists the modules in all programs, as the Go linker recorded them, and the libraries of the console.
+// writeMaterials writes the software bill of materials (SBOM). It lists the Go modules that are linked into the released
+// programs, and the JavaScript libraries of the web console.
 func (r *release) writeMaterials(path string) error {
 	parts := map[string]cyclonedx.Component{}
 	add := func(name, version string) {

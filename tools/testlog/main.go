@@ -61,7 +61,7 @@ func run(command, file string, in io.Reader, out io.Writer) error {
 	return nil
 }
 
-// add reads the events that 'go doc test2json' describes.
+// add reads the output of 'go test -json' from in, records which tests were skipped and which have run, and prints readable output to out.
 func (all results) add(in io.Reader, out io.Writer) error {
 	running := map[string][]string{} // the output of each test
 	for events := json.NewDecoder(in); events.More(); {

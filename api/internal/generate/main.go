@@ -53,7 +53,7 @@ func main() {
 	}
 }
 
-// routes returns all routes. Their handlers have no member, and are never called.
+// routes returns all routes of the HTTP API. Their handlers are not connected to a member, which is safe because they are never called.
 func routes() []httpapi.Route {
 	return slices.Concat(
 		adminapi.Routes(nil, kv.Capabilities{}), adminapi.LogRoutes(nil, nil, nil), keysapi.Routes(keysapi.Config{}),
@@ -65,12 +65,12 @@ func routes() []httpapi.Route {
 	)
 }
 
-// generator builds the description. It continues after a mistake in a declaration, and records it in errs.
+// generator builds the OpenAPI document. If the declaration of a route or a type is invalid, it adds an error to errs and continues.
 type generator struct {
 	// schemas contains the schemas of named types, and types the Go type of each name.
 	schemas *yaml.Node
 	types   map[string]reflect.Type
-	// extraTags is the result of [wire.ExtraTags], and unused contains its keys that no field has needed yet.
+	// extraTags contains additional struct tags for fields, from [wire.ExtraTags]. unused contains those that have not matched a field yet.
 	extraTags, unused map[string]reflect.StructTag
 	errs              []error
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// roles contains the role that has each right, in addition to root.
+// roles maps each administrative right to the built-in role that grants it. The role root has all these rights too.
 var roles = map[kv.Right]string{
 	kv.ManageCluster: kv.ClusterRole, kv.ManageAuth: kv.AuthAdminRole, kv.TakeBackup: kv.BackupRole, kv.ReadTelemetry: kv.TelemetryRole,
 }
@@ -66,7 +66,7 @@ func (g *generator) parameter(p wire.Param) *yaml.Node {
 
 func (g *generator) requestBody(d *httpapi.Declaration) *yaml.Node {
 	body, content := mapping(), mapping("schema", g.schema(d.Request))
-	// An empty body is equal to {}, which is invalid if the type requires a field.
+	// Mark the request body as required if its type has a required field, because the server treats an empty body as {}.
 	if slices.ContainsFunc(g.fields(d.Request), func(f field) bool { return f.required }) || d.Example != "" {
 		set(body, "required", true)
 	}
@@ -110,7 +110,8 @@ func jsonContent(schema *yaml.Node) *yaml.Node {
 	return mapping("application/json", oneLine(mapping("schema", schema)))
 }
 
-// completeOperations adds the properties that follow from a route to its operation, which can be handwritten.
+// completeOperations adds to the OpenAPI operation of each route, whether generated or handwritten, the properties that can be
+// derived from the route: the operation ID, the error response, the security requirement and common parameters.
 func completeOperations(paths *yaml.Node, routes []httpapi.Route) {
 	for _, r := range append(routes, httpapi.Route{Method: http.MethodGet, Path: httpapi.Prefix + "openapi.yaml", Public: true}) {
 		op := get(get(paths, strings.Replace(r.Path, "...}", "}", 1)), strings.ToLower(r.Method))

@@ -93,8 +93,8 @@ type field struct {
 	required, nullable bool
 }
 
-// fields returns the JSON fields of a struct, with those of embedded structs. If two fields have the same
-// name, the later one counts.
+// fields returns the JSON fields of a struct, including those of embedded structs. If two fields have the same name, the later
+// one overrides the earlier one.
 func (g *generator) fields(t reflect.Type) (all []field) {
 	for f := range t.Fields() {
 		tag := g.tag(t, f)
@@ -140,7 +140,7 @@ func (g *generator) property(f field) *yaml.Node {
 	return s
 }
 
-// describe adds the content of the tags schema and doc to a schema.
+// describe adds the JSON Schema keywords from the struct tag "schema", and the description from the struct tag "doc", to the schema s.
 func (g *generator) describe(s *yaml.Node, tag reflect.StructTag) {
 	merge(s, g.keywords(tag.Get("schema")))
 	set(s, "description", tag.Get("doc"))

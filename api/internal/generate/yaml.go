@@ -26,7 +26,8 @@ func sequence[T any](items ...T) *yaml.Node {
 	return s
 }
 
-// node converts a node, a string or a bool. nil reserves the position of a value that is set later.
+// node converts a string or a bool to a YAML node, and returns a *yaml.Node unchanged. The value nil gives a placeholder, which
+// keeps the position of a key whose value is set later.
 func node(value any) *yaml.Node {
 	switch v := value.(type) {
 	case *yaml.Node:

@@ -32,7 +32,7 @@ type settings struct {
 	ttl, duration                time.Duration
 }
 
-// measurements contains the values of the flag -ops.
+// measurements maps each name that the flag -ops accepts to the function that runs this benchmark.
 var measurements = map[string]func(*member, context.Context) error{
 	"handover": (*member).measureHandOver,
 	"streams":  (*member).measureStreams,

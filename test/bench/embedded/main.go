@@ -30,7 +30,7 @@ import (
 type store interface {
 	// Put returns after the write is durable on a majority of the members.
 	Put(ctx context.Context, key, value []byte) error
-	// Get reads the applied state of the member that receives the writes.
+	// Get reads a key from the local state of the member to which Put sends its writes.
 	Get(ctx context.Context, key []byte) ([]byte, error)
 	Close() error
 }

@@ -83,7 +83,7 @@ func newEtcdLockers(c *servers, l load) (lockers, error) {
 	return out, nil
 }
 
-// lockOperations contains the measurements of locks.
+// lockOperations maps the name of each lock benchmark to the function that runs it.
 var lockOperations = map[string]func(ctx context.Context, c *servers, l load, duration time.Duration) (measurement, error){
 	"lock":      lockPairs,
 	"lockqueue": lockQueue,

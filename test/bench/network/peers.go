@@ -54,7 +54,7 @@ var rows = []row{
 // result that any store can reach in a benchmark.
 const minimal = "minimal"
 
-// stores returns the names of the stores that are measured for the row.
+// stores returns the names of the stores, such as Concord and etcd, on which the benchmark r runs.
 func (r row) stores() []string {
 	if r.noMinimal {
 		return peerStores
@@ -225,7 +225,7 @@ func ratioToEtcd[R any](results [][]R, store int, value func(R) float64) string 
 	return ratioOf(results[store], results[slices.Index(peerStores, "etcd")], value)
 }
 
-// ratioOf formats the ratios of the values of two stores in the same rounds.
+// ratioOf divides the result of one store by that of another for each benchmark round, and formats these ratios.
 func ratioOf[R any](own, other []R, value func(R) float64) string {
 	var ratios []float64
 	for round := range other {

@@ -10,7 +10,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// releaseRow is one load in the table of the flag -releases.
+// releaseRow is one benchmark in the table that compares Concord with its earlier commits and with etcd (flag -releases).
 type releaseRow struct {
 	name    string
 	members []int
@@ -18,7 +18,7 @@ type releaseRow struct {
 	measure measureRound
 }
 
-// measureRound puts a load on a cluster once. A result has no latencies if the load does not measure them.
+// measureRound is a function that runs a benchmark once on a cluster. The result has no latencies if the benchmark does not measure them.
 type measureRound func(context.Context, *servers) (result, error)
 
 func (s *settings) releaseRows() []releaseRow {

@@ -78,7 +78,7 @@ func (p *Proxy) Cut(member int, in, out bool) {
 	p.changed.Broadcast()
 }
 
-// Heal ends the cut and forwards the data that was held back.
+// Heal ends the network partition that [Proxy.Cut] has started, and forwards the data that was held back.
 func (p *Proxy) Heal() { p.Cut(noMember, false, false) }
 
 // route identifies the two members of a connection.
@@ -138,8 +138,7 @@ func (p *Proxy) closeConns(conns ...net.Conn) {
 	}
 }
 
-// Close closes all connections, discards the data that a cut holds back, and waits until all
-// goroutines have ended.
+// Close closes all connections, discards the data that is held back by a simulated partition, and waits until all goroutines have ended.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true

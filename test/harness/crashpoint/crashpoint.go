@@ -21,7 +21,7 @@ import (
 // Fault is what happens at one call.
 type Fault string
 
-// After the three kinds of crashes, all further calls fail too.
+// The faults that a test can inject. The first three are crashes, after which all further file system calls fail too.
 const (
 	Kill             Fault = "kill"               // unsynced changes remain
 	PowerLoss        Fault = "power loss"         // all unsynced changes are lost

@@ -79,7 +79,7 @@ type process struct {
 	killGroup func()
 }
 
-// waitEvents waits until check accepts the events. It fails early if a client has ended.
+// waitEvents waits until check returns nil for the output lines of the client programs. It fails early if a client has ended.
 func (s *scenario) waitEvents(ctx context.Context, check func(events) error) (all events, _ error) {
 	var ended error
 	err := cluster.Retry(ctx, timeout, func(context.Context) error {

@@ -177,8 +177,9 @@ func (t *test) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkHistory checks that the member records changes again, and that each revision is recorded or in a gap. It compacts first, because the
-// journal leaves disk space free for the next snapshot, and without a compaction that snapshot would contain the old values.
+// checkHistory checks that the member records changes in its history again, and that each revision is either recorded or
+// reported as missing. It first compacts old revisions to make the next snapshot smaller, because the member writes history
+// only if enough disk space remains for that snapshot.
 func (t *test) checkHistory(ctx context.Context) error {
 	if err := t.compact(ctx); err != nil {
 		return err

@@ -145,7 +145,7 @@ func (b *badClients) evaluateConditions(ctx context.Context) error {
 	)
 }
 
-// patchValues changes JSON values with very many fields, and with deeply nested objects.
+// patchValues sends HTTP PATCH requests for two JSON values: one with very many fields, and one with deeply nested objects.
 func (b *badClients) patchValues(ctx context.Context) error {
 	nested := func(inner string) string { return strings.Repeat(`{"a":`, 90) + inner + strings.Repeat("}", 90) }
 	_, err := b.put(ctx, "patch/fields", manyFields(""))

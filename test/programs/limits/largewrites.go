@@ -16,7 +16,7 @@ import (
 const (
 	// largeWriters is the number of clients that write large values at the same time.
 	largeWriters = 8
-	// largeWrites is the number of large values that each of these clients writes.
+	// largeWrites is the number of large values that each of the concurrent clients writes.
 	largeWrites = 5
 )
 

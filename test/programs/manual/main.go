@@ -81,7 +81,8 @@ func replaces(shown []string) bool { return *update && !slices.Contains(shown, o
 func display(output string) []string { return displayed(output, os.Getenv("MANUAL_HOME")) }
 
 func (r *reader) run(s step, shown []string) ([]string, error) {
-	// Do not wait for earlier servers before starting another one, because the members of a cluster become ready only together.
+	// Wait until the servers that were started earlier are ready, unless this command starts another server. The members of a
+	// cluster become ready only after enough of them have started.
 	if !server.MatchString(s.command) {
 		if err := r.awaitServers(); err != nil {
 			return nil, err

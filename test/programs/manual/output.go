@@ -19,7 +19,7 @@ var (
 	// ids matches IDs, keys and fingerprints. They are replaced before the other varying parts of the output, because their start can look
 	// like a number.
 	ids = regexp.MustCompile(`\b([0-9a-f]{8,}|[A-Z2-7]{26}|age1\w+|[0-9A-F:]{95})\b`)
-	// varying matches the other parts of an output that differ between two runs.
+	// varying matches the parts of a command's output that differ between two runs, such as times, sizes and revisions.
 	varying = regexp.MustCompile(strings.Join([]string{
 		`\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:[\d.]+)?Z?)?|\b\d\d:\d\d:\d\d\b`, // times
 		`\b(\d[\d.]* ?([nµm]?s|[mhd]|[KMGT]i?B|[BKMGT]|bytes))+\b`,       // durations and sizes

@@ -1,4 +1,5 @@
-// Memory fills two members in cgroups of 1 GiB. They must survive lists, a backup, a restart and a snapshot. It needs root.
+// Command memory fills two members with data, each in a cgroup with a memory limit of 1 GiB. The members must survive large
+// range reads, a backup, a restart and a snapshot transfer. The command needs root.
 package main
 
 import (

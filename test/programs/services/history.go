@@ -167,8 +167,8 @@ func (h *history) checkRemoval(in *instance, samples [memberCount][]sample, r *r
 			if slices.Contains(s.addrs, in.addr) {
 				if s.from.After(last) {
 					last, removed = s.from, s.to
-					// Use the next response only if its query was sent directly after this one. A longer pause means that the member had a
-					// fault.
+					// Take the time of the next DNS response, the first without the instance, as the time of the removal. Do so only if its
+					// query followed immediately, because a longer pause means that the member had a fault.
 					if i+1 < len(samples) && samples[i+1].from.Sub(s.to) < cleanLimit {
 						removed = samples[i+1].to
 					}

@@ -88,7 +88,8 @@ func (t *test) restartWithGroup(ctx context.Context) error {
 	return t.startMembers(ctx)
 }
 
-// cutOff drops the peer connections from n1 and those to the given members. It waits until these members have no leader.
+// cutOff adds firewall rules that block the peer connections that member n1 opens, and all peer connections to the given
+// members. It waits until the given members have no leader.
 func (t *test) cutOff(ctx context.Context, members ...int) error {
 	rules := "add table inet cut; add chain inet cut out { type filter hook output priority 0; };" +
 		"add rule inet cut out meta skgid " + firstGroup + " tcp dport " + peerPort + " drop;"

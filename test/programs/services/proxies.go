@@ -69,7 +69,7 @@ func findWithPrometheus(ctx context.Context) (string, error) {
 	return fmt.Sprint(running), err
 }
 
-// nginxSandbox replaces the directories of Debian's nginx, which the sandbox does not have.
+// nginxSandbox is the part of nginx's configuration that avoids Debian's default directories, which do not exist in the test's sandbox.
 const nginxSandbox = `access_log off;
 client_body_temp_path /run/nginx-body;
 proxy_temp_path /run/nginx-proxy;

@@ -84,7 +84,7 @@ func awaitBackends(ctx context.Context, want ...*instance) error {
 	return awaitProxies(ctx, patience, func(url string) error { return checkProxy(ctx, url, addrsOf(want)) })
 }
 
-// checkShare checks that all requests to a proxy succeed, and that an instance receives a share of them.
+// checkShare checks that all requests to a proxy succeed, and that the service instance at addr receives the given fraction of them.
 func checkShare(ctx context.Context, url, addr string, share float64) error {
 	const requests, tolerance = 100, 5
 	got := 0

@@ -18,7 +18,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// forwardedRecords contains the response code and the sorted data of the answers for each question.
+// forwardedRecords lists DNS questions for the forwarding resolvers, each with the expected response code and sorted answers.
 var forwardedRecords = []struct{ question, want string }{
 	{"A api.service.concord", "NOERROR 10.1.0.1"},
 	{"AAAA api.service.concord", "NOERROR fd00::1"},

@@ -93,8 +93,9 @@ func (t *test) templates(ctx context.Context) error {
 	return runSteps(step{"HAProxy loads a file that changes during a reload", func() error { return changeDuringReload(ctx) }})
 }
 
-// changeDuringReload checks that HAProxy loads a change that is made shortly after a reload. Each round runs the reload command
-// of the example, pauses, changes the file, and reloads again. The pause grows with each round.
+// changeDuringReload checks that HAProxy loads a change of its configuration file that is made shortly after a reload. It
+// repeatedly runs the reload command from deploy/haproxy, pauses, changes the file, and reloads again. The pause is longer in
+// each repetition.
 func changeDuringReload(ctx context.Context) error {
 	const file = "/etc/haproxy/haproxy.cfg"
 	example, err := os.ReadFile("deploy/haproxy/haproxy.cfg.tmpl")
@@ -104,7 +105,7 @@ func changeDuringReload(ctx context.Context) error {
 	_, reload, _ := strings.Cut(string(example), "--reload '")
 	reload, _, _ = strings.Cut(reload, "'")
 	for i := range 20 {
-		// HAProxy creates this socket when it loads the file.
+		// HAProxy creates this socket when it loads the changed configuration file, so the socket proves that the reload has worked.
 		socket := fmt.Sprintf("/run/haproxy-%d.sock", i)
 		script := fmt.Sprintf(`reload() { for i in 1 2 3; do %s && return; sleep 1; done; }
 			{ cat %s; printf '\nglobal\n stats socket %s\n'; } >%[2]s.new

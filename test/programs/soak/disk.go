@@ -52,7 +52,8 @@ func fsfreeze(flag string, m *member) error {
 	return err
 }
 
-// fill takes all free space on the disk of m, and then uses up the space that the Raft log has allocated in advance.
+// fill makes the disk of m full. It allocates all free space, and then writes large values until the space that the Raft log
+// has preallocated is used up too.
 func fill(c *testCluster, m *member) error {
 	f, err := os.Create(filepath.Join(m.disk.Dir, "filler"))
 	if err != nil {

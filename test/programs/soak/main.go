@@ -38,7 +38,8 @@ const (
 	claimDelay = 3 * electionTimeout
 	// progressLimit is the time after a failure in which writes must resume.
 	progressLimit = 10 * electionTimeout
-	// deadAfter is long enough to check the status before the autopilot replaces a failed voter by a learner.
+	// deadAfter is the time after which the autopilot replaces a failed voter by a learner. It is long enough for the test to
+	// check the cluster status before the replacement.
 	deadAfter   = 8 * time.Second
 	removeAfter = 16 * time.Second
 	// timeout limits each wait for the cluster, such as a recovery.

@@ -14,8 +14,9 @@ import (
 // siteDelay is the time that a packet needs to or from the distant site.
 const siteDelay = 40 * time.Millisecond
 
-// network connects the main site, at the bridge br0, with the distant site, which is the last host, at the bridge br1. The bridges are in
-// the namespace of this program. Faults drop only forwarded packets, so the program still reaches all members.
+// network simulates two sites. The last host is the distant site and is attached to the bridge br1; all other hosts are
+// attached to br0. The bridges are in the network namespace of this program. Faults drop only packets between hosts, so this
+// program can always reach all members.
 type network struct {
 	*cluster.Network
 	link  *delayedLink
@@ -84,7 +85,8 @@ func (n *network) blockIncoming(members []*member) error {
 	return n.drop("oifname " + ports(members) + " meta l4proto { tcp, udp } th dport { 2380, 7946 }")
 }
 
-// newAddr returns an IP address that differs from the first addresses of the hosts, and from the last 199 results.
+// newAddr returns a new IP address for a host. It differs from the initial addresses of all hosts, and from the last 199
+// addresses that newAddr has returned.
 func (n *network) newAddr() string {
 	n.moves++
 	return cluster.Addr(0, len(n.Hosts)+n.moves%200)

@@ -153,10 +153,10 @@ func (p program) listCommand(ctx context.Context, c *command, path []string) (li
 	return lines
 }
 
-// unknownSetting matches the messages of all releases for a wrong name.
+// unknownSetting matches the error message with which any release of Concord rejects the name of an unknown setting.
 var unknownSetting = regexp.MustCompile(`unknown setting|unknown environment variable|is no setting`)
 
-// hasSetting reports whether the settings file and the environment can both contain a setting.
+// hasSetting reports whether the program accepts the named setting both in its settings file and as an environment variable.
 func (p program) hasSetting(ctx context.Context, name string) (bool, error) {
 	file := filepath.Join(p.dir, "settings.yaml")
 	if err := os.WriteFile(file, []byte(name+":\n"), 0o600); err != nil {

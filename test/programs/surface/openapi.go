@@ -13,7 +13,7 @@ import (
 // object is a mapping in an OpenAPI document.
 type object = map[string]any
 
-// api is the content of an OpenAPI document without its references and descriptions.
+// api contains the routes and the JSON types that an OpenAPI document declares, with all $ref references resolved.
 type api struct {
 	document object
 	routes   []string            // METHOD PATH
@@ -45,7 +45,7 @@ func parseAPI(text []byte) (*api, error) {
 	return a, nil
 }
 
-// list returns the lines for all routes and their parameters and fields.
+// list returns one line of text for each route of the HTTP API, and for each of its parameters and fields.
 func (a *api) list() (lines []string) {
 	for _, route := range a.routes {
 		lines = append(lines, "route "+route)
@@ -56,7 +56,8 @@ func (a *api) list() (lines []string) {
 	return lines
 }
 
-// resolve returns the mapping v, or the mapping that it refers to. It returns nil for other values.
+// resolve returns the YAML mapping v or, if v contains a $ref, the mapping that the reference points to. It returns nil if v is
+// not a mapping.
 func (a *api) resolve(v any) object {
 	o, _ := v.(object)
 	ref, ok := o["$ref"].(string)
@@ -70,7 +71,7 @@ func (a *api) resolve(v any) object {
 	return a.resolve(target)
 }
 
-// elements returns the elements of a sequence. Another value is a sequence of one element.
+// elements returns the elements of the YAML sequence v. It treats any other value, except nil, as a sequence with one element.
 func elements(v any) []any {
 	if list, ok := v.([]any); ok || v == nil {
 		return list
@@ -102,8 +103,8 @@ func (a *api) addContent(place string, body object) {
 	}
 }
 
-// addSchema adds the types of a value and of its fields. parents contains the references that lead to the value, to prevent endless
-// recursion in a recursive schema.
+// addSchema records the JSON types that the OpenAPI schema v allows for a value and for its fields. parents contains the $ref
+// references that were followed to reach v; they prevent endless recursion in a recursive schema.
 func (a *api) addSchema(place string, v any, parents []string) {
 	schema, _ := v.(object)
 	if schema == nil {

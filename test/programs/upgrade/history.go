@@ -41,7 +41,7 @@ func (t *upgradeTest) enableHistory(ctx context.Context) error {
 	return t.compareHistories(ctx)
 }
 
-// keepHistory upgrades the three members of a cluster that has a history already.
+// keepHistory upgrades three members on which the history of changes is already enabled, and checks that its records survive the upgrade.
 func (t *upgradeTest) keepHistory(ctx context.Context) error {
 	if _, err := t.concord(ctx, "", "put before 1 -m released"); err != nil {
 		return err

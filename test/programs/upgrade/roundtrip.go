@@ -17,8 +17,8 @@ import (
 // lastRelease is the commit of the newest released version.
 const lastRelease = "bdbc6257"
 
-// writePause is the pause between two writes of a writer in the test of the last release. Without it, that test, which is longer than the
-// others, takes minutes on a busy machine.
+// writePause is the pause between two writes of a client during the upgrade from the newest release. That test is longer than
+// those for older releases, and without the pause it takes minutes on a busy machine.
 const writePause = 40 * time.Millisecond
 
 // damageLine matches a line of a log in which a member reports damaged, lost or different data.

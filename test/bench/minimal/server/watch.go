@@ -53,7 +53,7 @@ func (s *watchStream) wakeUp() {
 	}
 }
 
-// Watch sends one response per watch for all events that are waiting.
+// Watch serves a watch stream. It combines all pending events into one response for each watch.
 func (s *server) Watch(stream pb.Watch_WatchServer) error {
 	all, own := &s.streams, &watchStream{wake: make(chan struct{}, 1)}
 	all.mu.Lock()
