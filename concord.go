@@ -171,7 +171,8 @@ func (n *Node) Revoke(ctx context.Context, id kv.LeaseID) (kv.Header, error) {
 	return n.member.Revoke(ctx, id)
 }
 
-// TimeToLive returns the remaining time of a lease, and its keys if keys is true.
+// TimeToLive returns the remaining time of a lease. If the last argument is true, it also returns the keys that are attached to
+// the lease.
 func (n *Node) TimeToLive(ctx context.Context, id kv.LeaseID, keys bool) (kv.LeaseResult, error) {
 	return n.member.TimeToLive(ctx, id, keys)
 }
@@ -191,9 +192,9 @@ func (n *Node) ChangeSettings(ctx context.Context, change func(*Settings)) error
 	return n.member.ChangeSettings(ctx, func(s *member.Settings) { change((*Settings)(s)) })
 }
 
-// SetSettings replaces all cluster settings, so a field that is omitted in s loses its current value. SetSettings returns an
-// error if s turns off both the autopilot and the retention of old revisions, because this is what happens if a caller omits
-// both fields.
+// SetSettings replaces all cluster settings, so a field that is omitted in s loses its current value. SetSettings returns an error
+// if s turns off both the autopilot and the retention of old revisions, because such settings probably mean that the caller has
+// omitted both fields by mistake.
 //
 // Deprecated: use [Node.ChangeSettings].
 func (n *Node) SetSettings(ctx context.Context, s Settings) error {

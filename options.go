@@ -190,9 +190,8 @@ func KeepData() Option { return func(c *config) { c.KeepData = true } }
 // serves reads, rejects writes, and reports the conflict in its health conditions.
 func ServeConflict() Option { return func(c *config) { c.ServeConflict = true } }
 
-// Peers forms a cluster from a fixed list of members. all maps the name of every member,
-// including this one, to its peer address. own is the address to listen on (HOST:PORT).
-// Every member needs the same list.
+// Peers forms a cluster from a fixed list of members. The first argument is the address to listen on (HOST:PORT). The second
+// argument maps the name of every member, including this one, to its peer address. Every member needs the same map.
 func Peers(own string, all map[string]string) Option {
 	return func(c *config) { c.PeerAddr, c.Peers = own, all }
 }

@@ -28,8 +28,8 @@ func checkLineLengths(t *tree) []finding {
 	return out
 }
 
-// withoutRawStrings returns the source in which only the line breaks of raw string literals and
-// struct tags remain, because their text cannot be wrapped.
+// withoutRawStrings returns the source code of f without the text of raw string literals and struct tags, because such text cannot
+// be wrapped to shorter lines. The line breaks in this text remain.
 func (t *tree) withoutRawStrings(f *file) (out []byte) {
 	next := 0
 	ast.Inspect(f.syntax, func(n ast.Node) bool {

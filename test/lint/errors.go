@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// libraryErrors lists the files that test the message of another module's error, because that error has no type.
+// libraryErrors lists the files that may examine the message text of an error from another module, because that error has no type
+// that they could check.
 var libraryErrors = []string{
 	"client/errors.go", "client/failure.go", // gRPC, net/http and crypto/tls
 	"internal/config/configfile/yamlsyntax.go", // the YAML parser
@@ -87,7 +88,8 @@ var embedded = strings.Fields(`. kv client config coord history service server i
 // because they are not error messages.
 var statusReports = []string{"kv.Health", "kv.keyFindings", "kv.dataFindings", "kv.repairAdvice", "kv.majorityAdvice"}
 
-// checkCommandAdvice reports texts in embedded packages that name a command.
+// checkCommandAdvice reports string literals that mention a concord command in the packages that other programs use as libraries.
+// The users of such a program may not have that command.
 func checkCommandAdvice(t *tree) (out []finding) {
 	for _, f := range t.files {
 		if f.test || !slices.ContainsFunc(embedded, func(dir string) bool { return inDirectory(f.dir, dir) }) {

@@ -59,7 +59,8 @@ func (p *process) autopilotView() (v autopilot.View, leads bool) {
 		}
 		return v, true
 	}
-	// Ask each possible successor whether it has recently failed as the leader, as Membership.askSuccessors does.
+	// Ask each member that could become the next leader whether it has recently failed as a leader. Membership.askSuccessors does the
+	// same in a real member.
 	for _, m := range v.Successors() {
 		asked := s.memberByID(uint64(m.ID))
 		m.CannotLead = m.CannotLead || asked.state.FailedAsLeader(asked.clock())

@@ -56,12 +56,12 @@ type replicaBug struct {
 	// before the read index is applied. ignoreLeaseTime serves leader reads after the read lease
 	// has expired.
 	skipReadIndex, readBeforeApply, ignoreLeaseTime bool
-	// retryUnknown repeats proposals whose outcome is unknown, so they can be executed twice.
+	// retryUnknown is a bug that repeats proposals whose outcome is unknown, so they can be executed twice.
 	retryUnknown bool
 	// If revokeWithoutTerm is true, the leader expires a lease with an ordinary revoke command.
 	// Such a command still takes effect after the leader's term has ended.
 	revokeWithoutTerm bool
-	// addVoters adds new members as voters immediately, without a phase as learners.
+	// addVoters is a bug that adds new members as voters immediately, without first making them learners.
 	addVoters bool
 	// skipJournalSync is a bug that writes snapshots without first syncing the journal, which stores the history of changes.
 	skipJournalSync bool

@@ -70,8 +70,8 @@ func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	}
 }
 
-// knowsLossOf reports whether the member other has stopped permanently, and has been silent for so long that m must have detected
-// this.
+// knowsLossOf reports whether m must have detected the failure of the given member. This is the case if that member has stopped
+// permanently, and m has received no message from it for a long time.
 func (m *member) knowsLossOf(other *member) bool {
 	return other.retired && time.Duration(m.sim.loop.now-m.contacts.received[other.id]) > 2*m.sim.settings.election
 }

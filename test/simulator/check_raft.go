@@ -61,9 +61,9 @@ func (m *member) checkWrite(b *replica.Batch) {
 	logs.write(b)
 }
 
-// checkStartCommit reports a violation if more than one configuration change follows the commit index with which Raft starts. The
-// member's configuration could then be two changes old. A majority of those old voters could elect it, without sharing a member with a
-// majority of the current voters.
+// checkStartCommit checks the commit index with which a member starts Raft. It reports a violation if the log contains more than
+// one configuration change after this index. The member's configuration could then be two changes old. A majority of those old
+// voters could elect the member, although this majority does not overlap with a majority of the current voters.
 func (m *member) checkStartCommit(commit uint64) {
 	var changes []uint64
 	log := &m.expectedLog.written
@@ -127,8 +127,8 @@ func (m *member) checkCommit(from, to uint64) {
 		isStored := func(conf *raftpb.ConfState) bool {
 			return conf != nil && m.sim.onMajority(conf.GetVoters(), i, term) && m.sim.onMajority(conf.GetVotersOutgoing(), i, term)
 		}
-		// Also accept a majority of the previous configuration. One output of the core can report a commit under that configuration
-		// together with a later configuration change.
+		// Also accept the commit if a majority of the previous configuration has stored the entry. This is needed because one output of
+		// the replica core can contain both a commit under the previous configuration and a later configuration change.
 		if !isStored(m.expectedLog.conf) && !isStored(m.expectedLog.outputConf) {
 			violate("%s commits entry %d of term %d, but no majority has stored it", m, i, term)
 		}

@@ -65,8 +65,8 @@ func (c *client) newTxn(a action) (*kv.Txn, []registerInput) {
 	return t, as
 }
 
-// addKeys adds operations to the transaction t: puts and deletes of random keys, and then a range
-// read. The puts and deletes do not use the key in the argument first.
+// addKeys adds operations to the transaction t: puts and deletes of random keys, and then a range read. The parameter named
+// "first" is a key that these puts and deletes must not change.
 func (c *client) addKeys(t *kv.Txn, first string) (as []registerInput) {
 	seen := map[string]bool{first: true}
 	for range 1 + c.sim.clientRand.IntN(4) {

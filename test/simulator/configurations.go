@@ -26,15 +26,16 @@ func (m *member) checkComplete(index uint64) {
 	}
 }
 
-// isStored reports whether conf is not a joint configuration, and a majority of its voters would restart with conf or a later
-// configuration, because their disks show conf as committed.
+// isStored reports whether the Raft configuration conf is durable, which requires two things. First, conf is not a joint
+// configuration. Second, the disks of a majority of its voters show conf as committed, so these voters would restart with conf or
+// a later configuration.
 func (s *simulation) isStored(conf appliedConf) bool {
 	return len(conf.state.GetVotersOutgoing()) == 0 && s.isMajority(conf.state.GetVoters(), func(m *member) bool {
 		return max(m.expectedLog.writtenState.Commit, m.expectedLog.startSnapshot) >= conf.index
 	})
 }
 
-// isMajority reports whether the function counts returns true for a majority of the voters. It also returns true if the list of voters
+// isMajority reports whether the given predicate is true for a majority of the voters. It also returns true if the list of voters
 // is empty.
 func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool {
 	count := 0
@@ -49,9 +50,9 @@ func (s *simulation) isMajority(voters []uint64, counts func(*member) bool) bool
 // isIntact reports whether no fault has damaged or deleted the data of the member.
 func (m *member) isIntact() bool { return !m.retired && !m.disk.damaged }
 
-// canLose reports whether the simulator may destroy the data of the member lost, because the cluster must survive that. This is the
-// case if a majority of the voters keeps intact data in every configuration that may still be in use: the last one that a member has
-// reported as complete, and all later ones.
+// canLose reports whether the cluster must survive the loss of the given member's data. Only then may the simulator destroy this
+// data. A majority of the voters must keep intact data in every Raft configuration that may still be in use. These are the
+// configuration from the last membership change that a member has reported as complete, and all later ones.
 func (s *simulation) canLose(lost *member) bool {
 	if !lost.isIntact() {
 		return false
@@ -71,8 +72,9 @@ func (s *simulation) canLose(lost *member) bool {
 	return true
 }
 
-// canFinish reports whether the voters for which the function available returns true form a majority, both while and after the changes
-// are applied to the newest configuration.
+// canFinish reports whether enough voters are available to complete the given membership changes, starting from the newest Raft
+// configuration. The available voters must form a majority both during and after the changes. The function in the parameter
+// "available" decides which voters count.
 func (s *simulation) canFinish(changes []*raftpb.ConfChangeSingle, available func(*member) bool) bool {
 	voters := slices.Clone(s.conf.GetVoters())
 	for _, c := range changes {

@@ -87,8 +87,9 @@ func (l *expectedLog) firstLost(recovered *logTerms) uint64 {
 		switch {
 		case ok && got == want:
 		case ok && got > want, ok == wrote && got == issued:
-			// This is no loss: a later write, which was not yet acknowledged, has replaced this entry and all following ones. That
-			// write comes from a newer leader, so it may also have deleted the entry, or replaced it by one with a lower term.
+			// The acknowledged entry does not count as lost here: a later write, which was not yet acknowledged, has replaced this entry and
+			// all following ones. That write comes from a newer leader, so it may also have deleted the entry, or replaced it by one with a
+			// lower term.
 			return 0
 		default:
 			return i

@@ -29,7 +29,8 @@ type FormationBug struct {
 	// LoseRecord reports whether a crash loses the stored bootstrap record rec. If so, the process
 	// restarts with the previous record, which is the first argument.
 	LoseRecord func(old, rec *bootstrap.Record) bool
-	// Input is called before each input of a process. It may change the input or the process.
+	// Input is called before each input event is passed to the bootstrap state machine of a simulated process. It may change the event
+	// or the process.
 	Input func(p *formationProcess, in *bootstrap.Input)
 }
 

@@ -25,7 +25,8 @@ func (c *formedCluster) addMember(p *formationProcess) {
 	c.voters[p.record.ID] = p.name
 }
 
-// checkRecord checks the bootstrap record that a process has just stored.
+// checkRecord checks the bootstrap record that a process has just stored. This record is the durable state of the process while it
+// forms or joins a cluster.
 func (s *formation) checkRecord(p *formationProcess) {
 	r := &p.record
 	if err := r.Check(); err != nil {
@@ -53,9 +54,9 @@ func (s *formation) checkRecord(p *formationProcess) {
 	s.checkSingleCluster()
 }
 
-// checkPromise reports a violation if a member leaves its cluster. It also checks that p keeps a
-// proposal for a new cluster that p has accepted. p may abandon the proposal only as long as no
-// server except the proposer has become a member of this cluster.
+// checkPromise reports a violation if a member leaves its cluster. It also checks that the server p keeps its promise to join a
+// proposed new cluster. p may abandon the proposal only as long as no server other than the proposer has become a member of that
+// cluster.
 func (s *formation) checkPromise(p *formationProcess) {
 	old := p.previousRecord.Proposal
 	if old == nil || p.record.Proposal != nil && p.record.Proposal.Cluster == old.Cluster {
@@ -82,8 +83,9 @@ func (s *formation) checkNewCluster(p *formationProcess) *formedCluster {
 		if q == nil || q == p {
 			continue
 		}
-		// Allow one exception if the servers use a static list of peers and one of them has lost its disk. The server q may then have
-		// concluded that the cluster c can never get a majority, and may have formed another cluster.
+		// Normally, the server q must have promised to join the new cluster c. Allow one exception if the servers use a static list of
+		// peers and one of them has lost its disk: q may then have concluded that c can never get a majority, and may have formed another
+		// cluster.
 		lost := s.settings.expect == 0 && s.identities > len(s.processes)
 		if r := &q.record; (r.Proposal == nil || r.Proposal.Cluster != c.id) && !(lost && r.Phase == bootstrap.Formed) {
 			violate("%v forms cluster %x without a promise from %v: its phase is %q, with %s", p, c.id, q, r.Phase, describeProposal(r.Proposal))

@@ -279,7 +279,7 @@ func (p *formationProcess) step(in bootstrap.Input, then func()) {
 	})
 }
 
-// finishStep executes the part of the output that must wait until the bootstrap state is on disk.
+// finishStep executes the part of the bootstrap state machine's output that must wait until the bootstrap state is on disk.
 func (p *formationProcess) finishStep(out bootstrap.Output, then func()) {
 	r := p.memory
 	if out.Duplicate != nil {

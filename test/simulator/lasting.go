@@ -14,7 +14,8 @@ import (
 // changes" hold during these failures, which a run with temporary failures cannot show. Source of the method:
 // tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 
-// These are the time limits within which the guarantees must hold. Their unit is the election timeout.
+// These are the time limits within which the cluster must meet its guarantees, such as accepting writes again after a permanent
+// failure. Their unit is the election timeout.
 const (
 	progressLimit = 10
 	truthLimit    = 5
@@ -106,8 +107,8 @@ func (s *simulation) checkMajorityServes() {
 	})
 }
 
-// checkTruth checks that the leader reports correctly how many more voters can fail. It stops that many voters, and requires that
-// writes still succeed.
+// checkTruth checks the failure tolerance that the leader reports, which is the number of additional voters that can fail. It
+// stops that many voters, and requires that writes still succeed.
 func (s *simulation) checkTruth() {
 	majority, _ := s.failMinority()
 	s.requireWrites("progress", majority, len(majority), progressLimit)
@@ -150,7 +151,8 @@ func (s *simulation) checkConcurrentChanges() {
 	s.requireWrites("safe changes", s.members, 1, progressLimit)
 }
 
-// checkDeployment replaces all members by new ones, one at a time or all at once.
+// checkDeployment simulates a rolling deployment: it replaces all members by new ones, in groups of one, two or all members. It
+// checks that the new members accept writes.
 func (s *simulation) checkDeployment() {
 	old := slices.Clone(s.members)
 	if s.model.level < machine.Level3 || len(old) > 5 {

@@ -18,8 +18,8 @@ type logWriter struct {
 	votes          []pendingVote // votes in writes that the disk has not acknowledged
 }
 
-// write adds log writes to the queue. It also requests the deletion of all log entries before the
-// index in the argument truncate.
+// write adds writes of the Raft log to the queue. It also requests the deletion of all log entries whose index is lower than the
+// parameter "truncate".
 func (p *process) write(writes []replica.Write, truncate uint64) {
 	p.logWriter.queue = append(p.logWriter.queue, writes...)
 	p.logWriter.truncateBefore = max(p.logWriter.truncateBefore, truncate)

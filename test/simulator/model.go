@@ -110,9 +110,9 @@ func (txn *modelTxn) keys(key, end []byte) []string {
 	return out
 }
 
-// txn executes a transaction. If a transaction with the same request ID was already executed, it
-// returns the stored result instead. The argument complete is false if pieces of an uploaded value
-// are missing.
+// txn executes a transaction. If a transaction with the same request ID was already executed, txn returns the stored result
+// instead. A client can upload a large value in pieces before the transaction; the parameter "complete" is false if some of these
+// pieces are missing.
 func (m *model) txn(t *kv.Txn, complete bool) (*kv.TxnResult, error) {
 	if t.ID.IsZero() {
 		return m.runTxn(t, complete)

@@ -6,8 +6,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// applyCommand applies a committed command to the reference model. It compares the result with the
-// argument got, which is the result from the first member that applied the command.
+// applyCommand applies a committed command to the reference model. It compares the model's result with the result of the first
+// member that applied the command, which is in the parameter "got".
 func (m *model) applyCommand(s *simulation, term uint64, bytes []byte, got any) {
 	c := s.workload.commands[string(bytes)]
 	if c == nil {

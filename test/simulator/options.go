@@ -47,8 +47,9 @@ type Result struct {
 	Committed, Acknowledged, Starts, Elections, CheckedOps int
 	// FirstLevel and LastLevel are the feature levels of the cluster at the start and at the end.
 	FirstLevel, LastLevel uint32
-	// PausedResets and PausedSkips count the snapshots that members installed while they were paused at their memory limit.
-	// PausedResets counts those that replaced the member's log, and PausedSkips those whose index was within its log.
+	// PausedResets and PausedSkips count the snapshots that members installed while they had stopped applying entries for lack of
+	// memory. PausedResets counts the snapshots that replaced the member's Raft log. PausedSkips counts those whose index was within
+	// this log.
 	PausedResets, PausedSkips int
 	// Stats contains more counters, as text.
 	Stats string

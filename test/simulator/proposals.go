@@ -32,9 +32,9 @@ type localProposal struct {
 	done  callback
 }
 
-// propose proposes a command on a member. Some errors guarantee that an attempt was not executed,
-// and propose checks this guarantee. Such an attempt is not counted, and the command must not have
-// been applied more often than the number of counted attempts.
+// propose proposes a command on a member, and counts this attempt. Some errors guarantee that the attempt was not executed. After
+// such an error, propose subtracts the attempt from the count. It then reports a violation if the command was applied more often
+// than the remaining count.
 func (m *member) propose(cmd *command, answer callback) {
 	generation := m.generation
 	cmd.proposed++
@@ -204,7 +204,7 @@ func isNotExecuted(err error) bool {
 	return ok
 }
 
-// failAll returns an error to all clients, because the process has ended.
+// failAll returns an error to all clients that still wait for a proposal, because the member's process has ended.
 func (calls *proposals) failAll() {
 	var all []callback
 	all = append(all, calls.callbacks...)

@@ -75,8 +75,8 @@ func (m *member) open() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Write the cluster ID to the member file already at the first start, because in the simulator a new member runs its replica core
-	// before a leader has admitted it.
+	// Write the cluster ID to the file member.json at the first start, without waiting until a leader has admitted the member. This is
+	// needed because a simulated new member runs its replica core before it is admitted.
 	p.file = facts.File
 	p.file.ID, p.file.ClusterID, p.file.JoinOnly = m.id, clusterID, false
 	p.file.StartCount++

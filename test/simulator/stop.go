@@ -56,7 +56,8 @@ func (p *process) closeLog() {
 	p.log = nil
 }
 
-// await calls next as soon as done returns true, or after this number of election timeouts.
+// await calls the function next as soon as the function done returns true. It calls next at the latest after the given number of
+// election timeouts.
 func (p *process) await(timeouts float64, done func() bool, next func()) {
 	s := p.member.sim
 	deadline := s.loop.now + int64(timeouts*float64(s.settings.election))
@@ -71,7 +72,8 @@ func (p *process) await(timeouts float64, done func() bool, next func()) {
 	p.after(0, poll)
 }
 
-// isNeeded asks the autopilot of the leader whether the member should delay its stop.
+// isNeeded reports whether this member should delay its shutdown because the cluster still needs it as a voter. It asks the
+// autopilot of the leader, and returns true if it cannot reach a leader.
 func (m *member) isNeeded() bool {
 	leader := m.sim.leader()
 	if leader == nil || !m.reaches(leader) {

@@ -59,7 +59,8 @@ func (w *watcher) detach() {
 	w.member = nil
 }
 
-// Wake implements [mvcc.Waker]. It does nothing, because runWatchers polls the watchers after each applied task.
+// Wake implements [mvcc.Waker]. It does nothing, because runWatchers polls the watchers each time that a member has applied log
+// entries.
 func (*watcher) Wake() {}
 
 // readIfWoken reads new changes of the watched keys. It reports a violation if the state machine has not notified the watcher of a

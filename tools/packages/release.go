@@ -29,8 +29,8 @@ func (p *program) setting(key string) string {
 	return ""
 }
 
-// copy copies the binary p to path. The caller uses it in place of the function build if the binary
-// has already been built, so both have the same signature.
+// copy copies the executable p to path. It has the same signature as the function build, so that the caller can use it in place of
+// build if the executable already exists.
 func (p program) copy(path, _ string) (program, error) {
 	data, err := os.ReadFile(p.path)
 	p.path = path

@@ -55,7 +55,7 @@ type holder struct {
 	output *bufio.Reader
 }
 
-// startHolder starts a holder. The caller must call its method stop.
+// startHolder starts a 'concord lock' process that competes for the lock. The caller must call the method stop of the result.
 func (m *member) startHolder() (*holder, error) {
 	h := &holder{cmd: m.command("lock", lockName, "--ttl", m.ttl.String(), "--", "cat")}
 	h.cmd.Stderr = os.Stderr
@@ -82,9 +82,8 @@ func (h *holder) stop() {
 	_ = h.cmd.Wait()    // the holder may have been killed
 }
 
-// handOver starts two 'concord lock' processes for the same lock. It calls the argument end to stop
-// the process that holds the lock. It returns the time until the second process has started its
-// child process.
+// handOver starts two 'concord lock' processes for the same lock. It calls the given function to stop the process that holds the
+// lock. It returns the time until the second process has acquired the lock and started its child process.
 func (m *member) handOver(ctx context.Context, end func(*holder) error) (time.Duration, error) {
 	first, err := m.startHolder()
 	if err != nil {

@@ -167,9 +167,8 @@ type writers struct {
 }
 
 type writer struct {
-	// lastWritten contains one number for each key of this writer: the number that is encoded in
-	// the value that was written last. In insert mode, it covers only the first checkedInserts
-	// keys.
+	// lastWritten identifies the last value that this writer has written to each of its keys: it stores the number that is encoded in
+	// this value. In insert mode, checkedInserts limits how many of the first keys it covers.
 	lastWritten []uint64
 	keys        [][]byte
 }

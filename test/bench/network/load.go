@@ -26,7 +26,7 @@ type measurement struct {
 	cpu time.Duration // CPU time of all servers
 }
 
-// add adds the results of a later measurement. more can be empty.
+// add adds the results of a later measurement to m. An empty measurement changes nothing.
 func (m *measurement) add(more measurement) {
 	if m.Result == nil {
 		*m = more

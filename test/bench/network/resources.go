@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// peerStores contains the stores of the tables that the flag -peers selects.
+// peerStores contains the names of the key-value stores that the benchmark compares if the flag -peers is set.
 var peerStores = []string{"concord", "etcd"}
 
 // compareLine formats a row for the table that compares resource usage. values[i][j] is the result

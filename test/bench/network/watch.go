@@ -80,9 +80,9 @@ func (s *settings) watchingOne(ctx context.Context, plain *servers, prefix bool)
 	return s.changing(ctx, w, plain, func() error { return s.compare(ctx, pair, "put") })
 }
 
-// changing is a measurement phase in which the watched keys change. It calls measure() and writes
-// to these keys until the call returns. It then prints the latency of the watch events. It returns
-// an error unless every event arrived exactly once.
+// changing runs the benchmark phase in which the watched keys change. It calls the given function, and writes to the watched keys
+// until that function returns. It then prints the latency of the watch events. It returns an error unless every event arrived
+// exactly once.
 func (s *settings) changing(ctx context.Context, w *watchers, plain *servers, measure func() error) error {
 	w.reset()
 	before, err := memoryOf(w.c, plain)

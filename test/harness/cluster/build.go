@@ -17,7 +17,8 @@ func Build(ctx context.Context, module, pkg, file string, flags ...string) error
 	if err != nil {
 		return err
 	}
-	// The go command does not cache programs, but it skips the linker if the existing file has the right build ID.
+	// Copy the cached executable to the output file first, to save the time for linking. The go command does not cache executables,
+	// but it skips the linker if the output file already has the right build ID.
 	_ = copyProgram(cached, file)
 	if err := goBuild(ctx, module, pkg, file, flags...); err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// EqualHistories waits until the members return the same records and have none missing, and returns the number
-// of records. It compares the records up to the revision that is current at the call.
+// EqualHistories waits until all members return the same change history without gaps, and returns the number of history records.
+// It compares the records up to the revision that is current at the time of the call.
 func EqualHistories(ctx context.Context, timeout time.Duration, members []*Member) (records int, err error) {
 	var last kv.Revision
 	err = Retry(ctx, timeout, func(ctx context.Context) error {

@@ -87,9 +87,8 @@ type route struct {
 	to     int
 }
 
-// isCut reports whether the proxy currently blocks one direction of a connection. If the argument
-// back is false, this is the direction from the member that opened the connection. Otherwise, it is
-// the direction to this member.
+// isCut reports whether the proxy currently blocks one direction of a connection. If the parameter "back" is false, it checks the
+// data from the member that opened the connection. Otherwise, it checks the data that is sent to this member.
 func (p *Proxy) isCut(r route, back bool) bool {
 	if p.isolated == noMember {
 		return false

@@ -58,7 +58,8 @@ func StartFor(tb testing.TB, cmd *exec.Cmd) *Process {
 // Until is [Retry] for tests: it ends the test if try does not succeed within two minutes.
 func Until(tb testing.TB, what string, try func(context.Context) error) {
 	tb.Helper()
-	// The context of a test has ended when its cleanup functions run, which may also wait.
+	// Ignore the cancellation of the test's context, because cleanup functions may also need to wait, and this context has already
+	// ended when they run.
 	if err := Retry(context.WithoutCancel(tb.Context()), startTimeout, try); err != nil {
 		tb.Fatalf("%s: %v", what, err)
 	}

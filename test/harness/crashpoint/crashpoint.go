@@ -62,7 +62,8 @@ func mayNeedSpace(kind vfs.OpKind) bool {
 	return slices.Contains([]vfs.OpKind{vfs.OpWrite, vfs.OpAllocate, vfs.OpSync, vfs.OpSyncDir, vfs.OpMkdir, vfs.OpRename}, kind)
 }
 
-// call identifies a call in a way that does not depend on the order of goroutines that use different files.
+// call identifies a file system call across test runs. It counts only the earlier calls of the same kind on the same file, so it
+// does not depend on the scheduling of goroutines that use other files.
 type call struct {
 	kind    vfs.OpKind
 	name    string
@@ -110,8 +111,8 @@ func each(t *testing.T, minCalls int, test func(*testing.T, *Disk), allFaults bo
 			}
 		}
 	}
-	// Allow some runs to miss the call at which their fault should occur, because the file system calls of a member depend a
-	// little on the scheduling of its goroutines.
+	// Each run injects its fault at one specific file system call. Accept that some runs never make this call, because the calls of a
+	// member depend a little on the scheduling of its goroutines.
 	if reached < runs*3/4 {
 		t.Fatalf("only %d of %d runs have reached their call", reached, runs)
 	}
@@ -192,7 +193,8 @@ func (d *Disk) setInterrupting(on bool) {
 	d.interrupting = on
 }
 
-// Injected returns the error of the fault, or nil if the operation has not reached it.
+// Injected returns the error of the injected fault. It returns nil if the operation under test has not reached the file system
+// call at which the fault is injected.
 func (d *Disk) Injected() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -21,7 +21,8 @@ const (
 	SecretKey = "test/secret+key"
 )
 
-// Fault handles a request instead of the server. It can call the server.
+// Fault is a function that handles a request in place of the S3 server, to simulate a failure. It can also pass the request on to
+// the normal handler, which is its last argument.
 type Fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
 
 // Server is a running server.

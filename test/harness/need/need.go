@@ -11,7 +11,8 @@ import (
 // IsLong reports whether the long tests run. LONG_TESTS=1 has the effect of the tag long, without compiling the tests again.
 var IsLong = hasTagLong || os.Getenv("LONG_TESTS") == "1"
 
-// That skips the test unless ok is true. what completes the sentence "needs ...".
+// That skips the test unless ok is true. The last argument names the missing requirement, and appears in the skip message "needs
+// ...".
 func That(t testing.TB, ok bool, what string) {
 	t.Helper()
 	if !ok {

@@ -250,8 +250,7 @@ func (p *page) Close() { _ = p.server.Close() }
 
 func (p *page) origin() string { return "http://" + p.listener.Addr().String() }
 
-// show inserts the members' endpoints into the test page. The argument first is the index of the
-// endpoint to which the page's last event stream initially connects.
+// show inserts the members' endpoints into the test page. The page's last event stream initially connects to endpoints[first].
 func (p *page) show(endpoints []string, first int) {
 	var members []string
 	for _, e := range endpoints {

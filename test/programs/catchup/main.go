@@ -1,5 +1,6 @@
-// Catchup stops a follower, writes a backlog, and starts the follower behind a limited link while clients read and write.
-// The follower must catch up, and the link must carry at most twice the missed data. It needs root and iproute2.
+// Catchup stops a follower, and writes data that the follower misses. It then restarts the follower behind a network link with
+// limited bandwidth, while clients read and write. The follower must catch up, and the link must carry at most twice the missed
+// data. The program needs root and iproute2.
 package main
 
 import (

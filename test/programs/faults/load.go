@@ -22,7 +22,8 @@ import (
 // short and the linearizability check is fast.
 const keysPerRound = 200
 
-// On average, one in interruptEvery calls gets a context that ends early, within maxInterruptDelay.
+// The test interrupts some client calls on purpose. interruptEvery is the average number of calls per interrupted call. The
+// context of an interrupted call ends after at most maxInterruptDelay.
 const (
 	interruptEvery    = 20
 	maxInterruptDelay = 2 * time.Millisecond
@@ -143,7 +144,8 @@ func (l *load) count(err error, write, interrupted bool) {
 	}
 }
 
-// counts returns the number of acknowledged writes, of requests whose result is unknown, and of interrupted calls.
+// counts returns three numbers: the acknowledged writes, the requests whose result is unknown, and the calls that ended early
+// because their own context ended.
 func (l *load) counts() (acked, unknown, interrupted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	"github.com/concord-kv/concord/test/harness/cluster"
 )
 
-// settleTime is how long misbehaving clients keep their connections open after the last request.
+// settleTime is how long the test's misbehaving clients keep their connections open after their last request.
 const settleTime = 3 * time.Second
 
 func (b *badClients) settle(ctx context.Context) error {

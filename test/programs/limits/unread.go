@@ -40,7 +40,7 @@ func (b *badClients) leaveResponsesUnread(ctx context.Context) error {
 	return nil
 }
 
-// combinedReads returns the n-th message for a stream. The message combines many small reads.
+// combinedReads returns the n-th message for a gRPC stream. This single message contains many small Range requests.
 func combinedReads(n uint64) any {
 	var batch extension.Batch
 	read, _ := proto.Marshal(&pb.RangeRequest{Key: []byte("none"), Serializable: true})

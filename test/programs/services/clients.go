@@ -106,7 +106,7 @@ func (t *test) addInstances(ctx context.Context, running []*instance, n int) ([]
 
 var instanceAddr = regexp.MustCompile(`\b10\.1\.\d+\.\d+`)
 
-// addrsIn returns the different addresses of instances in a text, sorted.
+// addrsIn returns the addresses of service instances that occur in a text, sorted and without duplicates.
 func addrsIn(text string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(instanceAddr.FindAllString(text, -1))))
 }

@@ -50,7 +50,7 @@ func query(ctx context.Context, server, name string) (a answer, _ error) {
 	return a, nil
 }
 
-// checkAnswer returns an error unless each running member returns want for a service.
+// checkAnswer returns an error unless each running member returns the expected DNS answer for the named service.
 func (t *test) checkAnswer(ctx context.Context, name string, want answer) error {
 	for i, m := range t.members {
 		if m.Process == nil {
@@ -67,7 +67,7 @@ func (t *test) checkAnswer(ctx context.Context, name string, want answer) error 
 	return nil
 }
 
-// awaitAnswer waits until each running member returns want for a service.
+// awaitAnswer waits until each running member returns the expected DNS answer for the named service.
 func (t *test) awaitAnswer(ctx context.Context, name string, want answer) error {
 	return cluster.Retry(ctx, patience, func(ctx context.Context) error { return t.checkAnswer(ctx, name, want) })
 }

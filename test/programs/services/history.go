@@ -41,8 +41,8 @@ type fault struct {
 	// The field began is the time just before the signal was sent. The field elected is the time
 	// when a new leader was observed. If the signal was sent to a follower, both times are equal.
 	began, elected time.Time
-	// The field resumed is the time at which the member was restarted or received SIGCONT. The
-	// field current is the time at which it had caught up with the cluster.
+	// The field "resumed" is the time at which the member was restarted or received SIGCONT. The field "current" is the time at which
+	// the member had caught up with the cluster.
 	resumed, current time.Time
 }
 
@@ -50,8 +50,8 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s of n%d (leader: %t) at %s", unix.SignalName(f.signal), f.member+1, f.leader, f.began.Format(clockFormat))
 }
 
-// absence returns the period in which DNS queries to the member with this fault may fail or return
-// stale data.
+// absence returns the period in which the fault f affects its member. DNS queries to this member may fail or return stale data in
+// this period.
 func (f fault) absence() period { return period{f.began, f.current.Add(cleanLimit)} }
 
 // excuses reports whether the fault explains a failed or stale DNS response from the affected
@@ -76,8 +76,8 @@ type result struct {
 	missing  []error // a running instance disappeared
 	failed   []error // a query failed, or its response reported a mass failure
 
-	// Each duration is the time from stopping an instance until no member returns it in DNS. If a
-	// member had a fault during this time, the duration is in a field with the suffix InFault.
+	// Each duration is the time from stopping a service instance until no member returns it in DNS. The fields with the suffix InFault
+	// contain the measurements during which a fault affected a member. The other two fields contain the remaining measurements.
 	cleanExits, crashes, cleanExitsInFault, crashesInFault []time.Duration
 	// The field responses counts the checked responses. The field lagging counts the responses that
 	// contained a stopped instance because the member had not yet caught up after SIGCONT.
@@ -118,7 +118,8 @@ func (h *history) check() (r result) {
 	return r
 }
 
-// lags reports whether a DNS response contains a stopped instance after its removal deadline.
+// lags reports whether a DNS response still contains a stopped service instance after the deadline for removing this instance from
+// DNS.
 func (h *history) lags(s sample) bool {
 	return slices.ContainsFunc(h.instances, func(in *instance) bool {
 		return !in.stopped.IsZero() && slices.Contains(s.addrs, in.addr) && s.from.After(h.deadline(in))

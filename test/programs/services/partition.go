@@ -22,7 +22,8 @@ import (
 // forwarders contains the addresses of dnsmasq, Unbound and CoreDNS.
 var forwarders = []string{"127.0.0.1:5301", "127.0.0.1:5302", "127.0.0.1:" + forwarderPort}
 
-// partition tests that resolvers and HAProxy prefer the members that have a leader, and use the others if there is none.
+// partition tests DNS resolvers and HAProxy during a network partition. They must prefer the members that can reach a leader. If
+// no member can reach a leader, they must still use the members.
 func (t *test) partition(ctx context.Context) error {
 	var in [2]*instance
 	for i := range in {
@@ -116,8 +117,8 @@ func (t *test) cutOff(ctx context.Context, members ...int) error {
 	return nil
 }
 
-// holdForwarded waits until all resolvers and HAProxy find only one instance, and then queries them repeatedly and requires this result
-// each time.
+// holdForwarded waits until all DNS resolvers and HAProxy find only the given service instance. It then queries them repeatedly,
+// and returns an error if the result changes.
 func holdForwarded(ctx context.Context, want *instance, rounds int, names ...string) error {
 	check := func(ctx context.Context) error {
 		for _, server := range forwarders {

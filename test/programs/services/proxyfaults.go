@@ -75,7 +75,7 @@ func (t *test) proxyFaults(ctx context.Context) error {
 	)
 }
 
-// awaitProxies waits until check succeeds for the URLs of both proxies.
+// awaitProxies waits until the given check succeeds for the URL of nginx and for the URL of HAProxy.
 func awaitProxies(ctx context.Context, timeout time.Duration, check func(url string) error) error {
 	return cluster.Retry(ctx, timeout, func(context.Context) error { return errors.Join(check(nginxURL), check(haproxyURL)) })
 }

@@ -50,7 +50,8 @@ func (t *test) followExample(name, template string) error {
 	return err
 }
 
-// templates sends requests through both proxies without a pause, while the instances change.
+// templates tests the configuration templates for nginx and HAProxy. It continuously sends requests through both proxies while the
+// service instances change.
 func (t *test) templates(ctx context.Context) error {
 	var in []*instance
 	add := func() error {
@@ -153,7 +154,8 @@ func startRequests(ctx context.Context, urls ...string) (stop func() error) {
 	}
 }
 
-// benchTemplate measures the time from the start of a registration until the rendered file contains it.
+// benchTemplate measures how long it takes until a newly registered service instance appears in the file that 'concord template'
+// renders.
 func (t *test) benchTemplate(ctx context.Context) error {
 	const instances, changes = 1000, 30
 	put := func(port int) error {

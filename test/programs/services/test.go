@@ -144,8 +144,7 @@ func awaitCurrent(ctx context.Context, m *cluster.Member) error {
 	}
 }
 
-// leader waits until a running member is the leader, and returns it. It ignores the member in the
-// argument except.
+// leader waits until a running member is the leader, and returns it. It never returns the member in the parameter "except".
 func (t *test) leader(ctx context.Context, except *cluster.Member) (*cluster.Member, error) {
 	candidates := slices.DeleteFunc(slices.Clone(t.members), func(m *cluster.Member) bool { return m == except || m.Process == nil })
 	return cluster.Leader(ctx, t.client, patience, candidates)

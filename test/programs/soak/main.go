@@ -36,7 +36,7 @@ const (
 	electionTimeout = 1500 * time.Millisecond
 	// claimDelay is how long after a failure the cluster status may still be outdated.
 	claimDelay = 3 * electionTimeout
-	// progressLimit is the time after a failure in which writes must resume.
+	// progressLimit is the maximum time from a failure until writes succeed again.
 	progressLimit = 10 * electionTimeout
 	// deadAfter is the time after which the autopilot replaces a failed voter by a learner. It is long enough for the test to
 	// check the cluster status before the replacement.

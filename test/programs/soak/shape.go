@@ -55,8 +55,9 @@ func (c *testCluster) checkMembers(ctx context.Context) (client.ClusterStatus, e
 	return all[0], err
 }
 
-// isLongPause reports whether the autopilot will not move the leadership back to the leader zone in time for this run. This
-// happens if the voter of that zone has failed often. judgement is the autopilot's explanation in the status.
+// isLongPause reports whether the autopilot will wait too long for this test before it moves the leadership back to the configured
+// leader zone. Such a wait occurs if the voter in that zone has often failed as the leader. The parameter is the autopilot's
+// explanation from the cluster status.
 func isLongPause(judgement string) bool {
 	_, left, _ := strings.Cut(judgement, "must wait for another ")
 	pause, _ := time.ParseDuration(left)

@@ -21,11 +21,12 @@ func (r role) String() string {
 	return fmt.Sprintf("%s (voter %t, failed %t)", r.name, r.voter, r.failed)
 }
 
-// checkClaims requests the status from all running members, and compares it with the true state, which it returns.
+// checkClaims requests the cluster status from all running members, and compares it with the true state of the cluster. It returns
+// the true state.
 //
-// The set of failed members does not change during the call, but the autopilot can replace a failed voter, which can only raise
-// the failure tolerance. checkClaims therefore reads the member list after the responses. A status that was true when it was
-// sent is then never rejected.
+// The set of failed members does not change during the call. However, the autopilot can replace a failed voter, which can only
+// raise the failure tolerance. checkClaims therefore reads the member list after it has received the responses, so that it never
+// rejects a status that was true when it was sent.
 func (c *testCluster) checkClaims(ctx context.Context, f *fault) ([]role, error) {
 	claims := make([]*client.ClusterStatus, len(c.members))
 	var requests sync.WaitGroup
@@ -93,8 +94,8 @@ func checkClaim(s *client.ClusterStatus, members []role) error {
 	return nil
 }
 
-// tolerance returns how many more voters can fail after the zone with the name lost has failed. If lost is empty, no zone fails. The result
-// is negative if no majority remains.
+// tolerance returns how many more voters can fail without a loss of the majority. If the parameter "lost" names a zone, all voters
+// in this zone count as failed already. The result is negative if no majority remains.
 func tolerance(members []role, lost string) int {
 	voters, up := 0, 0
 	for _, m := range members {

@@ -111,7 +111,8 @@ func (p program) parseHelp(ctx context.Context, path []string) (*command, error)
 // unlistedFlags contains the flags that a released command may accept although its help omits them.
 var unlistedFlags = []string{"--expect", "--level", "--prefix", "--slow-reader", "--slow-request", "--timeout"}
 
-// listCommands returns the lines for all commands, their flags, and the settings.
+// listCommands returns one line of text for each CLI command, each flag and each setting that the program accepts. The package
+// comment describes the format.
 func (p program) listCommands(ctx context.Context) ([]string, error) {
 	root, err := p.commandTree(ctx)
 	if err != nil {
@@ -169,8 +170,9 @@ func (p program) hasSetting(ctx context.Context, name string) (bool, error) {
 // quotedName matches the string literals that can be the name of a flag.
 var quotedName = regexp.MustCompile(`"([a-z][a-z0-9-]*)"`)
 
-// listEtcdFlags returns the lines for the flags of 'concord etcd'. Its help omits the flags of older
-// etcd versions, so the candidates are the strings in the source file that defines the flags.
+// listEtcdFlags returns one line of text for each flag that 'concord etcd' accepts. The help of this command omits the flags of
+// older etcd versions. listEtcdFlags therefore takes the possible flag names from the string literals in the source file that
+// defines the flags.
 func (p program) listEtcdFlags(ctx context.Context, source string) (lines []string, err error) {
 	var text []byte
 	err = filepath.WalkDir(source, func(path string, d os.DirEntry, err error) error {

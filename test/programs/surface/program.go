@@ -37,8 +37,8 @@ func (p program) parse(ctx context.Context, path []string, flag string) (string,
 	return p.run(ctx, nil, append(slices.Clone(path), exit, flag)...)
 }
 
-// samples contains one value of each type that probeType can detect. No type accepts the sample of
-// an earlier type.
+// samples contains one example value for each flag type that probeType can detect. The order matters: a flag of one type rejects
+// the values of all earlier types, so the first value that a flag accepts identifies its type.
 var samples = []struct{ typ, value string }{
 	{"string", "text"}, {"int", "7"}, {"duration", "3s"}, {"urls", "http://127.0.0.1:7"},
 }

@@ -53,7 +53,8 @@ func (t *upgradeTest) openFiles(ctx context.Context) error {
 	return nil
 }
 
-// withMember starts a member with the arguments start, and repeats each command until it succeeds.
+// withMember starts a member, and then runs each of the given concord commands until it succeeds. The parameter "start" contains
+// the member's command-line arguments.
 func (t *upgradeTest) withMember(ctx context.Context, program, start string, commands []string) (err error) {
 	command := func(args string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, program, strings.Fields(args)...)

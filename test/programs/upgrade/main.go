@@ -120,7 +120,8 @@ func (t *upgradeTest) test(ctx context.Context) error {
 	})
 }
 
-// withCluster forms a cluster with one member per binary, and calls steps while clients write.
+// withCluster forms a cluster with one member for each of the given executables. It then calls the given function while clients
+// write to the cluster.
 func (t *upgradeTest) withCluster(ctx context.Context, name string, programs []string, steps func(context.Context) error) error {
 	t.name, t.members, t.peerAddrs = name, nil, nil
 	for range programs {

@@ -49,7 +49,8 @@ func (t *upgradeTest) roundTrip(ctx context.Context) error {
 	return nil
 }
 
-// checkAndReplace stops a member, lets both versions of Concord check its data directory, and restarts it with the binary program.
+// checkAndReplace stops a member, and runs 'concord check' of both Concord versions on its data directory. It then restarts the
+// member with the given executable.
 func (t *upgradeTest) checkAndReplace(ctx context.Context, m *cluster.Member, program string, kill bool) error {
 	if err := t.awaitAdvice(ctx, m); err != nil {
 		return err

@@ -30,7 +30,8 @@ type syncedLog struct {
 	synced  chan struct{} // closed when pending is on disk
 }
 
-// openLog starts the log of the member name. peers is empty, or a list of NAME=ADDRESS.
+// openLog opens the log of the member with the given name. The parameter "peers" is empty, or a comma-separated list of
+// NAME=ADDRESS.
 func openLog(dir, name, peers string) *syncedLog {
 	must(os.MkdirAll(dir, 0o700))
 	l := &syncedLog{wake: make(chan struct{}, 1), acks: make(chan int, 1024), pending: make([]byte, 4), synced: make(chan struct{})}
