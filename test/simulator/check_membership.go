@@ -28,9 +28,9 @@ func (m *member) recordContact(id uint64) {
 // maxPromotionLag is the maximum number of entries that a learner may lack when it is promoted.
 const maxPromotionLag = 16
 
-// checkAction checks a membership change of the autopilot. The change must not promote a learner
-// that lags behind or has stopped permanently. It must not remove a member too early, and must not
-// reduce the number of failures that the cluster survives.
+// checkAction checks a membership change of the autopilot. The change must not promote a learner that lags behind or has stopped
+// permanently. It may remove a member only if that member has announced its stop, or has been failing for long enough to count as
+// dead. It must not reduce the number of failures that the cluster survives, unless the operator has lowered the number of voters.
 func (s *simulation) checkAction(p *process, a *autopilot.Action) {
 	conf := p.member.expectedLog.conf
 	newVoters := slices.Clone(conf.GetVoters())
