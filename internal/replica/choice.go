@@ -136,18 +136,18 @@ func relationToLog(m SnapshotMeta, log LogReader) (logRelation, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The snapshot conflicts with the log in two cases: its last entry differs from a committed entry, or its term is lower than the
-	// term of the last committed entry, although terms never decrease in a log. Loading a snapshot with such a lower term would undo a
-	// recovery of the cluster, and all later writes.
+	// The snapshot conflicts with the log in two cases. In the first, the snapshot's last entry differs from the committed entry at the
+	// same index. In the second, the snapshot's term is lower than the term of the last committed entry, which is impossible within one
+	// Raft log. Loading a snapshot with such a lower term would undo a recovery of the cluster, and all later writes.
 	if m.Index <= commit || m.Term < commitTerm {
 		return contradicted, nil
 	}
 	return afterLog, nil
 }
 
-// missingSnapshot returns the error for the case that no snapshot from which the log continues could be loaded. failed contains the
-// errors from loading the snapshots. The result wraps them, because only they show whether the data is damaged: a lack of memory or
-// file descriptors is no reason to discard the data.
+// missingSnapshot returns the error for a log that cannot be used, because no snapshot that fits the log could be loaded. The parameter
+// failed contains the errors from loading the snapshots. The result wraps these errors, so that the caller can tell damaged data from
+// other causes. A lack of memory or file descriptors, for example, is no reason to discard the data.
 func (s Stored) missingSnapshot(failed error) error {
 	first, last := s.Log.FirstIndex(), s.Log.LastIndex()
 	switch {
@@ -169,8 +169,9 @@ func (s Stored) checkLogEnd(c Choice) error {
 	case state.Commit > last:
 		return mismatch("the log ends at entry %d, but entry %d was committed", last, state.Commit)
 	case c.ReplacesLog && isOnlyVoter(s.ID, c.Snapshot):
-		// This member is the only voter, so its log once contained every committed entry, and has lost some. With several voters this
-		// state is no error: the member may have received the snapshot from the leader, and crashed before it reset its log.
+		// The log ends before the snapshot. Because this member is the only voter, it has taken the snapshot itself, so the log must have
+		// lost entries. With several voters, a short log is no error: the member may have received the snapshot from the leader, and
+		// crashed before it reset its log.
 		return mismatch("the log ends at entry %d, and lacks the last entry of this member's own snapshot %d", last, c.Snapshot.Index)
 	}
 	return nil

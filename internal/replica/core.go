@@ -227,9 +227,9 @@ func (c *Core) Step(in Input) {
 	default:
 		panic(fmt.Sprintf("replica: unknown input kind %d", in.Kind))
 	}
-	// Pass the new commit index to c.flow now, so that ReadyForGroup accepts the leader's own commands before Take proposes the
-	// commands that followers have forwarded. Otherwise, the leader's own commands would not get into any log entry for as long as the
-	// followers keep forwarding.
+	// Tell the flow control for proposals (c.flow) the new commit index now. ReadyForGroup can then accept the leader's own commands
+	// before the method Take proposes the commands that followers have forwarded. Otherwise, the leader's own commands would not get into
+	// any log entry for as long as the followers keep forwarding.
 	if len(c.forwarded.groups) > 0 {
 		c.flow.committed(c.node.BasicStatus().GetCommit())
 	}
@@ -445,7 +445,7 @@ func (c *Core) updateLeadership() {
 
 func (c *Core) isLeader() bool { return c.state.Role == Leader }
 
-// leadsTerm reports whether this member is the leader, and term is the current term.
+// leadsTerm reports whether this member is the leader, and its current term equals the given term.
 func (c *Core) leadsTerm(term uint64) bool { return c.isLeader() && term == c.state.Term }
 
 // receive processes a message from another member.

@@ -201,9 +201,9 @@ func (c *Core) isConfirmed(p *changeProposal) bool {
 	return p.testIndex != 0 && len(voters)-missing > len(voters)/2
 }
 
-// checkMajorityAfter returns an error if cc removes or demotes a voter, and no majority of the remaining voters works. The cluster
-// could then commit nothing more, not even a change that undoes cc. The leader must check this here, because raft does not, and a
-// check by the requester would miss concurrent changes.
+// checkMajorityAfter returns an error if the configuration change cc would leave the cluster without a working majority of voters. It
+// checks only changes that remove or demote a voter. Without a working majority, the cluster could commit nothing more, not even a change
+// that undoes cc. Raft has no such check. The leader must make it, because the member that requests cc could miss concurrent changes.
 func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	voters, takesVote := c.votersAfter(cc)
 	if !takesVote {
@@ -217,8 +217,8 @@ func (c *Core) checkMajorityAfter(cc *raftpb.ConfChangeV2) error {
 	if majorityStores && d.margin(voters) >= requiredMargin {
 		return nil
 	}
-	// If a majority of the future voters may be running, return ErrChangePending, so that the caller retries. After a start or an
-	// election, the voters need a moment to connect and to test their connections.
+	// Return ErrChangePending, so that the caller retries, if a majority of the voters of the new configuration may be running. These
+	// voters may only need more time: after a start or an election, they must first connect and test their connections.
 	present := filter(voters, d.isPresent)
 	if len(present) > len(voters)/2 {
 		return ErrChangePending

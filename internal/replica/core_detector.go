@@ -115,18 +115,19 @@ type peerHealth struct {
 	workedAt int64    // when it last worked, or became a member
 }
 
-// contact is the arrival time of the last message from a member. at excludes the time for which this process was paused, and realAt
-// includes it.
+// contact records when the last message from a member arrived, on two clocks. The clock of the field "at" stops while this process is
+// suspended. The clock of the field realAt keeps running.
 type contact struct{ at, realAt int64 }
 
 // lagMeter measures for how long an index of a member, such as its acknowledged or applied index, has been behind the commit index. It
 // is not enough to check that the index rises, because the commit index can rise faster.
 type lagMeter struct {
-	// target is the commit index that the member has to reach: the value that the commit index had at the time targetAt. Both fields
-	// stay unchanged until the member's index reaches target.
+	// target is a past value of the commit index, which the measured index of the member must reach. targetAt is the time at which the
+	// commit index had this value. Both fields stay unchanged until the measured index reaches target.
 	target   uint64
 	targetAt int64
-	// currentAsOf is the latest time for which the measured index is known to include all entries that were committed by then.
+	// currentAsOf is the latest time up to which the member is known to have caught up: its acknowledged or applied index includes all
+	// entries that were committed by that time.
 	currentAsOf int64
 }
 
@@ -191,7 +192,7 @@ func (d *detector) track(id uint64) bool {
 // timeouts returns the duration of n election timeouts in nanoseconds.
 func (d *detector) timeouts(n int64) int64 { return n * int64(d.electionTimeout) }
 
-// within reports whether fewer than n election timeouts have passed since the timestamp since, which is on the clock d.now.
+// within reports whether the given timestamp is less than n election timeouts old. The timestamp is on the same clock as d.now.
 func (d *detector) within(n, since int64) bool { return d.now-since < d.timeouts(n) }
 
 // faultOf is the definition of a working member: the result is NoFault if the member works. Only the leader can call it,
@@ -330,9 +331,9 @@ func (d *detector) isPresent(id uint64) bool {
 // isNewLeader reports whether this leader has had its role for less than an election timeout.
 func (d *detector) isNewLeader() bool { return d.within(1, d.roleSince) }
 
-// othersAreSlow reports whether a different leader would also have to wait for a busy voter, such as one with slow log writes. That is
-// the case if another voter is busy, and the remaining voters, without this member, do not form a majority. Changing the leader would
-// then only add an election to the overload.
+// othersAreSlow reports whether a different leader would also have to wait for a busy voter, such as one with slow log writes. Two
+// conditions must hold. At least one other voter is busy. Also, the other voters that are present and not busy are too few for a majority.
+// Changing the leader would then only add an election to the overload.
 func (d *detector) othersAreSlow() bool {
 	busy, ready := 0, 0
 	for _, id := range d.roster.voters {

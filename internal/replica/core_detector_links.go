@@ -122,8 +122,9 @@ func (d *detector) tolerance(stuck bool) int {
 
 // grade says how well a voter would serve as the leader. A higher grade is better.
 //
-// A majority clique is a majority of the voters in which every pair is linked. With up to seven voters, each member of such a clique
-// has a link to a voter with the highest grade, so such a voter becomes the leader after at most two transfers.
+// Two voters are linked if they can exchange large messages. A majority clique is a majority of the voters in which every pair is linked.
+// With up to seven voters, each member of such a clique is linked to a voter with the highest grade. A voter with the highest grade
+// therefore becomes the leader after at most two leadership transfers.
 type grade int64
 
 const (
@@ -163,8 +164,8 @@ func (d *detector) reportsNoFault(id uint64) bool {
 	return d.isOlderProgram(id)
 }
 
-// wouldKeepLeadership reports whether the voter id would be at least as good a leader as this member, so that it would not transfer
-// the leadership back.
+// wouldKeepLeadership reports whether the voter with the given ID would be at least as good a leader as this member. After a leadership
+// transfer, such a voter would not transfer the leadership back.
 func (d *detector) wouldKeepLeadership(id uint64) bool {
 	if !d.roster.isVoter(id) || d.departureOf(id) != Staying {
 		return false

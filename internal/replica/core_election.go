@@ -144,8 +144,8 @@ func (c *Core) campaignOrder(lost uint64) (position int64) {
 	return position
 }
 
-// checkCampaign starts an election if one was planned before the end of the election timeout, and its time (campaignAt) has come. If
-// this member is the only voter, it does not wait for that time.
+// checkCampaign starts a planned early election, which does not wait for the election timeout. The election starts when the time
+// c.election.campaignAt has come, or immediately if this member is the only voter.
 func (c *Core) checkCampaign() {
 	if c.election.campaignAt == 0 || c.replaying() {
 		return
@@ -189,8 +189,9 @@ func (c *Core) campaign() {
 	_ = c.node.Campaign()
 }
 
-// wouldBeBadLeader reports whether this voter should let others campaign first. That is the case if it has recently stepped down as
-// leader (see [State.Resigned]), or if it has a fault or cannot reach a majority while another voter has neither problem.
+// wouldBeBadLeader reports whether this voter should let others campaign first. There are two such cases. In the first, this voter has
+// recently stepped down as leader; see [State.Resigned]. In the second, it has a fault or cannot reach a majority, and another voter has
+// neither problem.
 func (c *Core) wouldBeBadLeader() bool {
 	if c.conf.isOnlyVoter(c.id) {
 		return false
@@ -294,8 +295,8 @@ func (c *Core) mayVote(m *raftpb.Message) bool {
 	if string(m.GetContext()) == campaignTransfer {
 		return true // the leader has ended its read lease
 	}
-	// Do not vote while a read lease may be valid. The leader then serves reads without asking a quorum, so these reads would miss the
-	// writes of a new leader.
+	// Do not vote while the current leader may hold a read lease. During the lease, that leader serves reads without asking a quorum. If
+	// this vote elected a new leader, those reads would miss the new leader's writes.
 	mayHaveOldPromise := c.now < c.election.noVoteUntil
 	promisedToOther := c.now < c.promise.until && m.GetFrom() != c.promise.leader
 	if mayHaveOldPromise || promisedToOther {

@@ -24,8 +24,8 @@ type Memory struct {
 	Size, Limit int64
 	// Full means that the member accepts no more data. Scarce means that it is full, or nearly so.
 	Full, Scarce bool
-	// Room is the largest size of the state at which the member is not yet nearly full (Scarce). MaxSize is the largest size of the
-	// state that the member can safely hold for a short time.
+	// Room and MaxSize are two limits for the size of the state machine, in bytes. Above Room, the member's memory counts as nearly full
+	// (see the field Scarce). MaxSize is the most that the member can safely hold for a short time.
 	Room, MaxSize int64
 }
 
@@ -133,9 +133,11 @@ func (c *Core) recordMemory(from uint64, m noticeMessage) {
 	}
 }
 
-// followLeaderSize detects a change of the leader, and then takes the size of the new leader's state from its last [noticeMessage],
-// because entries can arrive before the next one. Only the size of the leader's state may make this member pause for lack of memory: a
-// paused member does not campaign, so if other sizes counted, a learner with a large state could prevent every election.
+// followLeaderSize records the size of the leader's state machine when the leader has changed. It takes the size from the last
+// [noticeMessage] of the new leader, because log entries can arrive before that leader's next notice.
+//
+// This member stops applying entries if the recorded size does not fit into its memory, and then does not campaign either. The sizes of
+// other members are therefore ignored: otherwise, a learner with a large state could prevent every election.
 func (c *Core) followLeaderSize() {
 	leader := c.state.Leader
 	if leader == c.memory.leader {
@@ -289,8 +291,8 @@ func (c *Core) sendFittingSnapshot(id uint64) {
 // offerWhilePaused passes a received snapshot to raft while this member is paused for lack of memory. If the snapshot is accepted, it
 // replaces the committed entries that wait to be applied.
 func (c *Core) offerWhilePaused(m *raftpb.Message) {
-	// Wait until no task, log write or output of raft is pending. skipTo may restart raft from the storage, which must then contain
-	// the whole state of raft.
+	// Do not install the snapshot while a state machine task, a log write or output of raft is pending. The reason is that the method
+	// skipTo may restart raft from the storage, so raft must not have any state that the storage lacks.
 	if len(c.tasks.issued) > 0 || len(c.writes.pending) > 0 || c.node.HasReady() {
 		return
 	}

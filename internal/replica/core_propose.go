@@ -33,10 +33,9 @@ func (f *proposalFlow) committed(index uint64) {
 // previous entry. It can then prepare the new entry while the disk still writes the previous one.
 const largeEntry = 64 << 10
 
-// allows reports whether another log entry may be proposed. The argument inProgress is the number
-// of uncommitted entries. If few commands are waiting, only one entry may be uncommitted, because
-// one large entry costs less than two small ones. If many are waiting, the limit is 2 entries. On
-// slow disks it is 4, because measurements have shown that this increases the throughput.
+// allows reports whether another log entry may be proposed. The argument inProgress is the number of uncommitted entries. If few commands
+// are waiting, only one entry may be uncommitted, because one large entry costs less than two small ones. If many commands are waiting,
+// two entries may be uncommitted. On slow disks, four may be, because measurements have shown that this increases the throughput.
 func (f *proposalFlow) allows(inProgress, count int, bytes int64, c *Core) bool {
 	if inProgress == 0 {
 		return true

@@ -33,8 +33,8 @@ func (s Standing) Compare(other Standing) int {
 	return cmp.Or(slices.Compare(s.key(), other.key()), cmp.Compare(s.match, other.match))
 }
 
-// key converts the properties of a voter to a list of numbers for a comparison, most important first. A higher number means a better
-// leader. The field match is not included.
+// key converts the fields of s to a list of numbers by which voters are compared, most important first. A higher number means a better
+// leader. The field s.match is not part of the list.
 func (s Standing) key() []int64 {
 	return []int64{
 		oneIf(s.responds),

@@ -17,7 +17,8 @@ type readRequest struct {
 	sent    bool
 	attempt uint64
 	sentAt  int64
-	// first is the attempt number of the first ReadIndex request for this read. A response to it or to any retry is valid.
+	// first is the attempt number with which this read began. Each retry of the ReadIndex request gets a higher number. A response is
+	// valid for this read if it belongs to the first attempt or to any retry.
 	first uint64
 
 	// waitingForCommit contains read requests of followers that this leader can answer after it has

@@ -234,8 +234,8 @@ func (c *Core) offerSnapshot() {
 	_ = c.node.Step(m)
 }
 
-// readdressSnapshot rewrites the message of a snapshot that an earlier leader has sent, so that it has the ID and term of the current
-// leader. Otherwise raft would ignore the message, and a transfer that takes longer than a term would never succeed. This is safe,
+// readdressSnapshot makes a snapshot from an earlier leader look as if the current leader had sent it: it replaces the sender and the term
+// in the MsgSnap. Otherwise raft would ignore the message, and a snapshot transfer that outlasts a term would never succeed. This is safe,
 // because a snapshot contains only committed entries, which every later leader has too.
 func (c *Core) readdressSnapshot() {
 	m := c.snapshots.offered

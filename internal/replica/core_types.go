@@ -291,7 +291,8 @@ type State struct {
 	// PausedRoom is the size in bytes of the largest state that any paused voter could hold; see [Memory.Room]. A paused voter has
 	// stopped applying entries for lack of memory. PausedRoom is 0 if there is no such voter, or if this member is not the leader.
 	PausedRoom int64
-	// LostIndex is the index of an entry that this member has committed and that a later leader lacks, or 0.
+	// LostIndex is normally 0. If the log of a later leader lacks an entry that this member has committed, LostIndex is the index of that
+	// entry.
 	LostIndex uint64
 
 	minTime    int64 // greatest cluster time in the log, in milliseconds

@@ -130,9 +130,8 @@ func (c *Core) checkMessage(m *raftpb.Message) error {
 	case raftpb.MsgApp:
 		return checkAppend(m)
 	case raftpb.MsgAppResp:
-		// Reject an acknowledgement of entries after lastIndex, because this leader has not sent
-		// such entries since its process started. A follower can have them only if this leader sent
-		// them before a crash and lost them in the crash.
+		// Reject a follower's acknowledgement of entries beyond the end of this leader's log. A follower can have such entries only if
+		// this leader sent them and then lost them in a crash.
 		if c.leadsTerm(m.GetTerm()) && m.GetIndex() > c.writes.lastIndex {
 			return fmt.Errorf("the follower acknowledged entry %d, but the log of the leader ends at entry %d", m.GetIndex(), c.writes.lastIndex)
 		}
@@ -214,8 +213,8 @@ func (c *Core) checkCommitted(m *raftpb.Message) {
 	}
 }
 
-// contradictsLog reports whether the log of this member has an entry with the index of p but a different term, or must have had such an
-// entry before the log was compacted.
+// contradictsLog reports whether this member's log has an entry at p.Index whose term differs from p.Term. If that entry was compacted,
+// its term is unknown. The result is then true only if p.Term is higher than the term of the last compacted entry.
 func (c *Core) contradictsLog(p LogPosition) bool {
 	own, err := c.storage.Term(p.Index)
 	if errors.Is(err, raft.ErrCompacted) {

@@ -31,8 +31,9 @@ func (c *Core) addAppliedEntry(m *raftpb.Message) {
 	m.RejectHint = new(term)
 }
 
-// commitAppliedEntry commits the log up to the entry that the sender of the vote message m has applied, if this member's log contains
-// that entry. This is safe, because two Raft logs that contain the same entry are equal up to that entry.
+// commitAppliedEntry advances this member's commit index with the help of the vote request or response m. The message names a log entry
+// that its sender has applied. If this member's log contains the same entry, commitAppliedEntry commits the log up to it. This is safe,
+// because two Raft logs that contain the same entry are equal up to that entry.
 func (c *Core) commitAppliedEntry(m *raftpb.Message) {
 	status := c.node.BasicStatus()
 	if status.Lead != raft.None || m.GetCommit() <= status.GetCommit() {

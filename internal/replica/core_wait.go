@@ -56,8 +56,9 @@ func (c *Core) nextPeriodicTick() int64 {
 		}
 		return c.lastTick + tick*int64(c.heartbeatTicks()-c.ticksSinceHeartbeat)
 	}
-	// Request the next tick within two heartbeat intervals. If the process is suspended, the core excludes only the time after the
-	// requested tick from its timers. A tick far in the future would therefore let a suspension count towards the election timeout.
+	// Request the next tick within two heartbeat intervals. The core notices a suspension of the process only because a tick arrives late,
+	// and stops its timers only for that delay. With a tick far in the future, the part of a suspension before the tick would count
+	// towards the election timeout.
 	left := c.election.timeout - (c.runTime() - c.election.timerStart)
 	return c.now + min(max(left, tick), 2*heartbeat)
 }

@@ -55,8 +55,8 @@ type Options struct {
 	// SnapshotBytes is the number of bytes by which the log grows before the replica takes the next
 	// snapshot. If the last snapshot is larger, its size applies instead. The default is 64 MiB.
 	SnapshotBytes int64
-	// CatchUpBytes is the maximum size of the log entries that are retained only for slow
-	// followers. The default is twice the larger of SnapshotBytes and the size of the last snapshot, plus SnapshotBytes.
+	// CatchUpBytes is the maximum size of the log entries that are retained only for slow followers. The default is 2*max(SnapshotBytes,
+	// size of the last snapshot) + SnapshotBytes.
 	CatchUpBytes int64
 }
 

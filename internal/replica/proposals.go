@@ -81,9 +81,9 @@ func (r *Replica) Pending() (count int, bytes int64) {
 	return r.proposals.count, r.proposals.bytes
 }
 
-// add appends a copy of cmd to the current group of commands, where cmd may wait up to delay for
-// more commands. wake is true if the caller must wake the Raft core: for the first command of a
-// group, and when the group reaches 16, 32, 64, … commands.
+// add appends a copy of cmd to the current group of commands. The parameter delay is the longest time for which cmd may wait for more
+// commands. The result wake is true if the caller must wake the Raft core: for the first command of a group, and when the group reaches
+// 16, 32, 64, … commands.
 func (p *proposals) add(cmd []byte, delay time.Duration) (w *waiter, wake bool, err error) {
 	w = newWaiter(&p.waiters)
 	p.mu.Lock()
@@ -236,8 +236,8 @@ func (p *proposals) addTermBound(term uint64, cmd []byte) (*waiter, error) {
 	return w, nil
 }
 
-// takeTermBound returns the oldest group with a required term that the Raft core has not
-// received, or nil.
+// takeTermBound returns the next group of commands that only the leader of a specific term may append; see [Group.RequiredTerm]. It
+// returns nil if the Raft core has already received all such groups.
 func (p *proposals) takeTermBound() *Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -149,16 +149,16 @@ func (r *Replica) createSnapshot(info SnapshotInfo, hash uint64, write func(io.W
 	return m, list[len(list)-1].Index, nil
 }
 
-// removeOldSnapshots removes the snapshots up to index, except the newest of them. It is called
-// before a new snapshot is written, so that the disk never contains more than two snapshots.
+// removeOldSnapshots considers the snapshots whose index is at most the given index, and removes all of them except the newest. It is
+// called before a new snapshot is written, so that the disk never contains more than two snapshots.
 func (r *Replica) removeOldSnapshots(index uint64) {
 	if err := r.removeOldFiles(index); err != nil {
 		r.cfg.Logger.Warn("cannot remove old snapshots", "error", err)
 	}
 }
 
-// removeOldFiles removes the snapshots up to index except the newest of them, and the log entries that only the removed snapshots
-// need. Otherwise, the disk might lack the space for the next snapshot.
+// removeOldFiles frees disk space for the next snapshot. Of the snapshots whose index is at most the given index, it retains only the
+// newest. It then lets the core remove the log entries that only the removed snapshots needed.
 func (r *Replica) removeOldFiles(index uint64) error {
 	if err := RemoveOldSnapshots(r.cfg.Snapshots, index, 1); err != nil {
 		return err
@@ -173,8 +173,8 @@ func (r *Replica) snapshotsUpTo(index uint64) []SnapshotMeta {
 	return slices.DeleteFunc(r.cfg.Snapshots.List(), func(m SnapshotMeta) bool { return m.Index > index })
 }
 
-// RemoveOldSnapshots retains only the newest n of the snapshots up to index. It also
-// retains all snapshots after index, which were received and are not installed yet.
+// RemoveOldSnapshots considers the snapshots whose index is at most the given index, and retains only the newest n of them. It retains all
+// snapshots with a higher index, because these were received from a leader and are not installed yet.
 func RemoveOldSnapshots(s interface {
 	List() []SnapshotMeta
 	Retain(n int) error

@@ -19,8 +19,9 @@ type Settings struct {
 	// Peers is the member list: the addresses of every member by name, including this process. All
 	// members must use the same names. Nil means that there is no list.
 	Peers map[string][]string
-	// Expect is the number of processes that form a new cluster without a member list. All processes must
-	// have the same value. It must be more than half of all processes that are started without data.
+	// Expect is the number of processes that form a new cluster if there is no member list. All processes must have the same value. The
+	// value must be more than half of the number of processes that are started without data, because otherwise two separate clusters could
+	// form.
 	Expect int
 	// Addrs are the peer addresses of this process. They are ignored if there is a member list.
 	Addrs []string
@@ -35,7 +36,8 @@ type Settings struct {
 	History bool
 	// Level is the highest feature level that this process accepts for a new cluster; see [Proposal.Level].
 	Level uint32
-	// JoinOnly is true if this process neither makes nor accepts proposals. It waits for an existing cluster.
+	// JoinOnly is true if this process must not help to form a new cluster: it neither makes nor accepts proposals for one. It only waits
+	// until it finds an existing cluster.
 	JoinOnly bool
 	Timeouts
 }

@@ -7,10 +7,9 @@ import (
 	"slices"
 )
 
-// checkExistingCluster sets out.Err if a cluster was formed without this process, and reports
-// whether the bootstrap can end. If this process has made a proposal, it must first withdraw the
-// proposal. If it has accepted a proposal, it must first wait for the result. Otherwise, two
-// clusters could count this process as a member.
+// checkExistingCluster sets out.Err if a cluster was formed without this process, and reports whether the bootstrap can end. The bootstrap
+// cannot end while this process takes part in a proposal for a new cluster, because two clusters could then count this process as a
+// member. The process must first withdraw its own proposal, or wait for the result of a proposal that it has accepted.
 func (m *Machine) checkExistingCluster(out *Output) bool {
 	for _, key := range slices.Sorted(maps.Keys(m.peers)) {
 		o := m.peers[key]
@@ -150,11 +149,11 @@ func (m *Machine) ready(available int) bool {
 	return allAvailable || majorityHasWaited
 }
 
-// resolvePromise checks the result of the proposal that this process has accepted. If the proposal
-// has succeeded or failed, this process leaves the phase Promised.
+// resolvePromise checks the result of the proposal for a new cluster that this process has accepted. If the proposal has succeeded or
+// failed, this process leaves the phase Promised.
 //
-// A promise never ends because of a timeout. The silent proposer may already have formed the cluster, and a second promise
-// would then make this process a member of two clusters.
+// A timeout alone never ends this phase, because a proposer that does not respond may already have formed the cluster. If this process
+// then accepted a second proposal, it would become a member of two clusters.
 func (m *Machine) resolvePromise() bool {
 	p := m.rec.Proposal
 	for _, o := range m.peers { // any order: one match is enough
@@ -188,8 +187,8 @@ func (m *Machine) provesSuccess(o *peer, p *Proposal) bool {
 	if o.status == nil || !o.status.Record.isFormedIn(p.Cluster) {
 		return false
 	}
-	// If this process has abandoned the proposal p, it ignores the proposer's claim that the proposed cluster was formed, because the
-	// other members may already have withdrawn their acceptance of p.
+	// The proposer may claim that its proposal p has formed a cluster. Ignore this claim if this process has already abandoned p, because
+	// the other members may have withdrawn their acceptance of p too.
 	ignored := m.rec.hasAbandoned(p) && o.status.Record.ID == p.Proposer
 	return !ignored
 }

@@ -34,8 +34,8 @@ type Proposal struct {
 	// History is true if the new cluster records the history of its key changes from the start. It is true only if all members that
 	// responded to the proposer have set [Settings.History]. Versions of Concord with feature level 1 never set this field.
 	History bool `json:"history,omitempty"`
-	// Level is the feature level with which the new cluster starts, unless the field History requires a higher one. It is the lowest
-	// [Status.Level] among the members that have responded to the proposer.
+	// Level is the feature level with which the new cluster starts. It is the lowest [Status.Level] among the members that have responded
+	// to the proposer. If the field History is set and requires a higher feature level, the cluster starts with that higher one.
 	Level uint32 `json:"level,omitempty"`
 }
 

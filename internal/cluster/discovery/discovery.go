@@ -171,11 +171,11 @@ type Conflict struct {
 type ConflictKind string
 
 const (
-	// TwoClusters means that A and B have the same cluster name and secret, but belong to different
-	// clusters. Clusters cannot be merged.
+	// TwoClusters means that the two processes of a [Conflict] have the same cluster name and secret, but belong to different clusters.
+	// Clusters cannot be merged.
 	TwoClusters ConflictKind = "two clusters with the same name and secret"
-	// DuplicateID means that B uses the ID of this process: both run on the same data directory or
-	// on copies of it.
+	// DuplicateID means that the process in [Conflict.B] has the same ID as this process. The two processes run on the same data
+	// directory, or on copies of it.
 	DuplicateID ConflictKind = "two processes with the same ID"
 )
 

@@ -284,9 +284,9 @@ func (r *registry) addForeign(s ForeignProcess, host string) {
 	r.wakeDispatch()
 }
 
-// gossipTargets returns the gossip addresses of the known processes that do not gossip with this
-// process. The parameter connected contains the IDs of the processes that already gossip with it.
-// gossipTargets also sets their LastSeen to the current time.
+// gossipTargets returns the gossip addresses of the known processes that do not gossip with this process yet. The parameter connected
+// contains the IDs of the processes that already do. For each of these connected processes, gossipTargets sets LastSeen to the current
+// time.
 func (r *registry) gossipTargets(connected map[uint64]bool) (addrs []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

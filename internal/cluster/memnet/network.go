@@ -196,8 +196,8 @@ func (n *Network) updateLinks() {
 	}
 }
 
-// Stop simulates the end of the process at addr: it closes the listener and all
-// connections. The process cannot dial until Listen is called again.
+// Stop simulates the end of the process at addr: it closes the listener and all connections of that address. No new connection can be
+// opened from addr until Listen is called for it again.
 func (n *Network) Stop(addr string) {
 	n.mu.Lock()
 	n.stopped[addr] = true

@@ -56,16 +56,17 @@ type inboundLink struct {
 	previousDone        <-chan struct{} // closed when the previous link has ended; nil if there was none
 	done                chan struct{}   // closed after the last message was delivered
 
-	// lastUsed is the sequence number of the inbound link that connEnded reports as lost when this link ends, or 0 if no loss is to be
-	// reported. Once a message or ping has arrived on this link, lastUsed is this link's own number. Until then, it is the number of
-	// the working link that this link has replaced, if there was one.
+	// lastUsed identifies the newest link from this peer that is known to have worked, by its sequence number. When this link ends,
+	// connEnded reports the identified link as lost. Once a message or ping has arrived on this link, lastUsed is this link's own number.
+	// Until then, it is the number of the working link that this link has replaced. If there was none, it is 0, and no loss is reported.
 	lastUsed atomic.Uint64
 
 	// Guarded by t.mu.
 	conns  [channels]net.Conn
 	active int  // number of open connections
 	closed bool // after a failure, after RemovePeer, or replaced by a newer link
-	// contested is when this member first rejected a second process with the ID of the peer, or the zero time.
+	// contested is the time at which this member first rejected another process that claimed the same member ID as the connected peer. It
+	// is the zero time if there was no such rejection.
 	contested time.Time
 }
 

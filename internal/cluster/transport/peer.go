@@ -257,9 +257,9 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// reportUp calls Handler.PeerUp to report that the peer is reachable through the outbound link l. If l was opened before the last call
-// of Handler.PeerDown, l may be broken too. reportUp then does nothing until the peer has responded to a ping that was sent after that
-// call.
+// reportUp calls Handler.PeerUp to report that the peer is reachable through the outbound link l. If the peer was reported as down after l
+// was opened, l may be broken too. In that case, reportUp does nothing until the peer has responded to a ping that was sent after the call
+// of Handler.PeerDown.
 func (p *peer) reportUp(l *outboundLink) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -75,8 +75,8 @@ type Handler interface {
 
 // Config configures a Transport. ID, Listener, Dial and Handler are required.
 type Config struct {
-	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the
-	// transport handles only calls until SetCluster is called.
+	// ID is the ID of this member, never 0. Cluster is the ID of its cluster. If Cluster is 0, the transport handles only single requests
+	// (see [Transport.Call]) until SetCluster sets a cluster ID.
 	ID, Cluster uint64
 	// Scope is a label that distinguishes a cluster from a copy of it, which has the same IDs and keys. Two processes with different
 	// scopes reject all connections from each other. A process with an empty scope can connect to any scope.
@@ -105,8 +105,8 @@ type Config struct {
 	// MaxMessage is the maximum message size in bytes. The default of 72 MiB is enough for a
 	// request of 64 MiB with its keys and headers.
 	MaxMessage int
-	// MaxCall is the maximum size in bytes of a request, a response and a stream header; default 1
-	// MiB.
+	// MaxCall is the maximum size in bytes of the request and of the response of [Transport.Call]. It also limits the header of a stream.
+	// The default is 1 MiB.
 	MaxCall int
 	// QueueBytes is the maximum size of each send queue for the channels Append and Bulk (one queue per peer and channel). The limit
 	// for Control is a sixteenth of QueueBytes. An empty queue accepts one message of any allowed size. The default is MaxMessage plus
@@ -310,9 +310,9 @@ func (t *Transport) RemovePeer(id uint64) {
 	t.closeInbound(id)
 }
 
-// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. The transport then
-// rejects the members in removed, and all unknown members, so that they cannot send Raft messages. The reject reason is [OtherHistory]
-// and not [Removed], because these members must not conclude that their own cluster has removed them.
+// Separate protects a recovered cluster from its former members, which can still run with the same cluster ID. After the call, the
+// transport rejects connections from the given member IDs and from all unknown members, so that they cannot send Raft messages. The reject
+// reason is [OtherHistory]. With the reason [Removed], these members would wrongly conclude that their own cluster has removed them.
 func (t *Transport) Separate(removed []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -324,8 +324,9 @@ func (t *Transport) Separate(removed []uint64) {
 	}
 }
 
-// inOtherHistory reports whether this member must reject the member id because its own cluster was recovered without that member. That
-// is the case if [Transport.Separate] was called, and id was passed to it or is unknown. mu must be held.
+// inOtherHistory reports whether connections from the member with the given ID must be rejected, because this cluster was recovered
+// without that member. This applies only after a call of [Transport.Separate], to the IDs in that call and to unknown IDs. mu must be
+// held.
 func (t *Transport) inOtherHistory(id uint64) bool {
 	if len(t.separated) == 0 {
 		return false

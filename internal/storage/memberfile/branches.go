@@ -23,12 +23,12 @@ type Branches struct {
 	// Others lists the members that have responded to this member, but that a recovery has separated from it. Each such member is a
 	// conflict, because two parts of the cluster continue independently.
 	Others []Other `json:"others,omitempty"`
-	// Discardable is set if the member has detected a conflict (see Others) while it ran without --rejoin. A start with --rejoin
-	// discards the conflicting data only if Discardable is set. Otherwise, an option that an operator had set earlier and forgotten
-	// would decide which data is discarded.
+	// Discardable permits a start with --rejoin to discard this member's data. It is set if the member, while it ran without --rejoin, has
+	// found that a recovery has split the cluster; see the field Others. Without this flag, a --rejoin option that an operator had set
+	// earlier and forgotten would decide which part of the cluster loses its data.
 	Discardable bool `json:"discardable,omitempty"`
-	// Keepable is set if the member has detected a conflict (see Others) while it ran without --keep-data. Only then does a start with
-	// --keep-data resolve the conflict in favor of this member's data.
+	// Keepable permits a start with --keep-data to choose this member's data over that of the members in the field Others. It is set if
+	// the member, while it ran without --keep-data, has found that a recovery has separated it from those members.
 	Keepable bool `json:"keepable,omitempty"`
 }
 

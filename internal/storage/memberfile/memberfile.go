@@ -59,7 +59,8 @@ type File struct {
 	// LossIsFinal equals LogLost; Save sets it. The field exists to stop releases up to 0.4.0, which would clear LogLost and vote
 	// again. Those releases do not know this field, so they treat the file as damaged.
 	LossIsFinal bool `json:"lost_final,omitempty"`
-	// HealedAt is when the member last discarded damaged data by itself, in seconds since 1970. It needs feature level 4.
+	// HealedAt is when the member last discarded damaged data without an operator, in seconds since 1970. Using this field requires
+	// feature level 4.
 	HealedAt int64 `json:"healed_at,omitempty"`
 	// StartCount is the number of times that the member has started. If this number decreases, the
 	// data directory was replaced by an old copy.

@@ -409,7 +409,7 @@ func (s *Store) Retain(n int) error {
 			}
 			continue
 		}
-		// A damaged snapshot does not count. Otherwise, Retain could remove the only intact one.
+		// Do not count a damaged snapshot among the n snapshots to keep. Otherwise, Retain could remove the only intact snapshot.
 		if f.damage != nil {
 			continue
 		}

@@ -14,8 +14,9 @@ type Facts struct {
 	// Conflict is true if the member has found another history of its cluster: members that have continued separately
 	// after a recovery. It is also true if branches.json, which records such conflicts, cannot be read.
 	Conflict bool
-	// Discardable is true if the member has detected the conflict while Options.Rejoin was off. Rejoin discards the data only in this
-	// case. Otherwise, a Rejoin setting that an operator has forgotten to remove would discard the data in a later conflict.
+	// Discardable is true if Options.Rejoin was off when the member detected the conflict that the field Conflict reports. Only then does
+	// Options.Rejoin discard the member's conflicting data. Without this rule, a Rejoin setting that an operator has forgotten to remove
+	// would discard the data in a later conflict.
 	Discardable bool
 
 	// The caller of Inspect adds the following facts.
@@ -124,13 +125,15 @@ const (
 type Decision struct {
 	Action Action
 	State  State
-	// Automatic is true if the member discards its data without an operator's request, and nothing suggests that this data contains
-	// writes that the cluster lacks (neither File.DataMismatch nor Conflict is set in [Facts]). The member may then delete the
-	// discarded data after its next automatic Discard. Otherwise, discarded data stays until an operator deletes it.
+	// Automatic is true if the member discards its data without an operator's request, and the cluster is believed to have all writes in
+	// this data. The second condition means that neither File.DataMismatch nor Conflict is set in [Facts].
+	//
+	// Discarded data is moved to another directory. If Automatic is true, the member may delete that directory after its next automatic
+	// Discard. Otherwise, the directory stays until an operator deletes it.
 	Automatic bool
 }
 
-// Decide returns what a member does with its directory.
+// Decide returns what a starting member does with its data directory, for example use the data, discard it, or refuse to start.
 func Decide(f Facts, o Options) Decision {
 	state := stateOf(f, o)
 	action := actionFor(state, f, o)
@@ -217,8 +220,9 @@ func actionFor(s State, f Facts, o Options) Action {
 	return actionAfterLoss(f, o)
 }
 
-// actionAfterLoss decides whether a member replaces its data automatically in the states LostIdentity, LostLog, LostEntries and
-// Damaged. It never returns Run, because the member may have lost a vote or an acknowledged entry.
+// actionAfterLoss decides whether a member that has lost data may discard the rest and get a new copy from the cluster, without an
+// operator. It handles the states LostIdentity, LostLog, LostEntries and Damaged. It never returns the action Run, because the member may
+// have lost a vote or an acknowledged entry.
 func actionAfterLoss(f Facts, o Options) Action {
 	mayHeal := o.Heal && !o.KeepData && !o.OperatorManaged
 	knowsCluster := f.File.ClusterID != 0

@@ -67,8 +67,8 @@ func (c nameChange) touches(d *memDir) bool {
 	return slices.ContainsFunc(c.bindings, func(b binding) bool { return b.at.dir == d })
 }
 
-// needs reports whether the name change c may survive a simulated crash only if the name change in the argument earlier survives too.
-// Without this dependency, a crash could leave a file with two names, or in a removed directory.
+// needs reports whether the change c of a file name depends on the given earlier change. A simulated crash that loses the earlier change
+// must then lose c too. Otherwise, the crash could leave a file with two names, or a file in a removed directory.
 func (c nameChange) needs(earlier nameChange) bool {
 	for _, b := range earlier.bindings {
 		sameName := slices.ContainsFunc(c.bindings, func(own binding) bool { return own.at == b.at })

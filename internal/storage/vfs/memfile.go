@@ -178,8 +178,8 @@ func (u undo) slice(lo, hi int64) undo {
 	return v
 }
 
-// crash reverts unsynced writes, starting with the newest. rng decides how many writes
-// of each sector are reverted. keep is the probability that a write survives.
+// crash simulates a power failure for one file: it reverts unsynced writes, starting with the newest. The random generator rng decides how
+// many writes of each sector are reverted. The parameter keep is the probability that a write survives.
 func (n *inode) crash(rng *rand.Rand, keep float64) {
 	kept := make(map[int64]bool)
 	for _, u := range slices.Backward(n.undo) {

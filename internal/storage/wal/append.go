@@ -26,9 +26,9 @@ func (l *Log) Append(batches ...Batch) error {
 	if size == 0 || err != nil {
 		return err
 	}
-	// Leave some sectors of the segment unused, so that the log can still be truncated on a full disk. TruncateBefore needs one sector
-	// for its own write. After a write with entries, more sectors stay unused, because the log must record the position of a snapshot
-	// before TruncateBefore can remove anything.
+	// Leave some sectors of the segment unused, so that the log can still be truncated on a full disk. TruncateBefore needs one sector for
+	// its own write. A write that contains entries leaves more sectors unused: before these entries can be truncated, another write must
+	// record the position of a snapshot.
 	spare := int64(1)
 	if slices.ContainsFunc(batches, func(b Batch) bool { return len(b.Entries) > 0 }) {
 		spare = 4

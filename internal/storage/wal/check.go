@@ -54,8 +54,9 @@ func (l *Log) findCurrent(dir string) error {
 	return err
 }
 
-// AbandonDeleted reports whether the current segment no longer exists under its name. In that case, the log treats all its
-// segments as damaged, as after [Log.Check]. This includes the prepared segments, which were probably deleted too.
+// AbandonDeleted reports whether the file of the current segment was deleted or moved. If so, it marks all segments as damaged, so that
+// later writes go to a new segment; see [Log.Check]. It also marks the empty segments that were created in advance, because these were
+// probably deleted too.
 func (l *Log) AbandonDeleted(dir string) bool {
 	if !errors.Is(l.findCurrent(dir), fs.ErrNotExist) {
 		return false
@@ -74,9 +75,9 @@ func (l *Log) markDamaged(number uint64) {
 	}
 }
 
-// Check verifies the written sectors, and copies them to w. w can slow the check down by blocking, or abort it by returning an
-// error. After a *CorruptError, the log continues in an intact segment, and [Log.Damaged] is true until TruncateBefore has
-// removed the damaged segment.
+// Check verifies the checksums of all written sectors of the log, and copies these sectors to w. The writer w can slow the check down by
+// blocking, or abort it by returning an error. If Check returns a *CorruptError, later writes go to an intact segment. [Log.Damaged] is
+// then true until TruncateBefore has removed the damaged segment.
 func (l *Log) Check(dir string, w io.Writer) error {
 	for _, seg := range slices.Backward(l.inUse()) {
 		path := segmentPath(dir, seg.header.number)
@@ -101,8 +102,8 @@ func (l *Log) Check(dir string, w io.Writer) error {
 }
 
 // Overwritten reports whether the current segment file lacks a recent write, which happens if someone copies an older version over the
-// file. It checks only two places: the oldest write since the previous call of Overwritten, and the start of the newest write. If a
-// write is missing, the log continues in an intact segment, as after [Log.Check].
+// file. It reads only two samples: the oldest write since the previous call of Overwritten, and the start of the newest write. If a write
+// is missing, it marks the segment as damaged, so that later writes go to an intact segment; see [Log.Check].
 func (l *Log) Overwritten(dir string) bool {
 	segments := l.inUse()
 	if len(segments) == 0 {

@@ -61,8 +61,8 @@ func readEndRecord(fsys vfs.FS, dir string) (_ *endRecord, err error) {
 	return record, err
 }
 
-// Exists reports whether dir contains a segment or the record of the end of a log. It is true from the moment at which
-// Open has returned, also after a crash. It reads only the names of the files, so the log can be damaged.
+// Exists reports whether dir contains a log: a segment file, or the file that records where the log ends. Once Open has succeeded for dir,
+// the result is true, even after a crash. Exists reads only the names of the files, so it also returns true for a damaged log.
 func Exists(fsys vfs.FS, dir string) (bool, error) {
 	names, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -115,8 +115,8 @@ func (f *recovery) checkLength(seg *segment) error {
 	if length < minSegmentSize || length%sectorSize != 0 {
 		return seg.shortened(fmt.Sprintf("no segment has %d bytes", length))
 	}
-	// A segment normally ends with an unwritten sector, but not necessarily after its first write, because the file is extended if that
-	// write is large. A crash can undo the extension, so the file can end in the middle of that write, or exactly at its end.
+	// A segment normally ends with an unwritten sector. The exception is a segment whose first write was so large that the file had to be
+	// extended. A crash can undo the extension, so the file can end in the middle of that write, or exactly at its end.
 	used := seg.used.Load()
 	hasNoCompleteWrite := used == 1
 	filledByFirstWrite := used == seg.sectors() && f.lastWriteStart == 1

@@ -62,8 +62,8 @@ type preparer struct {
 
 	currentUsed, currentSize int64 // of the current segment, in bytes
 	averageWrite             int64 // moving average of the size of a write, in bytes
-	// zeroAt is a fraction of the current segment. The method throttle delays writing more zeros to the next segment until more than
-	// this fraction of the current segment is used.
+	// zeroAt is a fill level of the current segment, as a fraction of its size. Until the current segment is fuller than this, the method
+	// throttle delays writing more zeros to the next segment.
 	zeroAt float64
 }
 
@@ -234,11 +234,11 @@ func (p *preparer) makeSegment(recycled string, size int64) (_ *segment, err err
 	return p.publish(f, path, size)
 }
 
-// smallSize returns the size of a segment that is created when the disk is full and there is no
-// reserve file. The default is 1 MiB.
+// smallSize returns the size of an emergency segment, by default 1 MiB. The log creates such a segment when the disk is full and there is
+// no reserve file.
 //
-// It is also the disk space that every allocation leaves free, because file systems with quotas
-// need free space even to overwrite allocated blocks.
+// Every allocation also leaves this many bytes free on the disk, because file systems with quotas need free space even to overwrite
+// allocated blocks.
 func (p *preparer) smallSize() int64 {
 	return max(p.options.SegmentSize/16/sectorSize*sectorSize, minSegmentSize)
 }
@@ -339,7 +339,7 @@ func (p *preparer) throttle(off, size int64) (hurry bool, err error) {
 	return p.urgent > 0 || p.averageWrite >= largeWrite, nil
 }
 
-// canWait reports whether so little of the current segment is used that the preparer can delay filling the next segment with zeros. The
+// canWait reports whether filling the next segment with zeros can be delayed, because the current segment is still empty enough. The
 // caller holds mu.
 func (p *preparer) canWait() bool {
 	return p.currentSize > 0 && float64(p.currentUsed)/float64(p.currentSize) <= p.zeroAt

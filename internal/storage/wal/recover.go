@@ -233,9 +233,9 @@ func (f *recovery) readSegment(seg *segment, buf []byte) error {
 	}
 }
 
-// checkTail returns an error if a sector after the last complete write contains data, unless that sector belongs to the
-// next write, which a crash has interrupted. A sector of any later write proves that the next write was once complete and
-// acknowledged. Without this check, the loss of its sectors would silently shorten the log.
+// checkTail checks the sectors after the last complete write, number N. They may contain only zeros, or parts of write N+1, which a crash
+// may have interrupted. Any other data is an error. A sector of a later write proves that write N+1 was once complete and acknowledged.
+// Without this check, the loss of sectors of write N+1 would silently shorten the log.
 func (f *recovery) checkTail(buf []byte) error {
 	for i := f.lastUsed; i < len(f.segments); i++ {
 		seg := f.segments[i]

@@ -34,8 +34,8 @@ type salvage struct {
 
 	logID uint64 // of the first readable segment
 	chain uint64 // after the last intact write
-	// inSync is true if the next entry that the scan finds is known to directly follow the last collected entry, or the position start
-	// if no entry was collected. That is the case if the log is known to end there after the last intact write.
+	// inSync is true if the log is known to have ended with the last collected entry after the last intact write. The next entry that the
+	// scan finds then directly follows that entry. If no entry was collected yet, the position s.start takes its place.
 	inSync bool
 	// logCommit is the highest commit index in an intact write.
 	logCommit uint64
@@ -219,8 +219,9 @@ func (s *salvage) addEntry(e Entry) {
 	if before > 0 {
 		previousTerm = s.entries[before-1].Term
 	}
-	// If damaged writes were skipped, one of them may have replaced the last collected entry, and the new entry e would then follow a
-	// different entry. This is impossible if e has the same term as the collected entry, or if the collected entry was committed.
+	// Collect the entry e only if it certainly follows the last collected entry. If the scan has skipped damaged writes, one of them may
+	// have replaced that collected entry. No such replacement is possible if both entries have the same term, or if the collected entry
+	// was committed.
 	sameLeader := e.Term == previousTerm
 	followsCommitted := before == s.committed && e.Index-1 <= s.logCommit
 	if s.inSync || sameLeader || followsCommitted {
