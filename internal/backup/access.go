@@ -123,7 +123,8 @@ type Ending struct {
 	Machines bool
 	// Encrypted is true if the source of the restore has encrypted backups.
 	Encrypted bool
-	// Recipients is the fingerprint of the recipients of the newest backup in the source, or 0 if it is unknown.
+	// Recipients is the fingerprint of the public keys for which the newest backup at the source of the restore is encrypted, or 0 if it is
+	// unknown.
 	Recipients uint32
 }
 

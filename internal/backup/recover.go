@@ -212,8 +212,8 @@ func (r *recovery) saveBranch(m *machine.Machine) error {
 	return memberfile.SaveBranches(r.fs, r.dir, b)
 }
 
-// branchesAfter reads the list of recoveries from branches.json in dir, and returns it with the recovery next appended. self and m are
-// the member ID and the state before that recovery. A damaged file counts as empty.
+// branchesAfter reads the list of past recoveries from branches.json in dir, and returns it with the argument next as its new last element.
+// self and m are the member ID and the state before this new recovery. A damaged file counts as empty.
 func branchesAfter(fsys vfs.FS, dir string, self uint64, m *machine.Machine, next memberfile.Recovery) (memberfile.Branches, error) {
 	b, err := memberfile.LoadBranches(fsys, dir)
 	if _, damaged := errors.AsType[*memberfile.CorruptError](err); err != nil && !damaged {

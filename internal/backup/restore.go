@@ -48,8 +48,8 @@ type Plan struct {
 }
 
 const (
-	// fallbackBump is added to the revision of the backup if [Plan].Now is too early or too late to be used as the revision. The etcd
-	// documentation recommends this value. It equals more than eleven days at 1,000 writes per second.
+	// fallbackBump is added to the revision of the backup if the new cluster cannot derive its first revision from the clock, because
+	// [Plan].Now is implausible. The etcd documentation recommends this value. It equals more than eleven days at 1,000 writes per second.
 	fallbackBump kv.Revision = 1_000_000_000
 	// minClock and maxClock bound the plausible values of [Plan].Now, in microseconds since 1970. They are in the years 2005 and 2255.
 	minClock, maxClock kv.Revision = 1 << 50, 1 << 53
@@ -94,9 +94,9 @@ func RestoreState(dir string, load func() (*State, error), p Plan) (Restored, er
 	return done, copyDirOwner(dir, err, "")
 }
 
-// copyDirOwner gives all files in the directories dir and aside the same owner as dir. The member
-// can then use files that root has created. If the argument err is not nil, copyDirOwner still
-// changes the owners, but returns err instead of its own error.
+// copyDirOwner makes the owner of dir the owner of all files in dir, so that the member can use files that root has created. If the
+// argument aside is not empty, it names a second directory whose files get this owner too. If the argument err is not nil, copyDirOwner
+// still changes the owners, but returns err instead of its own error.
 func copyDirOwner(dir string, err error, aside string) error {
 	info, statErr := os.Stat(dir)
 	if statErr != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/concord-kv/concord/internal/storage/vfs"
 )
 
-// FindStray finds existing data that a new member with the data directory own would probably ignore by mistake. It returns two kinds
-// of data directories: those that have own as a subdirectory, and those that a restore has created and in which no member has started
-// yet. It searches base and two levels of its subdirectories, and skips the directories that it cannot read.
+// FindStray finds existing data directories that a new member would probably ignore by mistake. The argument own is the data directory of
+// that member. FindStray returns each data directory that contains this directory. It also returns each restored data directory in which no
+// member has started yet. It searches base and two levels of its subdirectories, and skips unreadable directories.
 func FindStray(base, own string) []FoundMember {
 	return findStray(vfs.OS(), filepath.Clean(base), filepath.Clean(own), 2)
 }

@@ -144,7 +144,8 @@ func hasDefaultSetting(path string, match func(name string) bool) bool {
 		slices.ContainsFunc(append(file.Section("default").KeyStrings(), file.Section("profile default").KeyStrings()...), match)
 }
 
-// fromFile reads a file of the AWS tools. The empty name means their default files.
+// fromFile reads S3 credentials from a file in the format of ~/.aws/credentials. If name is empty, it reads the default files of the AWS
+// tools.
 func fromFile(name string, cc *credentials.CredContext) (credentials.Value, error) {
 	v, err := (&credentials.FileAWSCredentials{Filename: name}).RetrieveWithCredContext(cc)
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {

@@ -45,7 +45,8 @@ type Options struct {
 	CAFile string
 	// CredentialsFile has the format of ~/.aws/credentials. If it is set, no other credentials are used.
 	CredentialsFile string
-	// CheckSpace is called while files are written to a directory. An error ends the write. It can be nil.
+	// CheckSpace checks the free disk space while a backup is written to a directory. An error aborts the write. If CheckSpace is nil, the
+	// space is not checked.
 	CheckSpace func(dir string) error
 }
 

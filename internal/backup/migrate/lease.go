@@ -38,8 +38,8 @@ type leases struct {
 // copied describes a source lease that also exists in the target store. granted is true if the Copier has created it there.
 type copied struct{ granted bool }
 
-// renewal records the last renewal of a lease in the target. If the lease is missing there before the deadline, a client has
-// revoked it. If it is missing after the deadline, it has expired.
+// renewal records until when the last renewal keeps a lease alive in the target store. This shows why a lease is missing there: before the
+// deadline, a client must have revoked it; after the deadline, it counts as expired.
 type renewal struct {
 	deadline time.Time
 	expired  bool // stays true after a new grant, which does not restore the keys

@@ -76,9 +76,9 @@ func (t *term) finishFull(ctx context.Context, o series.Object, logBytes int64, 
 	t.result(ctx, fullBackup, err)
 }
 
-// createFull stores the full backup o and its checksum file. If o.Full is false, only o.Branch is set, and createFull first takes a
-// new snapshot. After an error, the returned object is the backup that the next attempt can repeat, or zero if that attempt needs a
-// new snapshot.
+// createFull stores the full backup o and its checksum file. To request a backup of a new snapshot, the caller sets only o.Branch, and
+// leaves o.Full false. After an error, the result is the backup that the next attempt can repeat, or zero if that attempt needs a new
+// snapshot.
 func (t *term) createFull(ctx context.Context, o series.Object) (_ series.Object, err error) {
 	if !o.Full {
 		o, err = t.takeSnapshot(ctx, o.Branch)

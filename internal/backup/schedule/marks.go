@@ -46,8 +46,8 @@ func (l *markList) addLocked(m series.Mark) series.Mark {
 		if m.Index < last.Index {
 			return last
 		}
-		// Keep the times in the list at least two milliseconds apart, because timeOf can date a full backup one millisecond before such a
-		// time.
+		// Keep the times of the marks at least two milliseconds apart. This leaves a free millisecond before each mark, which timeOf can
+		// use as the time of a full backup.
 		earliest := last.Time.Add(2 * time.Millisecond)
 		if m.Time.Before(earliest) && earliest.Sub(m.Time) < maxClockStep {
 			m.Time = earliest
@@ -103,8 +103,7 @@ func (l *markList) following(o series.Object, last series.Mark) []series.Mark {
 	})
 }
 
-// between returns each [series.Mark] in the list that has a log index greater than the argument after and is older than the argument last.
-// The result ends with last itself.
+// between returns a section of the list. The section starts after the given log index, and ends with the given [series.Mark].
 func (l *markList) between(after uint64, last series.Mark) []series.Mark {
 	l.mu.Lock()
 	defer l.mu.Unlock()

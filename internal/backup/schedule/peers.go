@@ -126,8 +126,8 @@ func (p *peers) inherited(own kv.BackupSchedule) kv.BackupSchedule {
 	return strongest(own, p.removed)
 }
 
-// strongest combines two backup settings. It returns a copy of own that has the longer retention of the two, and the recipients of s
-// if own has no recipients.
+// strongest combines two backup settings. It returns a copy of the first argument, with the longer retention of the two. If the first
+// argument has no encryption recipients, the copy gets those of the second.
 func strongest(own, s kv.BackupSchedule) kv.BackupSchedule {
 	if len(own.Recipients) == 0 {
 		own.Recipients = s.Recipients

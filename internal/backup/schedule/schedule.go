@@ -73,13 +73,13 @@ type Config struct {
 // tick is the interval at which the leader checks for due backup work, and at which each member records a [series.Mark]: 1 second.
 func (c *Config) tick() time.Duration { return c.UploadInterval / 10 }
 
-// firstPause is the pause after a first failure: 5 seconds.
+// firstPause is the time before the first retry of a failed backup task: 5 seconds.
 func (c *Config) firstPause() time.Duration { return c.UploadInterval / 2 }
 
-// maxPause is the longest pause after repeated failures: 1 minute.
+// maxPause is the longest time between two retries of a backup task that keeps failing: 1 minute.
 func (c *Config) maxPause() time.Duration { return c.UploadInterval * 6 }
 
-// idleInterval is the time between two uploads of an idle cluster: 5 minutes.
+// idleInterval is the time between two uploads to the backup destination while the cluster has no new log entries: 5 minutes.
 func (c *Config) idleInterval() time.Duration { return c.UploadInterval * 30 }
 
 // maxSilence is the time without a new object after which a copy of the cluster counts as stopped: 10 minutes; see

@@ -108,8 +108,8 @@ func (t *term) step(ctx context.Context) {
 	if urgent || !time.Now().Before(t.nextUpload) {
 		t.upload(ctx)
 	}
-	// If a full backup has become due only during the upload of log entries, leave it to the next call of [term.step], which first uploads
-	// the newer entries. Start it at once only if the stored backups are not sufficient to restore the uploaded state.
+	// A full backup that became due during the upload above waits for the next call of [term.step], which first uploads the newer log
+	// entries. It does not wait if the stored backups are not sufficient to restore the uploaded state.
 	mayStartFull := fullWasDue || !t.complete()
 	if t.listed && mayStartFull && t.fullDue() {
 		t.startFull(ctx)

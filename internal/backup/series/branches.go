@@ -72,9 +72,9 @@ func (b Branches) At(at time.Time) (*Series, error) {
 // time.
 func (s *Series) overlaps(earlier *Series) bool { return earlier.Newest().To.After(s.start()) }
 
-// Since divides the [Series] first and all Series with a higher branch number into two groups. The result sequence contains first and its
-// successors, each of which began after the previous one had ended. The result copies contains the backups of cluster copies that ran in
-// parallel: each began while a Series in sequence still received backups.
+// Since starts at the given [Series], and divides it and all Series with a higher branch number into two groups. The first result contains
+// the given Series and its successors: each began after the previous one had ended. The second result contains the backups of cluster
+// copies that ran in parallel: each began while a Series of the first group still received backups.
 func (b Branches) Since(first *Series) (sequence, copies Branches) {
 	sequence = Branches{first}
 	for _, s := range b {

@@ -67,8 +67,8 @@ func (r *recordingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Most uploads are small, so the latency of the destination would determine the duration of a restore.
-// Up to prefetchObjects objects of at most prefetchBytes are therefore downloaded at the same time.
+// A restore downloads many backup objects with log entries, and most of them are small. To hide the latency of the backup storage, it
+// downloads up to prefetchObjects objects at the same time, if each has at most prefetchBytes bytes.
 const (
 	prefetchObjects = 16
 	prefetchBytes   = 1 << 20

@@ -159,8 +159,9 @@ func List(ctx context.Context, store destination.Store, cluster kv.ClusterID) (B
 	return group(objects)[cluster], nil
 }
 
-// ListRecent is like [List], but omits the uploads of log entries that precede the newest verified full backup with the given branch number
-// (see [Branches]). If branch is higher than all existing branch numbers, it uses the latest branch instead.
+// ListRecent is like [List], but omits old uploads of log entries. It finds the newest verified full backup with the given branch number
+// (see [Branches]), and omits the uploads before that backup. If the given number is higher than all existing ones, it uses the highest
+// existing number instead.
 func ListRecent(ctx context.Context, store destination.Store, cluster kv.ClusterID, branch int) (Branches, error) {
 	fulls, err := store.List(ctx, cluster.String()+"/full/", "")
 	if err != nil {

@@ -25,8 +25,8 @@ func (s *Series) chain() chain {
 	return c
 }
 
-// next returns the upload of log entries that continues, without a gap, where the argument from ends. If there are several such uploads, it
-// returns the one with the highest last index.
+// next returns the upload of log entries that continues the log, without a gap, after the given backup object. If there are several such
+// uploads, it returns the one with the highest last index.
 func (c chain) next(from Object) (Object, bool) {
 	i := sort.Search(len(c.logs), func(i int) bool { return c.minFirst[i] > from.Last+1 }) - 1
 	if i < 0 || compare(c.logs[i], from) <= 0 {
@@ -35,8 +35,8 @@ func (c chain) next(from Object) (Object, bool) {
 	return c.logs[i], true
 }
 
-// follow returns the uploads of log entries that continue, without a gap, where the argument from ends. It stops at the first upload that
-// reaches the log index last.
+// follow returns the uploads of log entries that continue the log, without a gap, after the given backup object. It stops at the first
+// upload that contains the given log index, or a later one.
 func (c chain) follow(from Object, last uint64) (logs []Object) {
 	for from.Last < last {
 		next, ok := c.next(from)
@@ -57,7 +57,8 @@ func (s *Series) Chain(base Object) []Object {
 	return append([]Object{base}, s.chain().follow(base, noLimit)...)
 }
 
-// End returns the last object of [Series.Chain], and the size of the uploads after base.
+// End follows the uploads of log entries that continue the backup object base without a gap; see [Series.Chain]. It returns the last of
+// them, or base if there is none, and their total size.
 func (s *Series) End(base Object) (end Object, size int64) {
 	end = base
 	for _, upload := range s.chain().follow(base, noLimit) {

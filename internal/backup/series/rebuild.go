@@ -76,7 +76,7 @@ func (e *LimitError) Time() string {
 	return ""
 }
 
-// tooEarly returns the error for a state before the first full backup.
+// tooEarly returns the error for a request to restore a state that is older than the first full backup.
 func (r *Reader) tooEarly(cause string) error {
 	limit := &LimitError{Cause: errors.New(cause)}
 	if len(r.Series.Fulls) > 0 {
@@ -87,8 +87,8 @@ func (r *Reader) tooEarly(cause string) error {
 
 var errMisplaced = errors.New("its content belongs to another name")
 
-// tolerance is how far a requested time may be after the last restorable time before a gap. It allows users to round that time up to a
-// whole second.
+// tolerance applies if the backups have a gap. The time to restore may be this much later than the last restorable time before the gap, so
+// that users can round that time up to a whole second.
 const tolerance = time.Second
 
 // Rebuild returns the last state at or before the time at, or the newest state if at is zero. While it applies log entries, it
@@ -172,9 +172,9 @@ func firstError(errs []error) error {
 	return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 }
 
-// findStop returns the [Mark] (log index, state hash and time) in the backup object target at which the replay of the log must end. If
-// target is a full backup, the returned hash is 0. If the backups do not show the state at the time at, findStop returns an error, together
-// with the Mark up to which a replay can still be tried.
+// findStop returns the [Mark] (log index, state hash and time) at which the replay of the log must end. It searches the backup object in
+// the argument target. For a full backup, the returned hash is 0. If the backups do not show the state at the requested time, findStop
+// returns an error, and also the Mark up to which a replay can still be tried.
 func (r *Reader) findStop(ctx context.Context, target moment, at time.Time) (stop Mark, err error) {
 	stop = Mark{Index: target.Last, Time: target.To}
 	if !target.Full {
@@ -266,8 +266,8 @@ func (r *Reader) load(ctx context.Context, base Object) (*Rebuilt, error) {
 	})
 }
 
-// advance applies to b the uploaded log entries that follow the full backup base, up to the log index stop.Index. When it returns, even
-// with an error, b.Time is the time of the last [Mark] whose hash has matched the state.
+// advance replays backed-up log entries on the state b, from the full backup base up to the log index stop.Index. It compares the state
+// hash at each [Mark]. Afterwards, even after an error, b.Time is the time of the last Mark whose hash has matched.
 func (r *Reader) advance(ctx context.Context, b *Rebuilt, base Object, stop Mark) error {
 	if err := r.replay(ctx, b, r.Series.chain().follow(base, stop.Index), stop.Index); err != nil {
 		return err

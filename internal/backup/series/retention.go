@@ -50,10 +50,10 @@ func (s *Series) Expired(r Retention, interval time.Duration, term uint64) (name
 	return names
 }
 
-// oldestBase returns the oldest full backup that must be kept so that any point in time within the retention period can be restored.
-// all is the length of that period, which ends at the newest backup. verified is sorted, newest first. The time between two backups
-// counts as at most 2*interval. Otherwise, one outage or jump of the clock could fill the whole period, and all older objects would
-// expire.
+// oldestBase returns the oldest full backup that is needed to restore any point in time within the retention period. That period ends at
+// the newest backup, and its length is the argument all. The list verified must be sorted, newest first. The time between two backups
+// counts as at most 2*interval. Otherwise, one outage or jump of the clock could fill the whole period, and all older backups would be
+// deleted.
 func oldestBase(verified []Object, all, interval time.Duration) Object {
 	i := 0
 	for ; all > 0 && i+1 < len(verified); i++ {

@@ -20,9 +20,9 @@ type moment struct {
 	ambiguous bool
 }
 
-// timeline returns the restorable states of the objects with their times, in log order. It takes most of them from the object names.
-// It downloads the list of marks (see [Mark]) in an upload only if the name does not show whether the whole upload is before or after
-// the time at.
+// timeline returns the states that can be restored from the given backup objects, with their times, in log order. It takes most of them
+// from the object names. It downloads an object's exact times (see [Mark]) only if the requested time (the argument at) may lie inside that
+// object.
 func (r *Reader) timeline(ctx context.Context, objects []Object, at time.Time) (moments []moment) {
 	for _, o := range objects {
 		spans := !o.From.After(at) && o.To.After(at)
@@ -94,9 +94,9 @@ func (r *Reader) target(ctx context.Context, at time.Time) (target moment, ok bo
 	return target, ok
 }
 
-// passedEarlier reports whether a state that precedes target in the log already has a time clearly after at, which shows that a clock
-// was wrong. It ignores times after the time of the last state in the log. Otherwise, a clock that was once a year ahead would cause
-// warnings for a year.
+// passedEarlier detects a wrong clock. It reports whether a state precedes target in the log, although its time is clearly after the
+// requested time (the argument at). It ignores times after that of the last state in the log. Otherwise, a clock that was once a year ahead
+// would cause warnings for a year.
 func passedEarlier(moments []moment, target moment, at time.Time) bool {
 	end := moments[len(moments)-1].time
 	return slices.ContainsFunc(moments, func(m moment) bool {
@@ -131,8 +131,9 @@ func lastPass(moments []moment, at time.Time) (target moment, ok bool) {
 	return target, ok
 }
 
-// hasRival reports whether another restorable state matches the time at as well as target does, and is separated from target by a backward
-// jump of the clock. In that case, the backups do not show whether the times before or after the jump are correct.
+// hasRival reports whether the requested time (the argument at) is ambiguous because a clock has jumped backward. This is the case if
+// target is on one side of the jump, and an equally good match is on the other side. The backups then do not show which of the two states
+// has the correct time.
 func hasRival(moments []moment, target moment, at time.Time) bool {
 	var jumps, jumpsBeforeTarget int
 	var fitting []int // the number of backward jumps before each moment that fits

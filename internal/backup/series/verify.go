@@ -10,9 +10,9 @@ import (
 	"github.com/concord-kv/concord/internal/backup/archive"
 )
 
-// Verify rebuilds the states of all periods, and returns the newest state. It returns an error for each
-// damaged full backup, for the first damaged upload after each full backup, and for a gap before the
-// newest object. Only the newest full backup must be readable with r.Keys.
+// Verify tests the backups by loading each full backup and replaying the uploaded log entries after it. It returns the newest state. It
+// returns an error for each damaged full backup, for the first damaged upload after each full backup, and for a gap before the newest
+// object. r.Keys must decrypt the newest full backup; older backups that are encrypted for other keys are skipped.
 func (r *Reader) Verify(ctx context.Context) (*Rebuilt, error) {
 	if len(r.Series.Fulls) == 0 {
 		return r.Rebuild(ctx, time.Time{})

@@ -18,8 +18,8 @@ type cutoff struct {
 }
 
 const (
-	// maxCutoffs is the maximum number of stored cutoffs; beyond it, the oldest cutoff is dropped. The limit is so high that the JWTs
-	// that this cutoff refuses have expired long before.
+	// maxCutoffs limits the number of stored cutoffs, each of which refuses the old JWTs of one identity. Above the limit, the oldest
+	// cutoff is dropped. The limit is so high that the JWTs of a dropped cutoff have expired long before.
 	maxCutoffs = 1000
 	// issuerClockLead is how far the clock of a JWT issuer may be ahead of the cluster's clock, in milliseconds.
 	issuerClockLead = 60_000

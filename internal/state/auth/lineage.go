@@ -119,8 +119,8 @@ func (t *Tables) RecordTokenCreator(id kv.TokenID, caller *Subject) {
 	if a.lineage != nil {
 		return
 	}
-	// The token of a machine must have the same chain of creators as the invitation with which the machine has joined, but that invitation
-	// no longer exists. Copy the chain from the token that reserves the machine's name, because the invitation has created that token.
+	// The token of a machine inherits the chain of creators of the invitation with which the machine has joined. That invitation no longer
+	// exists, but it has created another token, which reserves the machine's name. Copy the chain from that token.
 	if token := a.export(); token.Machine != "" {
 		if reservation := t.tokenFinder()(tokenPrefix + kv.JoiningTokenPrefix + token.Machine); reservation != nil {
 			a.lineage = reservation.lineage

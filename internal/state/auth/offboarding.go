@@ -21,16 +21,16 @@ const (
 type Step struct {
 	// Credential is the name of the credential, with a prefix for its kind, such as "token:ci".
 	Credential string
-	// Action is one of the constants above, and Reason explains it to the operator.
+	// Action says what the offboarding does with the credential, for example [KeepCredential]. Reason explains this to the operator.
 	Action, Reason string
-	// The fields User, Rule, Identity and Token identify the credential, and at most one of them is set. If the step
-	// concerns an issuer, none is set.
+	// The fields User, Rule, Identity and Token identify the affected credential, and at most one of them is set. None is set if this
+	// [Step] concerns a JWT issuer.
 	User, Rule, Identity string
 	Token                kv.TokenID
 	// Root is true if the credential has the role root.
 	Root bool
-	// Old is true if the offboarding keeps the credential because it is too old: the credential, or one of its creators, is
-	// not in [Offboarding.Changed].
+	// Old is true if the offboarding is limited to recent credentials, and leaves this credential valid because of its age. This happens if
+	// the credential or one of its creators is not in [Offboarding.Changed].
 	Old bool
 }
 
@@ -39,7 +39,7 @@ type Step struct {
 type Offboarding struct {
 	// Who is the name of the person or machine.
 	Who string
-	// Keep contains the names of credentials that must remain.
+	// Keep contains the names of the credentials that the offboarding must not revoke or remove.
 	Keep []string
 	// Members are the names of the current members.
 	Members []string
@@ -167,7 +167,8 @@ func (t *Tables) redirected(changed map[string]bool) map[string]bool {
 // matters because an attacker who has changed an issuer may have logged in with forged JWTs, even if the rule itself is trustworthy.
 func (o *Offboarding) isRedirected(name string) bool { return o.redirected[name] }
 
-// keptCredentials returns the existing credentials that o.Keep selects, and the rules that the external login of o.Caller has matched.
+// keptCredentials returns the names of the credentials that the offboarding must not revoke: those in o.Keep that exist. If o.Caller has
+// logged in with a JWT, the result also contains the login rules that this JWT has matched.
 func (t *Tables) keptCredentials(o *Offboarding) map[string]bool {
 	kept, find := map[string]bool{}, t.tokenFinder()
 	for _, name := range slices.Concat(o.Keep, o.Caller.ruleNames()) {
@@ -187,9 +188,9 @@ func (s *Step) Ends() bool {
 	return s.Action == RevokeToken || s.Action == Remove || s.Action == DisablePassword
 }
 
-// step decides what the offboarding does with one credential, whose lineage is l. The argument who contains the names of o.Who as
-// they appear in a lineage. s.Action must be the action that would end the credential. In the result, Action is empty if the
-// credential is not related to o.Who.
+// step decides whether the offboarding revokes or keeps one credential, and returns s with this decision. On entry, s.Action must be the
+// action that would revoke the credential. The argument l is the credential's chain of creators, and the argument who contains the names of
+// the offboarded person as they appear in such a chain. In the result, Action is empty if the credential is not related to that person.
 func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	s.Credential = l[len(l)-1]
 	for i, name := range slices.Backward(l) {
@@ -234,7 +235,7 @@ func (o *Offboarding) step(who []string, l lineage, s Step) Step {
 	return s
 }
 
-// keep changes the offboarding plan in steps so that the credentials with the given names are not ended. It reports whether the plan
+// keep changes an offboarding plan (the list steps) so that the credentials with the given names remain valid. It reports whether the plan
 // contains at least one of these credentials.
 func keep(steps []Step, names []string, reason string) (found bool) {
 	for i := range steps {
@@ -249,8 +250,8 @@ func keep(steps []Step, names []string, reason string) (found bool) {
 	return found
 }
 
-// keepLastRoot keeps one permanent root credential if the offboarding plan in steps would end all of them, because nobody could then
-// administer the cluster. steps must contain a step for each credential.
+// keepLastRoot changes an offboarding plan (the list steps) so that at least one permanent root credential remains valid. Otherwise, nobody
+// could administer the cluster. The list must contain a [Step] for each credential.
 func (t *Tables) keepLastRoot(steps []Step) {
 	var last *Step
 	for i := range steps {

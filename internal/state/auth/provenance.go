@@ -22,7 +22,7 @@ func (p *provenance) append(dst []byte) []byte {
 	return appendString(appendString(appendString(dst, p.machine), p.creator), p.origin)
 }
 
-// AppendProvenances appends the machines and creators of all access tokens.
+// AppendProvenances encodes the fields Machine, Creator and Origin of each access token that has any of them, and appends them to dst.
 func (t *Tables) AppendProvenances(dst []byte) []byte {
 	for i, a := range t.accessTokens.list {
 		if a.provenance != (provenance{}) {

@@ -11,7 +11,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Ending tells [Tables.End] which access to remove from a restored backup, because that access has ended since the backup was made.
+// Ending tells [Tables.End] which credentials and permissions to remove from a restored backup, because they have expired or were revoked
+// after the backup was made.
 type Ending struct {
 	// Later contains the tables of a state of the same cluster that is newer than the backup, or is nil. If it is set, [Tables.End]
 	// keeps only the access that both the backup and this newer state grant.
@@ -21,7 +22,8 @@ type Ending struct {
 	Now  int64
 	// Machines is true if [Tables.End] must remove the root tokens of machines and the join tokens.
 	Machines bool
-	// Except contains the tokens that are kept even if the field Machines is true. It can be nil.
+	// Except contains the tokens of machines and the join tokens that must not be removed although the field Machines is true. If Except is
+	// nil, there are no such exceptions.
 	Except *Tables
 }
 
@@ -41,8 +43,8 @@ func (e *Ended) add(root bool, format string, args ...any) {
 	}
 }
 
-// End returns a copy of t without the access that e describes as ended, and a report of the changes. End never adds access. It can
-// remove the last root credential.
+// End removes the credentials and permissions that have expired or were revoked since a backup, as described by e. It returns the new
+// tables and a list of the changes. End never adds access. It can remove the last root credential.
 func (t *Tables) End(e Ending) (*Tables, Ended) {
 	var ended Ended
 	next := *t
@@ -72,8 +74,8 @@ func (t *Tables) End(e Ending) (*Tables, Ended) {
 	return result, ended
 }
 
-// limitToken removes from the access token a all access that has ended according to e. It returns a description of the change. keep is
-// false if the whole token must be deleted.
+// limitToken updates one access token of a restored backup: it removes the roles and permissions that the token has lost since the backup,
+// according to e. It returns a description of the change. The result keep is false if the whole token must be deleted.
 func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool) {
 	if a.deadline != 0 {
 		if a.deadline <= e.Now {
@@ -105,7 +107,7 @@ func (t *Tables) limitToken(a *accessToken, e *Ending) (change string, keep bool
 	return change, true
 }
 
-// limitUsers removes each user, password and role assignment from t that the newer tables in later no longer contain.
+// limitUsers removes from t each user, password and role assignment that is missing in the argument later, a newer version of the tables.
 func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	var users []*user
 	cache := grantsCache{}
@@ -133,7 +135,7 @@ func (t *Tables) limitUsers(later *Tables, ended *Ended) {
 	t.users = users
 }
 
-// limitTrust removes each JWT issuer and rule from t that the newer tables in later no longer contain.
+// limitTrust removes from t each JWT issuer and login rule that is missing in the argument later, a newer version of the tables.
 func (t *Tables) limitTrust(later *Tables, ended *Ended) {
 	t.cutoffs = later.cutoffs
 	for _, i := range t.issuers {
@@ -183,9 +185,9 @@ func (i *issuer) commonWith(later *issuer) *issuer {
 	return &common
 }
 
-// Lacks lists the access that t lacks in comparison with the newer tables in later, as one line of text per credential or
-// role. It omits the tokens of machines, because a machine gets a new token when it joins. It also omits tokens that have
-// expired at the wall-clock time now.
+// Lacks compares t with the argument later, a newer version of the tables, and lists the access that only the newer version grants. It
+// returns one line of text per credential or role. It omits the tokens of machines, because a machine gets a new token when it joins. It
+// also omits expired tokens; the argument now is the current wall-clock time.
 func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	add := func(kind, name, lack string) { lines = append(lines, fmt.Sprintf("%s %q: %s", kind, name, lack)) }
 	for _, token := range later.AccessTokens() {
@@ -235,9 +237,9 @@ func (t *Tables) Lacks(later *Tables, now int64) (lines []string) {
 	return lines
 }
 
-// WithUnseen returns a copy of t to which it has added roles, users, tokens, issuers and rules from the tables in former. It adds
-// only items that exist neither in t nor in any of the tables in seen, and returns their names in added. It never adds revoked
-// tokens or tokens of machines.
+// WithUnseen returns a copy of t with additional roles, users, tokens, JWT issuers and login rules, and the names of these additions. It
+// copies them from the argument former. It skips an item that exists in t or in any element of the argument seen. It also skips revoked
+// tokens and tokens of machines.
 func (t *Tables) WithUnseen(former *Tables, wasRevoked func(kv.TokenID) bool, seen ...*Tables) (_ *Tables, added []string) {
 	next := *t
 	next.revision = max(t.revision, former.revision)
@@ -340,7 +342,7 @@ func commonRoles(a, b []string) []string {
 	})
 }
 
-// limitRoles removes each role and permission from t that the newer tables in later no longer contain.
+// limitRoles removes from t each role and permission that is missing in the argument later, a newer version of the tables.
 func (t *Tables) limitRoles(later *Tables, ended *Ended) {
 	var roles []*role
 	for _, r := range t.roles {

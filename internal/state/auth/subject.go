@@ -70,7 +70,7 @@ func (t *Tables) TokenSubject(c Credentials, token *LoginToken, now kv.Time) Sub
 	return s
 }
 
-// Restricted reports whether any operation is forbidden for s.
+// Restricted reports whether at least one operation is forbidden for the caller s.
 func (s *Subject) Restricted() bool {
 	if s.tables == nil {
 		return false
@@ -176,8 +176,8 @@ func (s *Subject) CheckRight(r kv.Right) error {
 	return kv.ErrPermissionDenied
 }
 
-// IsRoot reports whether the caller has the role root, even with an outdated auth revision. As in
-// etcd, root needs no permission for the keys of a lease.
+// IsRoot reports whether the caller has the role root, even if its auth revision is outdated. As in etcd, an operation on a lease skips the
+// permission checks for the attached keys if the caller is root.
 func (s *Subject) IsRoot() bool {
 	if s.tables == nil {
 		return true

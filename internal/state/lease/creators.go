@@ -47,7 +47,7 @@ func (t *Table) CreatedBy(name string) int64 {
 	return c.leases
 }
 
-// Creators yields the creators in the order of their names, with the number of their leases.
+// Creators yields the name of each caller that has created an existing lease, with the number of its leases. The names are sorted.
 func (t *Table) Creators() iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
 		t.creators.Scan(func(name string, c creator) bool { return yield(name, c.leases) })

@@ -99,8 +99,8 @@ func (m *Machine) authorizeCommand(d *decoder, k kind, flags byte) error {
 	if !caller.Restricted() {
 		return nil
 	}
-	// Reject a suspended token here, before anything is stored for the request ID of a transaction, because a
-	// suspension is only temporary.
+	// Reject a suspended token before the request ID of a transaction is recorded. A suspension is only temporary, so the client must be
+	// able to repeat the request later.
 	if caller.Limits().Suspended {
 		return kv.ErrTokenSuspended
 	}

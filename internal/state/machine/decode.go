@@ -83,7 +83,7 @@ func (d *decoder) uint() uint64 {
 	return n
 }
 
-// atMost decodes a number. If it is greater than limit, the result of the command is err.
+// atMost decodes a number. If the number is greater than limit, the command is rejected with the error err.
 func (d *decoder) atMost(limit uint64, err error) int64 {
 	n := d.uint()
 	if n > limit {

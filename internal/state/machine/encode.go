@@ -55,7 +55,8 @@ func EncodeCompact(dst []byte, rev kv.Revision) []byte {
 	return binary.AppendUvarint(append(dst, byte(kindCompact), 0), uint64(rev))
 }
 
-// ExpiredLease identifies an expired lease. Each renewal increments the generation.
+// ExpiredLease identifies an expired lease. Generation increases with each renewal, so it shows whether the lease was renewed after the
+// leader found it expired.
 type ExpiredLease struct {
 	ID         kv.LeaseID
 	Generation uint64
@@ -93,8 +94,8 @@ func appendRequestID(dst []byte, flagsAt int, id kv.RequestID) []byte {
 	return binary.AppendUvarint(append(dst, id.Client[:]...), id.Seq)
 }
 
-// appendBranches appends the comparisons and operations of t. If u is not nil, it
-// encodes large values as positions in an upload.
+// appendBranches encodes the comparisons of t and the operations of its success and failure branches. If u is not nil, large values are
+// sent in separate log entries (an upload), and the encoding contains only their positions in that upload.
 func appendBranches(dst []byte, t *kv.Txn, u *uploadedValues) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(t.Compare)))
 	for i := range t.Compare {

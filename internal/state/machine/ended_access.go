@@ -78,8 +78,8 @@ func (m *Machine) setDeadlines() {
 	}
 }
 
-// recordLineage records in the tables next that the current caller has created the token id. It does nothing if the token already
-// exists in the tables old.
+// recordLineage records that the current caller has created the access token with the given ID. The arguments old and next are the auth
+// tables before and after the command. It changes only next, and does nothing if the token already exists in old.
 func (m *Machine) recordLineage(old, next *auth.Tables, id kv.TokenID) {
 	if _, existed := old.AccessToken(id); !existed && m.ClusterLevel() >= Level4 {
 		next.RecordTokenCreator(id, &m.access.caller)
@@ -111,7 +111,8 @@ func (m *Machine) ReplaceAccess(tables *auth.Tables, at kv.Time) {
 	m.access.set(tables.Shifted(m.applied.time-at), auth.NewLoginTokens())
 }
 
-// EndLogins ends all logins. Only a recovery may call it, before it writes the snapshot from which all members start.
+// EndLogins deletes all login tokens, so that every client must log in again. It may only be called during the offline recovery of a
+// cluster, before the recovery writes the snapshot from which all members start.
 func (m *Machine) EndLogins() { m.access.set(m.AuthTables(), auth.NewLoginTokens()) }
 
 // ApplyOffline applies a command outside of the Raft log. It may only be called after Restore and before Bootstrap.

@@ -47,9 +47,9 @@ func (m *Machine) Expired(now kv.Time, max int) (leases []ExpiredLease, keys []E
 	return leases, selected, more || omitted
 }
 
-// selectByQuota filters expired keys, so that either all returned keys have a quota or none has. The first key decides which kind is
-// returned. The kinds are separated because all keys of one command expire at one revision, and the journal stores a revision with
-// both kinds among the ordinary changes. There, the values from a prefix with a quota would displace the history of other keys.
+// selectByQuota returns only the keys that have a quota if the first key has one, and otherwise only the keys without a quota. The two
+// groups must expire in separate commands, because the keys of one command expire at one revision. The journal would store a mixed revision
+// in the space for keys without a quota, where it would displace the history of those keys.
 func (m *Machine) selectByQuota(keys []ExpiredKey) []ExpiredKey {
 	quotas := &m.config.Load().quotas
 	hasQuota := len(keys) > 0 && quotas.of(keys[0].Key) != nil

@@ -18,7 +18,7 @@ import (
 //	login  = id (32 bytes) name issued-at renews (1 byte) n serial…
 //	logout = identity
 
-// EncodeTrustChange encodes a command that changes an issuer or a rule.
+// EncodeTrustChange encodes a command that changes a trusted JWT issuer or a login rule.
 func EncodeTrustChange(dst []byte, c *auth.TrustChange) []byte {
 	return appendBytes(append(dst, byte(kindTrust), 0), c.Append(nil))
 }
@@ -106,7 +106,8 @@ func (m *Machine) ExternalLogins() *auth.LoginTokens {
 	return m.access.published.Load().tokens.External
 }
 
-// WallDeadline is like [auth.Tables.Deadline], but mark can also identify an external login.
+// WallDeadline returns the wall-clock time at which an access token or an external (JWT) login expires; see [auth.Tables.Deadline]. The
+// argument mark is the short ID of the token.
 func (m *Machine) WallDeadline(mark uint64) int64 {
 	if token := m.ExternalLogins().ByMark(mark); token != nil {
 		return token.WallDeadline

@@ -116,8 +116,8 @@ func (m *Machine) EnableHistory() {
 func (m *Machine) restartHistory() {
 	if h := m.History(); h.Enabled {
 		m.recorder.wall = 0
-		// Discard the samples that map times to revisions. Otherwise, a time between the backup and the restore would be
-		// mapped to an earlier revision.
+		// Discard the samples that map times to revisions, because the state comes from a backup. Otherwise, the samples would map a time
+		// between that backup and its restore to a revision from before that time.
 		m.shared.history = revisionSamples{}
 		m.setHistory(m.newHistory(h.HistorySettings))
 	}

@@ -195,8 +195,9 @@ func (f *Feed) Waiting() (batches int, b Backlog) {
 	return len(f.batches), f.backlog
 }
 
-// Take removes and returns the oldest batch, or returns nil if no batch waits. The caller must close the batch. Take also returns the
-// position in the feed after this batch. If no other batch waits, this position is also after all events that the feed has dropped.
+// Take removes and returns the oldest batch of events, or nil if the feed is empty. The caller must close the batch. Take also returns the
+// position in the feed after this batch. If the feed is now empty, this is its current position, which skips any events that the feed has
+// dropped.
 func (f *Feed) Take() (*Batch, FeedPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -132,7 +132,7 @@ func (m *Machine) runExpire(d *decoder) any {
 	if d.end() != nil {
 		return nil
 	}
-	// Ignore a command that the leader of an earlier term has proposed, because a new leader first gives the clients
+	// Ignore an expiry command that the leader of an earlier term has proposed. After a change of the leader, the clients must first get
 	// time to renew their leases.
 	if term != m.applied.term || m.expirySuspended() {
 		return m.headerResult()

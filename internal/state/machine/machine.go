@@ -254,8 +254,8 @@ func (m *Machine) prefetch(commands [][]byte) {
 	}
 }
 
-// putKey returns the key of a put. For other commands, and for keys of 128 bytes or
-// more, it returns nil.
+// putKey returns the key of an encoded put command, or nil for other commands. It decodes only a key length of one byte, so it also returns
+// nil for keys of 128 bytes or more.
 func putKey(command []byte) []byte {
 	const header = 4 // kind, flags, op bits and key length
 	if len(command) < header {

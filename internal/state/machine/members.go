@@ -31,7 +31,8 @@ const (
 
 	// DemoteMember turns the voter Member.ID into a learner. Member.Demoted is true if an operator has requested the demotion.
 	DemoteMember
-	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It can be an ordinary log entry.
+	// PlaceMember sets the fields Zone and NeverVote of the member Member.ID. It does not change the voters, so it can be an ordinary log
+	// entry instead of a Raft configuration change.
 	PlaceMember
 	// RemoveAbsentMember is a RemoveMember that no operator has requested; see [Machine.RemovalOf].
 	RemoveAbsentMember

@@ -18,7 +18,8 @@ const (
 	RemovedForUnknownCause
 	// RemovedPermanently is the result of [RemoveMember].
 	RemovedPermanently
-	// RemovedWhileAbsent is the result of [RemoveAbsentMember]. The member joins again when it returns.
+	// RemovedWhileAbsent means that the member was removed by [RemoveAbsentMember], because it was unreachable. If that member comes back
+	// online, it joins the cluster again.
 	RemovedWhileAbsent
 )
 
@@ -79,7 +80,8 @@ func (m *Machine) RemovalOf(id kv.MemberID) Removal {
 	return RemovedForUnknownCause
 }
 
-// LastPromoted returns the member that was promoted last, or 0. It is 0 below [Level3].
+// LastPromoted returns the member that was most recently promoted from learner to voter, or 0 if there is none. It always returns 0 while
+// the cluster's feature level is below [Level3].
 func (m *Machine) LastPromoted() kv.MemberID { return m.config.Load().membership.log.lastPromoted }
 
 // AbsentRemoval returns the change with which the autopilot removes a member that has been unreachable for too long. The change is a

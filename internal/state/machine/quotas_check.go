@@ -74,9 +74,9 @@ const (
 	// limit. If the usage already exceeded the limit when the quota was set, it may grow to twice that initial usage. If the reason
 	// does not fit even then, the worker omits it.
 	StoresReason
-	// WorksOnJob is the quota allowance for the writes of a queue worker that [StoresReason] does not cover. Where StoresReason lets the
-	// usage double, WorksOnJob lets it triple, because a delayed job also has a claim key, which has no value but can be as large as the
-	// job. In addition, WorksOnJob permits claimKeys keys and claimBytes bytes for the keys with which workers claim running jobs.
+	// WorksOnJob is the quota allowance for all writes of a queue worker except those of [StoresReason]. It is like StoresReason, but with
+	// the factor 3 instead of 2. The reason is that a worker claims a job with an extra key, and for a delayed job this key can be as large
+	// as the job. WorksOnJob also permits claimKeys keys and claimBytes bytes more, for the keys that claim running jobs.
 	WorksOnJob
 	// AnySize lets a write exceed a quota by any amount. It is for the writes of the cluster itself, such as the
 	// results of health checks.
@@ -133,8 +133,9 @@ func (u *quotaUse) exceeds(a Allowance) bool {
 	return u.used+u.added > max(u.limit, allowed)
 }
 
-// CheckUpload returns an error if t has no comparisons, and puts a value that can never fit into the quota of its key. Without this
-// early check, such a value would occupy memory on all members until its upload is complete.
+// CheckUpload returns an error if t puts a value that can never fit into the quota of its key. Without this early check, a large value
+// would occupy memory on all members until all its pieces have arrived. A transaction with comparisons is not checked, because its puts may
+// not run.
 func (m *Machine) CheckUpload(t *kv.Txn) error {
 	if len(t.Compare) > 0 {
 		return nil

@@ -141,8 +141,8 @@ func (r *requestResults) clientNumber(id *[16]byte) int32 {
 	return c
 }
 
-// find returns the retained result of a request, or nil if the request is new. It returns an error
-// if the result may have been discarded, or if a new client would exceed the limit.
+// find returns the stored result of a repeated request, or nil if the request is new. It returns an error if the result may have been
+// discarded. It also returns an error for a new client if there are already r.maxClients recently active clients.
 func (r *requestResults) find(id kv.RequestID, now kv.Time) (*kv.TxnResult, error) {
 	c := r.clientNumber(&id.Client)
 	if c == 0 {

@@ -36,10 +36,9 @@ type revisionSamples struct {
 	list []revisionSample
 }
 
-// add adds a sample if the revision has changed. The new sample overwrites the newest sample if,
-// since the second-newest sample, less than sampleTime has passed and fewer than sampleBytes were
-// written. The new sample is stored in both cases, so the last revision before an idle period
-// always has a sample.
+// add stores a new sample if the revision has changed. To keep the samples far apart, the new sample replaces the newest one while the
+// second-newest sample is still recent; see [revisionSample.isRecent]. Otherwise, add appends the new sample. Because add never drops the
+// new sample, the last revision before an idle period always has a sample.
 func (s *revisionSamples) add(now kv.Time, rev kv.Revision, written int64) {
 	n := len(s.list)
 	if n > 0 && rev == s.list[n-1].revision {

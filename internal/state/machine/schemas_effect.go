@@ -152,9 +152,9 @@ func (e *Effect) change(t *kv.Txn, p *plan, op *kv.Op, caller *auth.Subject) err
 	if len(e.Changes) == maxSchemaChanges {
 		return kv.Errorf(kv.InvalidArgument, "a transaction can change at most %d schemas", maxSchemaChanges)
 	}
-	// A transaction that deletes a schema's key and has comparisons may be an undo, which returns the keys to an older revision. A schema
-	// that was set before feature level 4 received its key only later. The undo then deletes the key although the schema existed at the
-	// older revision, and such a schema must not be removed.
+	// Protect old schemas from an undo, which is a transaction with comparisons that returns keys to an older revision. A schema from
+	// before feature level 4 is older than the key that now stores it. An undo can therefore delete this key although the schema already
+	// existed at the older revision. The schema must not be removed in that case.
 	if removes && len(t.Compare) > 0 {
 		key, _ := p.Get(op.Key)
 		createdTogether := uint64(key.CreateRevision) == old.since && key.Version > 0

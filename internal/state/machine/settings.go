@@ -33,7 +33,7 @@ type Settings struct {
 	RemoveAfter time.Duration
 	// LeaderZone is the zone in which the autopilot keeps the leader, or empty. It needs [Level3].
 	LeaderZone string
-	// ProtectLeases is [kv.LeaseRules.Protect]. It needs [Level3].
+	// ProtectLeases is the stored value of the setting [kv.LeaseRules.Protect]. It requires the feature level [Level3].
 	ProtectLeases bool
 }
 
@@ -207,7 +207,8 @@ func (s *Settings) hash(h *runningHash) {
 	h.mix(uint64(boolByte(s.LeaderReads)), 0)
 	h.bytes(nil) // a removed setting
 	h.mix(uint64(s.Retention), uint64(s.HistoryBytes))
-	// Newer settings are hashed only if they differ from their defaults, so that the hash equals that of older programs.
+	// Settings that later releases have added are part of the state hash only if they differ from their defaults. With the default values,
+	// members with an older release therefore compute the same hash.
 	d := DefaultSettings()
 	defaultAutopilot := s.Autopilot == d.Autopilot && s.Voters == d.Voters && s.DeadAfter == d.DeadAfter
 	if !defaultAutopilot || s.Level != d.Level {
@@ -233,8 +234,8 @@ func (m *Machine) VoterTarget() int {
 	case c.settings.Voters != 0:
 		return c.settings.Voters
 	case c.initialSize >= 7 && c.settings.Level >= Level3:
-		// From feature level 3 on, the autopilot demotes voters if there are more than this function returns. Therefore, use the number of
-		// members at bootstrap: a lower result would reduce the number of voters that the operator has chosen.
+		// Derive the target number of voters from the number of members at bootstrap. From feature level 3 on, the autopilot demotes the
+		// voters above the target, so a lower target would remove voters that the operator has chosen.
 		return (c.initialSize - 1) | 1 // the largest odd number up to initialSize
 	case c.initialSize >= 5:
 		return 5

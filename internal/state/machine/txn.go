@@ -32,8 +32,8 @@ func (m *Machine) runTxn(d *decoder, k kind, flags byte) any {
 		return m.runNewTxn(t, d.uploadIncomplete)
 	}
 	if requestid.IsFingerprint(t.ID.Seq) && m.Settings().Level >= Level4 {
-		// In this case, the sequence number in the request ID is not a counter, but a fingerprint of the request; see package requestid.
-		// The client ID is then used for only one request, although the client may retry that request.
+		// This request ID has a fingerprint of the request in place of a sequence number; see package requestid. Its client ID is used for
+		// only this one request and its retries.
 		switch used := m.requests.highest(t.ID); {
 		case used == 1:
 			// The first attempt of this request ran before feature level 4, so its result is stored under the sequence number 1

@@ -198,7 +198,8 @@ func (u *upload) add(piece span) error {
 	return nil
 }
 
-// take removes an upload. It returns the uploaded bytes, or nil if some are missing.
+// take removes the upload (a large value that arrives in several log entries) with the given ID, and returns its bytes. It returns nil if
+// the upload does not exist or is incomplete.
 func (s *uploads) take(id UploadID) []byte {
 	i := s.find(id)
 	if i < 0 {

@@ -111,7 +111,7 @@ func (d *decoder) verdict(flags byte) (v Verdict) {
 	return v
 }
 
-// invalidWrites returns the error for each invalid write of t.
+// invalidWrites maps each write of t that violates a schema, according to v.Invalid, to its [InvalidWrite] error.
 func (v *Verdict) invalidWrites(t *kv.Txn) map[*kv.Op]error {
 	if len(v.Invalid) == 0 {
 		return nil

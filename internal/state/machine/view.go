@@ -104,7 +104,8 @@ type viewReader struct {
 	err             error // first error of reserve
 }
 
-// minReserve is the result size in bytes up to which a transaction does not call [kv.Txn.Reserve].
+// minReserve is a size in bytes. A transaction reserves memory for its result, with [kv.Txn.Reserve], only if the result is larger than
+// this.
 const minReserve = 16 << 10
 
 func (r *viewReader) Range(q *kv.Range) (kv.RangeResult, error) {

@@ -86,7 +86,7 @@ func (v View) changes(from, to kv.Revision, w *kv.WatchRequest, yield func(ref, 
 	return nil
 }
 
-// hasAtMostOneChange reports whether from and to are the same revision, and this revision has no list of changes.
+// hasAtMostOneChange reports whether the revision range [from, to] is a single revision that has written at most one key version.
 func (s *Store) hasAtMostOneChange(from, to kv.Revision) bool {
 	return from == to && s.index.get(from)&entryIsList == 0
 }

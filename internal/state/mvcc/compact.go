@@ -170,9 +170,8 @@ func (s *Store) removeHistory(budget *int) (more bool) {
 	return false
 }
 
-// removeSuperseded frees the version that version r has replaced. The argument final is true if r
-// is older than the compacted revision. In this case, if r is a tombstone and the newest version of
-// its key, r and the key are freed too.
+// removeSuperseded frees the key version that precedes the version r. The argument final is true if r itself is older than the compacted
+// revision. If final is true and r is the tombstone of a key that is still deleted, r and the key are freed too.
 func (s *Store) removeSuperseded(r ref, final bool) {
 	v := s.version(r)
 	if p := v.prev(); p != 0 {
@@ -204,8 +203,8 @@ func (s *Store) discardVersion(r ref) {
 	s.freeVersion(r)
 }
 
-// chooseSparsePage selects the page with the lowest share of live data for evacuation. It
-// returns false if no page has enough dead data.
+// chooseSparsePage selects the memory page with the lowest share of live records, so that compaction can move these records and free the
+// page. It returns false if no page would free enough memory.
 func (s *Store) chooseSparsePage() bool {
 	c := &s.compact
 	if c.evacuating != 0 {

@@ -170,8 +170,8 @@ func (h *hashIndex) insertConcurrently(t table, sum uint64, r ref) {
 	}
 }
 
-// replace changes a key's entry in the hash table so that it refers to the record to instead of the record from. If to is 0, it removes the
-// key. During a resize, it changes both the current and the old table.
+// replace changes a key's entry in the hash table. The argument from is the key's old record, and the argument to is its new record, or 0
+// to remove the key. During a resize, replace changes both the current and the old table.
 func (h *hashIndex) replace(sum uint64, from, to ref) {
 	both := h.tables.Load()
 	entry := sum<<tagShift | uint64(to)

@@ -139,8 +139,8 @@ func (s *Store) applyLimit(found *selection, r *kv.Range) {
 	found.more = true
 }
 
-// findMany is like find, but accepts any number of keys. Afterwards, it reserves the memory for the result. It holds s.longList, so
-// that only one read at a time has a long list of keys for which no memory is reserved yet.
+// findMany is like [Store.find], but has no limit on the number of keys. It first lists the keys, and then reserves the memory for the
+// result. The list can be large and is not covered by a reservation, so the lock s.longList lets only one read at a time build such a list.
 func (s *Store) findMany(r *kv.Range, rev kv.Revision, countAll bool) (selection, error) {
 	s.longList.Lock()
 	defer s.longList.Unlock()
