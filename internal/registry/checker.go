@@ -26,7 +26,8 @@ import (
 const (
 	// checkerTTL is the time after which other members take over the checks of a failed member.
 	checkerTTL = 10 * time.Second
-	// Until a new instance is up, but at most for startPeriod, the interval of its check is at most startInterval.
+	// A new instance is checked more often: the interval of its health check is at most startInterval. This ends when the instance is up,
+	// or after startPeriod.
 	startPeriod, startInterval = time.Minute, time.Second
 )
 
@@ -335,8 +336,9 @@ type thresholds struct {
 	isNew               bool          // the instance has not been up yet, so one failure marks it as down
 }
 
-// setDisabled records whether the instance is disabled, and is called after each run of the health check. The time RemoveAfter starts again
-// with the first run after the instance is enabled, because a disabled instance is expected to be down.
+// setDisabled records whether the instance is disabled for maintenance. It is called after each run of the health check. A disabled
+// instance is expected to be down, so this time must not lead to its removal (see [service.Check.RemoveAfter]). Therefore setDisabled
+// resets t.downSince until the first run after the instance is enabled again.
 func (t *thresholds) setDisabled(disabled bool) {
 	if disabled || t.disabled {
 		t.downSince = time.Now()
@@ -361,8 +363,9 @@ func (t *thresholds) record(err error) {
 	switch {
 	case t.state != service.Down && failed:
 		t.state, t.reason, t.downSince = service.Down, reason, time.Now()
-		// A new instance is down after its first failure instead of after DownAfter failures. Delay the start of RemoveAfter by the time
-		// that the remaining failed checks would have taken. Otherwise the program would have less time to start.
+		// A new instance counts as down after one failed health check, while other instances need DownAfter failures. An instance is
+		// removed when it has been down for the duration RemoveAfter. Move downSince forward by the time that the additional failures
+		// would have taken, so that a program that starts slowly is not removed sooner than other instances.
 		if t.isNew {
 			t.downSince = t.downSince.Add(time.Duration(t.check.DownAfter-1) * t.check.Interval)
 		}

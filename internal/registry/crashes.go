@@ -65,8 +65,8 @@ func (m *mirror) setCrashKey(ref servicekey.Ref, k kv.KeyValue) {
 // m.mu.
 func (m *mirror) planCrash(ref servicekey.Ref) []kv.Op {
 	stored := m.crashes.stored[ref]
-	// Change the crash key only if it is unchanged. The supervisor of the program may have reported a crash reason in the
-	// meantime, which must not be overwritten.
+	// Change the crash key only if nobody else has written it in the meantime. The process that supervises the crashed program may have
+	// stored the reason for the crash there, and this reason must not be overwritten.
 	notReplaced := unchanged(ref.CrashKey(), stored.revision)
 	e, expired := m.crashes.unrecorded[ref]
 	switch {

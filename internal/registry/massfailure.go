@@ -16,8 +16,8 @@ import (
 const (
 	minInstances  = 5
 	failureWindow = 10 * time.Second
-	// retainTTL is the TTL of the retained instances. They must be gone after five minutes. The TTL
-	// is shorter than that, because a key can expire a little late.
+	// retainTTL is the TTL of the copies of instances that clients receive during a mass failure. The copies must be gone after five
+	// minutes. The TTL is shorter than that, because a key can expire a little late.
 	retainTTL = 5*time.Minute - 10*time.Second
 )
 
@@ -84,14 +84,15 @@ func (f *failures) setDeregistered(id string) {
 	delete(f.byID, id)
 }
 
-// isMassFailure reports whether the recent failures of the service are a mass failure.
+// isMassFailure reports whether more than half of the service's healthy instances have failed recently (see failureWindow). The result is
+// false if the service had fewer than minInstances healthy instances.
 func (s *serviceState) isMassFailure() bool {
 	failed := len(s.failures.byID)
 	if failed == 0 {
 		return false
 	}
-	// Count an instance as healthy even if it was deregistered after the last failure. Otherwise,
-	// deregistrations would raise the share of failed instances and could start a mass failure.
+	// Use the number of healthy instances at the time of the last failure, if it is higher than the current number. Otherwise,
+	// deregistering healthy instances would raise the share of failed instances, and could be mistaken for a mass failure.
 	up := max(s.up, s.failures.queue[len(s.failures.queue)-1].up)
 	return failed+up >= minInstances && failed > up
 }

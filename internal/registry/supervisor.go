@@ -123,8 +123,8 @@ func (s *supervisor) retain(ctx context.Context, retentions map[string]retention
 			s.log.Info("the mass failure of a service has ended", "service", name)
 		}
 	}
-	// Wait until the mirror contains the new retained instances. Otherwise, the supervisor could
-	// end the mass failure too early, or write these instances again.
+	// Wait until the mirror, the in-memory copy of the registry's keys, contains the instance copies that were just stored. Otherwise the
+	// supervisor would not see these copies. It could then write them again, or conclude that the mass failure has ended.
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	for len(puts) > 0 && s.mirror.currentRevision() < rev && retry.Sleep(ctx, time.Millisecond) {

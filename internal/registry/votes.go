@@ -132,8 +132,8 @@ func (m *mirror) planHealth(ref servicekey.Ref, created kv.Revision, votes []vot
 		kv.Compare{Key: ref.InstanceKey(), Target: kv.CompareCreate, Number: int64(created)})}
 }
 
-// failingSince returns the time at which the instance went down, in Unix milliseconds, or 0. This time is kept until the instance is up
-// again.
+// failingSince returns the time at which the instance went down, in Unix milliseconds, or 0 if it has not failed. The time does not
+// change until the instance is up again. current and next are the health of the instance before and after an update.
 func failingSince(current, next servicekey.HealthValue) int64 {
 	goesDown := next.State == string(service.Down) && current.State != string(service.Down)
 	switch {
@@ -145,8 +145,9 @@ func failingSince(current, next servicekey.HealthValue) int64 {
 	return current.Since
 }
 
-// putHealth returns the operation that stores the result of a health check. It returns nothing if the health key already has this value and
-// was written at or after the revision since. For a disabled instance without a health check, pass the zero value as the result.
+// putHealth returns the operation that stores the result of a health check. It returns no operation if the health key is up to date: the
+// key already has this value, and its ModRevision is at least the argument since. For a disabled instance without a health check, pass
+// the zero value as the result.
 func (c *checkState) putHealth(ref servicekey.Ref, result servicekey.HealthValue, since kv.Revision) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: ref.HealthKey(), Lease: c.check.Lease}
 	if c.maintenance.ModRevision != 0 {

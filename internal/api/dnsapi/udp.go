@@ -101,7 +101,8 @@ func (s *Server) serveUDP(ctx context.Context) {
 	}
 }
 
-// admitUDP applies the allowed networks and the rate limit. A query that is not admitted has no response.
+// admitUDP decides whether the server responds to a UDP query from the given client. The client must be in an allowed network. If it
+// exceeds the rate limit, the query is either dropped, or admitted with the result overLimit to get a truncated response.
 func (s *Server) admitUDP(client netip.Addr) (via delivery, admitted bool) {
 	if !s.allows(client) {
 		return overUDP, false

@@ -71,7 +71,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// API implements the services. All methods are safe for concurrent use.
+// API implements etcd's gRPC services for one member. All methods are safe for concurrent use.
 type API struct {
 	// largeReads is a semaphore that limits how many large range responses are built at the same time. The limit leaves half of the
 	// CPU cores for small requests.
@@ -129,7 +129,8 @@ func (a *API) Register(s grpc.ServiceRegistrar) {
 	a.registerLockAndElection(s)
 }
 
-// header converts h to etcd's response header, with Concord's extension fields if wanted is true.
+// header converts h to etcd's response header. The argument wanted says whether the client has requested Concord's extension fields; only
+// then does the header contain them.
 func (a *API) header(h kv.Header, wanted bool) *pb.ResponseHeader {
 	p := new(pb.ResponseHeader)
 	a.fillHeader(p, h, wanted)

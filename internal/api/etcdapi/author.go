@@ -30,8 +30,9 @@ func (s authorStore) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	return s.Store.Txn(withAuthor(ctx), t)
 }
 
-// Range adds the author to ctx only while authentication is on. A read needs the author only if permission is denied: the event
-// that reports the denial takes the client's address from the author.
+// Range reads keys. While authentication is on, it first adds the author ([kv.Author]), which contains the client's address, to ctx. If
+// the store denies the read for lack of permission, the event that reports the denial takes the address from there. A read needs the
+// author for nothing else.
 func (s authorStore) Range(ctx context.Context, r kv.Range) (kv.RangeResult, error) {
 	if s.auth != nil && s.auth.Auth().Enabled {
 		ctx = withAuthor(ctx)

@@ -39,9 +39,9 @@ func toRange(r *pb.RangeRequest, wanted bool) kv.Range {
 	return q
 }
 
-// limitsBeforeSort reports whether etcd would apply the limit of the request r before it sorts the
-// keys. etcd does this if the request has a sort target, but no sort order. Source: etcd 3.7,
-// server/etcdserver/txn/range.go, rangeLimit.
+// limitsBeforeSort reports whether the limit of the request r must be applied before the keys are sorted, to match etcd. etcd does this
+// if the request has a sort target, but no sort order and no revision filter. The result is false if the client has requested Concord's
+// extensions (the argument wanted). Source: etcd 3.7, server/etcdserver/txn/range.go, rangeLimit.
 func limitsBeforeSort(r *pb.RangeRequest, wanted bool) bool {
 	return !wanted && r.Limit > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY &&
 		r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision == 0
@@ -179,8 +179,8 @@ func fromKV(p *mvccpb.KeyValue, k *kv.KeyValue, wanted bool) *mvccpb.KeyValue {
 	return p
 }
 
-// fromKVs converts kvs to etcd's messages. If wanted is true, it includes the fields that etcd does
-// not have. It makes two allocations for any number of keys.
+// fromKVs converts kvs to etcd's messages. If the argument wanted is true, it includes Concord's extension fields. It makes two
+// allocations for any number of keys.
 func fromKVs(kvs []kv.KeyValue, wanted bool) []*mvccpb.KeyValue {
 	if len(kvs) == 0 {
 		return nil

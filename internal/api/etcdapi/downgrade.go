@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Downgrade validates, enables or cancels a downgrade to the previous minor version, as
-// etcd does. Concord has no older data format, so a downgrade only changes the status.
+// Downgrade validates, enables or cancels a downgrade to the previous minor version, as etcd does. Concord has no older data format, so a
+// downgrade converts no data. It only changes the downgrade state that the cluster reports.
 func (s *maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	if s.caps.Alarms == nil {
 		return nil, rpctypes.ErrGRPCNotCapable

@@ -94,7 +94,7 @@ type candidate struct {
 	created     kv.Revision
 	// oldest is true if no candidate has an older key: this key owns the lock or leads the election.
 	oldest bool
-	// at is the header of the transaction that found or created the key.
+	// at is the response header of the transaction that found or created the candidate's key.
 	at kv.Header
 	// old is the key that the transaction found, or nil if it created the key.
 	old *kv.KeyValue
@@ -194,9 +194,9 @@ func (a *API) firstEvent(ctx context.Context, w kv.WatchRequest) (kv.KeyValue, e
 	return kv.KeyValue{}, context.Cause(ctx)
 }
 
-// release deletes the key with which c waits for a lock, even if ctx has ended. Unless the key belongs to this call alone
-// (c.isPrivate), release deletes it only while an older key exists, which means that it does not own the lock. The reason is that the
-// deletion can be delayed: by then, the client may have repeated its call at another member, and may hold the lock with the same key.
+// release deletes the key with which c waits for a lock, even if ctx has ended. The deletion can be delayed. By then, the client may have
+// repeated its call at another member, and may hold the lock with the same key. Therefore release deletes the key only while an older key
+// owns the lock. This condition is not needed if no other call can use the key (c.isPrivate).
 func (a *API) release(ctx context.Context, c *candidate) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()

@@ -21,8 +21,8 @@ func (s *clusterServer) rules() (strict bool, maxLearners int) {
 // errNotEnoughStarted has the gRPC code Unknown, as on an etcd server; rpctypes uses another code.
 var errNotEnoughStarted = status.Error(codes.Unknown, rpctypes.ErrorDesc(rpctypes.ErrGRPCMemberNotEnoughStarted))
 
-// started returns the number of voters, of voters that have started at least once, and of learners.
-// A member without a name has not started yet.
+// started counts the members in the given list: all voters, the voters that have started at least once, and the learners. A member
+// without a name has not started yet.
 func started(all []*pb.Member) (voters, started, learners int) {
 	for _, m := range all {
 		switch {
@@ -84,8 +84,8 @@ func (s *clusterServer) checkQuorum(ctx context.Context, gone kv.MemberID, more 
 	return nil
 }
 
-// checkRemove returns an error if, without the member id, the started or the healthy
-// voters would not form a quorum (etcd's IsReadyToRemoveVotingMember).
+// checkRemove returns an error if removing the member with the given ID would endanger the quorum. Among the other voters, those that
+// have started must form a quorum, and so must those that are healthy (etcd's IsReadyToRemoveVotingMember).
 func (s *clusterServer) checkRemove(ctx context.Context, id uint64) error {
 	if strict, _ := s.rules(); !strict {
 		return nil
@@ -111,8 +111,8 @@ func (s *clusterServer) checkRemove(ctx context.Context, id uint64) error {
 	return s.checkQuorum(ctx, kv.MemberID(id), 0)
 }
 
-// checkPromote returns an error if the started voters would not form a quorum after the
-// promotion of the learner id (etcd's IsReadyToPromoteMember).
+// checkPromote returns an error if promoting the learner with the given ID would endanger the quorum. After the promotion, the voters
+// that have started at least once must form a quorum (etcd's IsReadyToPromoteMember).
 func (s *clusterServer) checkPromote(ctx context.Context, id uint64) error {
 	if strict, _ := s.rules(); !strict {
 		return nil

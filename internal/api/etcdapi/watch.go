@@ -347,10 +347,9 @@ func shareEvents(events []kv.Event) []*kv.SharedEvent {
 	return out
 }
 
-// deliverEvents sends the given events of the watch w, which are all its events up to the revision
-// last. While a progress request is pending, events after progress.minRevision are
-// sent only after the progress response. deliverEvents returns false if w has ended. The caller
-// holds mu.
+// deliverEvents sends the given events of the watch w. They are all its events up to the revision in the argument last. While a progress
+// request is pending, events with a revision above progress.minRevision wait until the progress response is sent. deliverEvents returns
+// false if w has ended. The caller holds mu.
 func (ws *watchStream) deliverEvents(w *watch, events []*kv.SharedEvent, last kv.Revision) bool {
 	for len(events) > 0 {
 		n := len(events)

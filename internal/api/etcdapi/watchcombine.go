@@ -23,8 +23,8 @@ type deferrer interface {
 type combinedResponses struct {
 	allowed bool        // the gRPC stream accepts batches
 	batch   *flat.Batch // nil unless a call of finishCombining is pending
-	// header is the header of the last response in the batch. wanted is true if this header
-	// contains Concord's fields.
+	// header is the header of the last response in the batch. The field wanted is true if the client has requested Concord's extension
+	// fields in this header.
 	header *pb.ResponseHeader
 	wanted bool
 }
@@ -69,7 +69,7 @@ func (ws *watchStream) sendCombined() {
 	}
 }
 
-// finishCombining sends the last collected responses, and frees the memory of the batch.
+// finishCombining sends the watch responses that the stream has held back to send them together. It then frees their buffer.
 func (ws *watchStream) finishCombining() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// blockedWatchBytes is the approximate memory for the goroutine and the events of one watch that waits to send. A stream
-	// reserves this memory in steps, each of which is enough for blockedBatch watches.
+	// blockedWatchBytes is the approximate memory for the goroutine and the events of one watch that waits to send. A stream does not
+	// reserve this memory for each watch separately, but for a group of watches at a time. blockedBatch is the size of such a group.
 	blockedWatchBytes = 12 << 10
 	blockedBatch      = 64
 	// smallWatchBytes is the number of bytes that [gate.CallerLimits.AddWatch] reserves for the keys of

@@ -67,8 +67,9 @@ func (ws *watchStream) startProgress() {
 	ws.finishProgress()
 }
 
-// startsAfter reports whether the watch w starts at a revision greater than at+1, and its client has not requested Concord's extension
-// fields. As in etcd, such a watch of a future revision sends no progress notifications.
+// startsAfter reports whether the watch w starts at a future revision, which is one greater than at+1. As in etcd, such a watch sends no
+// progress notifications. This rule does not apply to a client that has requested Concord's extension fields, so the result is then
+// false.
 func (w *watch) startsAfter(at kv.Revision) bool { return w.start > at+1 && !w.wanted }
 
 // finishProgress answers the pending progress request if all watches have sent their events up to

@@ -15,11 +15,11 @@ const CombinedMethod = "/" + KVStream + "/Combined"
 
 // Limits of a stream of [CombinedMethod].
 const (
-	// MaxBatchBytes is the maximum size of a message in both directions.
+	// MaxBatchBytes is the maximum size of a message on a stream of [CombinedMethod]. It applies to both the client and the server.
 	MaxBatchBytes = 16 << 10
 	// MaxItemBytes is the maximum size of the data of an item that Concord sends.
 	MaxItemBytes = 8 << 10
-	// MaxCombinedCalls is the number of calls that the server executes at the same time.
+	// MaxCombinedCalls is the maximum number of calls that can be in progress on one stream of [CombinedMethod].
 	MaxCombinedCalls = 4096
 )
 

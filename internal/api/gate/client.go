@@ -34,7 +34,8 @@ func TokenCredentials(header string) Credentials {
 	return Credentials{Token: header, HasToken: true}
 }
 
-// CertificateCredentials returns the credentials of a TLS connection. state may be nil.
+// CertificateCredentials returns the credentials that the client certificate of a TLS connection provides. state is nil for a connection
+// without TLS.
 func CertificateCredentials(state *tls.ConnectionState) Credentials {
 	if state != nil {
 		for _, chain := range state.VerifiedChains {

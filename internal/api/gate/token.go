@@ -82,7 +82,8 @@ func (g *Gate) KeepLogin(ctx context.Context, c Credentials) {
 		return
 	}
 	go func() {
-		// The member renews a token only in the second half of its TTL. This interval permits several attempts.
+		// Using the token extends it only if more than half of its TTL has passed. An interval of 1/8 of the TTL leaves time for several
+		// attempts before the token expires.
 		for retry.Sleep(ctx, cmp.Or(g.cfg.Tokens.ttl, SimpleTokenTTL)/8) {
 			// Ignore the error: if the token is invalid, the next store call of the request fails anyway.
 			_, _ = g.caller(ctx, c)

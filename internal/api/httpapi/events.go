@@ -21,7 +21,7 @@ import (
 // not close the connection. nginx closes a connection after 60 s without data.
 const KeepAlive = 15 * time.Second
 
-// minHeartbeat is the lowest value of the parameter heartbeat.
+// minHeartbeat is the shortest keep-alive interval that a client can request with the query parameter "heartbeat".
 const minHeartbeat = 100 * time.Millisecond
 
 const eventType = "text/event-stream"

@@ -27,7 +27,8 @@ func (r *Request) admitRequestID() (id kv.RequestID, err error) {
 	user := ""
 	if c := kv.CallerOf(r.ctx); c != nil {
 		user = trust.AuthorName(c)
-		// Add the token's ID, because a later access token can have the same name but other permissions.
+		// For a caller with an access token, add the token's ID to the caller's name. A later token can have the same name but other
+		// permissions, and must not receive the saved results of this token's requests.
 		if strings.HasPrefix(user, "token:") {
 			user += " " + strconv.FormatUint(c.Token, 16)
 		}

@@ -63,7 +63,7 @@ type Route struct {
 	Lenient bool
 	// Body is the maximum size of the request body in bytes; default 64 KiB.
 	Body int64
-	// BodyFollowsSetting is true if Body depends on the setting max-request-bytes.
+	// BodyFollowsSetting is true if the size limit in the field Body is derived from the server setting max-request-bytes.
 	BodyFollowsSetting bool
 	// Events is true for a route that calls [Request.Stream]. Such a route accepts the login token
 	// also in a cookie, because browsers cannot set a header for an event stream. It has no timeout.

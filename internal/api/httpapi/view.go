@@ -15,12 +15,12 @@ import (
 // View is a response that is computed from the keys with a prefix.
 type View struct {
 	Prefix string
-	// Read returns the response, which must not be empty.
+	// Read computes the body of the response from the current keys. The body must not be empty.
 	Read func(context.Context) ([]byte, error)
 	// Level is the consistency level with which the function Read reads the keys. Unless Level is [kv.Eventual], the event stream
 	// ends if the cluster has no leader.
 	Level kv.ReadLevel
-	// Delay is the shortest time between a change and the next read.
+	// Delay is the minimum time that an event stream waits after a change of the keys before it calls Read again.
 	Delay time.Duration
 }
 

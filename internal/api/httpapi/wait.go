@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// maxWait is the maximum value of the parameter wait.
+	// maxWait is the longest time that a client can ask a request to block with the query parameter "wait".
 	maxWait = time.Hour
 	// waiterBytes is the approximate memory of the goroutines of a waiting request.
 	waiterBytes = 48 << 10

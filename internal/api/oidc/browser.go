@@ -182,7 +182,7 @@ func (s *Service) hasRejectedSecret(i trust.Issuer) bool {
 	return current == *rejected
 }
 
-// issuerError converts an error of RFC 6749, sections 4.1.2.1 and 5.2.
+// issuerError converts the OAuth error code and description from an issuer (RFC 6749, sections 4.1.2.1 and 5.2) to a Go error.
 func issuerError(code, description string) error {
 	text := fmt.Sprintf("the issuer reports %.50q: %.300q", code, description)
 	if code == "server_error" || code == "temporarily_unavailable" {

@@ -130,8 +130,8 @@ func (id *identity) match(rules []*trust.Rule) (serials []uint64, ttl time.Durat
 	return serials, ttl
 }
 
-// noRule returns the error for a JWT that matches no rule. The error shows the caller's values of the claims that the rules
-// examine, because an administrator never sees the JWT of a browser login.
+// noRule returns the error for a JWT that matches no rule. For the claims that the rules examine, the error shows the values in the JWT.
+// An administrator needs these values to correct the rules, but never sees the JWT of a browser login.
 func (id *identity) noRule(rules []*trust.Rule) error {
 	const maxParts = 8
 	parts := []string{"no rule matches " + id.name}

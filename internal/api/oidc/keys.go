@@ -23,8 +23,8 @@ const (
 	// A member requests the keys of an issuer once per refreshInterval, and after a failure once per retryInterval. JWTs
 	// with an unknown key cause at most one request per minInterval.
 	refreshInterval, retryInterval, minInterval = 5 * time.Minute, 15 * time.Second, time.Second
-	// recoveryTime is the time that workloads have to obtain a new JWT after an outage of the issuer. During this time, an
-	// expired JWT causes a temporary error.
+	// recoveryTime is the time that workloads have to obtain a new JWT after an outage of the issuer. During this time, a login with an
+	// expired JWT fails with a temporary error instead of a permanent one, because the workload could not renew its JWT.
 	recoveryTime = 2 * time.Minute
 
 	maxKeys, minRSABits = 100, 2048

@@ -91,7 +91,8 @@ func parse(text string) (token *jwt.JSONWebToken, standard jwt.Claims, all claim
 	return token, standard, all, err
 }
 
-// findSigner returns the issuer whose key has signed the token. Several Kubernetes clusters can have the same URL.
+// findSigner returns the issuer among the candidates whose key has signed the token. There can be several candidates, because different
+// Kubernetes clusters can use the same issuer URL.
 func (s *Service) findSigner(ctx context.Context, candidates []trust.Issuer, token *jwt.JSONWebToken) (none trust.Issuer, failure error) {
 	for _, i := range candidates {
 		if signedBy(token, s.storedKeys(i)) {

@@ -7,8 +7,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// The endpoints that end the credentials of a user, token or machine (offboarding), list expired tokens, and manage the rules for
-// keys with secret values.
+// The endpoints that revoke or delete the credentials of a user, token or machine (offboarding), list expired tokens, and manage the
+// rules for keys with secret values.
 var (
 	Offboard = Endpoint[OffboardRequest, Offboarding]{
 		Method: http.MethodPost, Path: "/v1/auth/offboard", Right: kv.ManageAuth,

@@ -47,7 +47,8 @@ func AuthorHeaders(a *kv.Author) map[string]string {
 	return h
 }
 
-// HasStatedFields reports whether any of the fields of a that come from the client, such as Name or Message, is set. a can be nil.
+// HasStatedFields reports whether the author a has any field set that a client provides itself, such as Name or Message. It returns false
+// if a is nil.
 func HasStatedFields(a *kv.Author) bool {
 	return a != nil && (a.Name != "" || a.Message != "" || a.Reverts != 0 || a.Restores != 0 || a.Continues != 0 || a.OverrideSchema)
 }

@@ -141,8 +141,8 @@ func backupNotes(b *Backups, o *kv.Overview) (notes []string) {
 	return append(notes, ignoredSettings(o)...)
 }
 
-// otherDestination returns a warning about the first member that has a different backup destination, or none. If such a member
-// became the leader, the backups to destination would stop. The result is "" if there is no such member.
+// otherDestination returns a warning about the first member whose backup location is missing or differs from the argument destination. If
+// that member became the leader, no more backups would be stored at the given destination. The result is "" if there is no such member.
 func otherDestination(o *kv.Overview, destination string) string {
 	for i := range o.Members {
 		switch m := &o.Members[i]; {

@@ -47,7 +47,7 @@ type Spec struct {
 	Summary, Description string
 	// Wildcard describes the wildcard in Path.
 	Wildcard string
-	// Example is a request body. The error for a body that cannot be decoded contains it.
+	// Example is an example of a valid request body. If the server cannot decode a body, its error shows this example.
 	Example string
 	// Result describes a successful response; empty means "Done."
 	Result string
@@ -58,14 +58,14 @@ type Spec struct {
 	Text bool
 	// Headers contains the headers of a successful response.
 	Headers []Param
-	// Failures describes error statuses with a special meaning.
+	// Failures maps an HTTP error status to its description, for each status that has a special meaning at this endpoint.
 	Failures map[int]string
 }
 
 // Param is a query parameter or a header.
 type Param struct {
 	Name string
-	// Schema contains keywords of JSON Schema in YAML; empty means a string.
+	// Schema describes the parameter's type with JSON Schema keywords, written in YAML. If it is empty, the type is string.
 	Schema      string
 	Description string
 	Example     string

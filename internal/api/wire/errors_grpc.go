@@ -31,8 +31,9 @@ type grpcStatus struct {
 	messages []string
 }
 
-// etcd returns the status for an error that etcd also has. The message of sent identifies the error, so the status needs no
-// reason in its details. alternatives are further statuses with which etcd reports the same error.
+// etcd describes an error that etcd also has. The argument sent is the gRPC status that the server sends for it. The message of this
+// status identifies the error, so the status details need no reason string. alternatives are further statuses with which etcd reports the
+// same error.
 func etcd(sent error, alternatives ...error) grpcStatus {
 	s := grpcStatus{status: sent}
 	for _, err := range append(alternatives, sent) {
@@ -41,9 +42,9 @@ func etcd(sent error, alternatives ...error) grpcStatus {
 	return s
 }
 
-// like describes an error that is sent as the gRPC status in the argument sent, and that a client cannot identify by the message of
-// this status alone. This is the case if another error uses the same status, or if etcd does not have the error. The details of the
-// status must therefore contain the reason string that identifies the error.
+// like describes an error that is sent as the gRPC status in the argument sent, although the message of that status does not identify the
+// error. Either another error uses the same status, or etcd does not have the error. The server therefore adds a reason string to the
+// status details, by which the client identifies the error.
 func like(sent error) grpcStatus { return grpcStatus{status: sent} }
 
 // ownStatus returns a gRPC status with the code and the message of err. The message gets the same prefix as etcd's messages.

@@ -23,8 +23,8 @@ const (
 	OutcomeUnknown = "unknown"
 )
 
-// WithOutcome sets the value of [Error.Outcome] for err. Use it if a request only reads, or if a request has failed after it
-// has made a change. WithOutcome returns nil if err is nil.
+// WithOutcome returns err with an explicit [Error.Outcome], which tells the client whether the failed request has changed anything. Use
+// it for a request that only reads, or for a request that has failed after it made a change. WithOutcome returns nil if err is nil.
 func WithOutcome(err error, outcome string) error {
 	if err == nil {
 		return nil

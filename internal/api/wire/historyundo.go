@@ -84,7 +84,8 @@ func SelectKeys(key, end []byte) (s KeySelection) {
 	return s
 }
 
-// Range is the inverse of [SelectKeys]. It rejects empty text, which often comes from an unset variable.
+// Range returns the key range that s selects; it is the inverse of [SelectKeys]. It rejects a key, end or prefix that is an empty string,
+// because this often comes from a variable that the client has not set.
 func (s *KeySelection) Range() (key, end []byte, err error) {
 	var prefix []byte
 	for _, f := range []struct {

@@ -16,10 +16,10 @@ const (
 	lockHeld = "The client holds the lock."
 )
 
-// MaxLockOwner is the maximum length in bytes of the parameter owner.
+// MaxLockOwner is the maximum length in bytes of the query parameter "owner" in a lock request.
 const MaxLockOwner = 256
 
-// MaxLockValue is the maximum length in bytes of the parameter value.
+// MaxLockValue is the maximum length in bytes of the query parameter "value" in a lock request.
 const MaxLockValue = 4096
 
 var (

@@ -106,7 +106,7 @@ type Memory struct {
 	Full          bool  `json:"full" doc:"Whether writes that need memory are rejected; for a voter, by all members."`
 }
 
-// Problem describes a health check that a member fails, with the reason and advice for the operator.
+// Problem describes a failed health check of a member. It contains the reason for the failure, and advice for the operator.
 type Problem struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`

@@ -12,8 +12,9 @@ import (
 // Prefix starts the key of each apply record. The rest of the key is the name of the configuration.
 const Prefix = kv.ReservedPrefix + "apply/"
 
-// Scopes returns the prefixes in which to look for the apply record of key, the widest first. The narrower prefixes are needed
-// because a team often may read only the records that are named after its own key prefix.
+// Scopes returns the prefixes under which to search for the apply record that lists the given key. The first prefix covers all records.
+// The others cover only the records whose names start with a parent path of the key. They are needed because a team often has permission
+// to read only the records that are named after its own key prefix.
 func Scopes(key string) []string {
 	scopes := []string{Prefix}
 	for i := range len(key) {

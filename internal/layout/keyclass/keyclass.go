@@ -13,7 +13,8 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Of returns the class of a key, or "" for a key of a user and for nil. It does not need the value.
+// Of returns the class of a key: lock, queue, service or internal. It returns "" for an ordinary application key, and if k is nil. It
+// does not read the value of the key.
 func Of(k *kv.KeyValue) kv.KeyClass {
 	if k == nil {
 		return ""

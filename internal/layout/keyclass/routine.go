@@ -47,8 +47,9 @@ func Routine(before, after *kv.KeyValue, a *kv.Author) Condition {
 	return Always
 }
 
-// routineOfService is [Routine] for the keys of the service registry. A change of a key without a lease usually comes from a
-// person, who disables an instance or registers it permanently. The exceptions are health, retained and crash keys.
+// routineOfService is [Routine] for the keys of the service registry. Changes of health, retained and crash keys are always routine. A
+// change of any other key is never routine if the key has no lease. Such a change usually comes from a person, who disables an instance
+// or registers it permanently.
 func routineOfService(before, after *kv.KeyValue) Condition {
 	switch kind, _ := servicekey.Parse(string(cmp.Or(after, before).Key)); {
 	case kind == servicekey.Health || kind == servicekey.Retained || kind == servicekey.Crash:

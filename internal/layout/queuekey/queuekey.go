@@ -22,8 +22,8 @@ const (
 	Workers = "/workers/" // NAME/workers/lease-LEASE contains the entry that a proxy has claimed
 )
 
-// Job IDs are escaped, because the ID in an ENTRY must not contain a dash or a slash. Workers of version 0.2.0 do not unescape
-// an ID: they report and store its escaped form.
+// The key of a job ends with TIME-ID-DELIVERIES, so dashes and slashes in the job ID are escaped. Workers of version 0.2.0 do not
+// unescape an ID: they report and store its escaped form.
 var (
 	escapeID   = strings.NewReplacer("~", "~7E", "-", "~2D", "/", "~2F")
 	unescapeID = strings.NewReplacer("~7E", "~", "~2D", "-", "~2F", "/")
@@ -37,7 +37,8 @@ func NewEntry(at time.Time, id string, deliveries int64) string {
 	return fmt.Sprintf("%016x-%s-%d", uint64(at.UnixNano()), escapeID.Replace(id), deliveries)
 }
 
-// ParseEntry is the inverse of NewEntry. The entry can have any form, because another program may have written the key.
+// ParseEntry returns the job ID and the number of earlier deliveries from the last part of a job's key; see [NewEntry]. Another program
+// may have written the key in a different form. If entry does not have three parts, all of it is the ID.
 func ParseEntry(entry string) (id string, deliveries int64) {
 	parts := strings.Split(entry, "-")
 	if len(parts) != 3 {
@@ -47,7 +48,8 @@ func ParseEntry(entry string) (id string, deliveries int64) {
 	return unescapeID.Replace(parts[1]), deliveries
 }
 
-// TimeOf returns the time in an entry, or the zero time if the entry has another form.
+// TimeOf returns the TIME in the last part of a job's key, which has the form TIME-ID-DELIVERIES. It returns the zero time if entry has
+// another form.
 func TimeOf(entry string) time.Time {
 	if !IsEntry(entry) {
 		return time.Time{}

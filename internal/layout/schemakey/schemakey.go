@@ -56,9 +56,9 @@ func Parse(op *kv.Op) (kv.Schema, error) {
 	return s, nil
 }
 
-// CheckLimits checks the keys of a prefix against the limits of all strict schemas: the number and the total size of the keys are limited,
-// and a setting must not have a lease or TTL. Locks and jobs count towards the size, because the state machine visits all keys of the
-// prefix for each write.
+// CheckLimits checks the keys of a prefix against the limits that every strict schema imposes. The number and the total size of the keys
+// are limited. A configuration key must not have a lease or TTL. The keys of locks and jobs count towards the size, because the state
+// machine visits all keys of the prefix for each write.
 func CheckLimits(prefix string, keys []kv.Op) *kv.Violation {
 	size := 0
 	for i := range keys {

@@ -48,7 +48,8 @@ func (h HealthValue) Enabled() HealthValue {
 	return h
 }
 
-// During returns the value that the health key of a service instance must have while the instance is disabled for the maintenance m.
+// During returns h changed to the value that the health key must have while the service instance is disabled. m describes the maintenance
+// for which the instance is disabled.
 func (h HealthValue) During(m MaintenanceValue) HealthValue {
 	h = h.Enabled()
 	return HealthValue{State: "down", Reason: m.Explanation(), Since: h.Since, Disabled: true, CheckState: h.State, CheckReason: h.Reason}
@@ -123,8 +124,8 @@ func KeepDisabled(ops []kv.Op, get func(key []byte) (value []byte, exists bool))
 	return out
 }
 
-// maxProtective is the largest value size of a put that [ProtectivePuts] counts. It is enough for an instance of 8 KiB together with the
-// reason and the output of its crash.
+// maxProtective is the maximum size of a value that [ProtectivePuts] accepts as the state of a service instance. It is enough for an
+// instance of 8 KiB together with the reason and the output of its crash.
 const maxProtective = 16 << 10
 
 // ProtectivePuts returns the number of puts in t if all of them only record the state of service instances, and otherwise 0. A store that

@@ -15,8 +15,8 @@ import (
 // of such a login.
 const NamePrefix, TokenPrefix = "oidc:", "concord_oidc_"
 
-// Name returns the name of a caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". The email address and the instance, which
-// is a pod, a job, or the unverified name of a person, are optional.
+// Name returns the name of an externally authenticated caller: "oidc:ISSUER:SUBJECT <EMAIL> (KIND INSTANCE)". INSTANCE is the name of a
+// Kubernetes pod, a CI job, or the unverified name of a person. If email or instance is empty, Name omits that part.
 func Name(issuer, subject, email, kind, instance string) string {
 	name := NamePrefix + issuer + ":" + escape(subject)
 	if email != "" {

@@ -77,7 +77,7 @@ type Login struct {
 	Token kv.TokenID
 	// Name is a result of [Name].
 	Name string
-	// Rules contains the [Rule.Serial] of each rule that has matched.
+	// Rules identifies the rules that the JWT of the login has matched, by their serial numbers ([Rule.Serial]).
 	Rules []uint64
 	// IssuedAt is the claim iat in milliseconds since 1970, or 0.
 	IssuedAt int64

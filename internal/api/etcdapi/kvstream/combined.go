@@ -23,9 +23,9 @@ import (
 // maxTimeout limits the timeout of a call, so that it does not overflow.
 const maxTimeout = 365 * 24 * time.Hour
 
-// combinedStream serves one stream of the method Combined. It queues all calls of a message, and a worker executes
-// them one after the other. If a call has to wait, another worker continues with the next call. The writes of a
-// message can therefore share a log entry, and its reads a read index.
+// combinedStream serves one stream of the gRPC method Combined, on which a client sends several calls in one message. It queues the
+// calls, and a worker goroutine executes them one after the other. If a call has to wait, another worker continues with the next call.
+// The writes of one message can therefore share a Raft log entry, and its reads can share one ReadIndex request.
 type combinedStream struct {
 	// Set by serveCombined, then read only.
 	*kvStreams
@@ -38,7 +38,7 @@ type combinedStream struct {
 	mu sync.Mutex
 	// changed is signaled when an entry has been removed from the field calls, or when the field closed becomes true.
 	changed sync.Cond
-	// calls contains each call until its result has been passed to gRPC.
+	// calls contains the calls of this stream that are in progress. A call is removed when its result has been passed to gRPC.
 	calls map[uint64]*combinedCall
 	// first and last are the ends of the list of calls that no worker has taken.
 	first, last *combinedCall
@@ -338,8 +338,8 @@ func (s *combinedStream) sendResults() {
 	}
 }
 
-// fill appends the results of the calls in waiting to batch, in order, as far as they fit. sent contains the calls whose
-// results are now completely appended. If batch ends with only a part of a result, unfinished is the call of this result.
+// fill appends the results of the given calls to batch, in order, until batch is full. The returned slice sent contains the calls whose
+// results are now completely appended. If batch ends with only a part of a result, fill returns that call as unfinished.
 func fill(batch extension.Batch, waiting []*combinedCall) (_ extension.Batch, sent []*combinedCall, unfinished *combinedCall) {
 	for i, c := range waiting {
 		var data []byte

@@ -182,7 +182,7 @@ func (p *params) fail(next, format string, args ...any) {
 	p.err = cmp.Or(p.err, kv.WithNextStep(kv.Errorf(kv.InvalidArgument, format, args...), next))
 }
 
-// keys returns the range in the parameters key, end and prefix. An empty prefix selects all keys.
+// keys returns the key range that the query parameters "key", "end" and "prefix" select. An empty prefix selects all keys.
 func (p *params) keys() (key, end []byte) {
 	switch prefix := []byte(p.TextOrEmpty("prefix")); {
 	case p.Has("prefix") && (p.Has("key") || p.Has("end")):
@@ -207,7 +207,7 @@ func (p *params) start() []byte {
 	return key
 }
 
-// time returns the value of an optional parameter, or the zero time.
+// time parses the query parameter with the given name as a point in time. It returns the zero time if the parameter is missing.
 func (p *params) time(name string) time.Time {
 	if !p.Has(name) {
 		return time.Time{}

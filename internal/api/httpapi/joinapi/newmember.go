@@ -76,9 +76,10 @@ func connectAny(ctx context.Context, addrs []string) error {
 	return errors.New(strings.Join(reasons, ", "))
 }
 
-// reserveName reserves the member name of a joining machine, so that a second machine cannot take this name before the first one is in
-// the member list. The reservation is an access token without permissions, because token names are unique in the cluster. The ID of
-// this token depends on the machine's peer addresses, so that the same machine can repeat its request.
+// reserveName reserves the member name of a joining machine, so that no other machine can take the name before the first one is in the
+// member list. To do so, it creates an access token without permissions whose name contains the member name. This works as a reservation
+// because token names are unique in the cluster. The ID of the token is derived from the machine's peer addresses, so that the same
+// machine can repeat its request.
 func (c *Config) reserveName(ctx context.Context, r *wire.JoinRequest, unused []kv.TokenID) (release func(), err error) {
 	tokens := c.Capabilities.AccessTokens
 	own := kv.NewAccessToken{Name: kv.JoiningTokenPrefix + r.Name, TTL: reservationTTL}

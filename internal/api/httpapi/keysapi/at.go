@@ -19,7 +19,7 @@ func (a *api) revision(r *httpapi.Request, _ *wire.None) (wire.Revision, error) 
 	return wire.Revision{Revision: rev}, err
 }
 
-// revisionAt returns the revision at the time in the parameter at.
+// revisionAt returns the revision that was current at the time given in the query parameter "at".
 func (a *api) revisionAt(ctx context.Context, p *httpapi.Params) (kv.Revision, error) {
 	at, err := httpapi.PastTime("at", p.Text("at"))
 	if err = cmp.Or(p.Err(), err); err != nil {

@@ -31,7 +31,7 @@ func etag(rev kv.Revision) string {
 
 func conditionsOf(r *httpapi.Request) (c conditions, err error) {
 	h := r.Header
-	// Reject an empty If-Match or If-None-Match header only in writes, because in a read, it can come from a cache that has no ETag
+	// Reject an empty If-Match or If-None-Match header only in writes. In a read, an empty header can come from a cache that has no ETag
 	// yet.
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		for _, name := range []string{"If-Match", "If-None-Match"} {

@@ -77,7 +77,7 @@ func Routes(cfg Config) []httpapi.Route {
 	})
 }
 
-// keyOf returns the key of a request: the rest of the path, or the parameter key.
+// keyOf returns the key that a request addresses. The key is either the end of the URL path, or the query parameter "key".
 func keyOf(r *httpapi.Request) ([]byte, error) {
 	if r.Name != "" {
 		return []byte(r.Name), nil

@@ -8,7 +8,7 @@ import "github.com/concord-kv/concord/kv"
 func (ws *watch) merge(s *source, b *kv.WatchBatch) (more bool) {
 	if len(b.Events) == 0 {
 		s.synced = max(s.synced, b.Revision)
-		// Wake the watches of the other ranges. If one of them still cannot deliver its batch, it requests progress again.
+		// Wake the watches of the other key ranges, which may be waiting for this watch to reach their revision.
 		ws.wake.Broadcast()
 		return ws.deliverPending(true)
 	}

@@ -29,7 +29,8 @@ func (l *list) spend(keys ...kv.KeyValue) (size int64) {
 	return size
 }
 
-// next reads the next page. It reads values only if the response needs them or their sizes.
+// next reads the next page of keys for a list request; the argument most limits their number. It reads the values only if the response
+// contains the values or their sizes.
 func (l *list) next(most int64) (kv.RangeResult, error) {
 	l.Rest.KeysOnly = l.keysOnly && !l.budget.remains()
 	res, err := l.Next(l.ctx, most)

@@ -102,8 +102,8 @@ func (ws *watch) eventID(rev kv.Revision) string {
 // rangeBytes is the approximate number of bytes of memory that a watch of one key range uses.
 const rangeBytes = 1 << 10
 
-// memory estimates how many bytes the key ranges and the filter use. It returns 0 if the estimate
-// is less than rangeBytes.
+// memory estimates how many bytes the key ranges and the filter of the stream use in addition to a simple watch of one range. It returns
+// 0 if the estimate is less than rangeBytes.
 func (ws *watch) memory(r *httpapi.Request, ranges []keyRange) int64 {
 	n := int64((len(ranges)-1)*rangeBytes + 3*len(r.URL.RawQuery)) // the keys are copied
 	if ws.selection.Where != nil {
@@ -379,7 +379,8 @@ func rangesOf(p *httpapi.Params) (out []keyRange, err error) {
 	return merged, nil
 }
 
-// firstOf returns the start key of the range for prefix. A start key must not be empty.
+// firstOf returns the start key of the range that contains all keys with the given prefix. For the empty prefix it returns a zero byte,
+// because a start key must not be empty.
 func firstOf(prefix []byte) []byte {
 	if len(prefix) == 0 {
 		return []byte{0}

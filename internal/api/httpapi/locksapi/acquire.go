@@ -71,9 +71,9 @@ func (q *request) withLease(ctx context.Context, s kv.Store, name string) (_ wir
 	return renewed(ctx, p, name, h)
 }
 
-// withSeed acquires a lock with a lease whose ID is derived from the request ID, so that all retries of the request use the
-// same lease. A failed request must not revoke this shared lease. Therefore withSeed grants the lease only if the lock is
-// free.
+// withSeed acquires a lock with a lease whose ID is derived from the request ID, so that all retries of the request use the same lease. A
+// failed attempt must not revoke this lease, because another attempt may be using it. To avoid leaving an unused lease behind, withSeed
+// grants the lease only if the lock is free.
 func (q *request) withSeed(ctx context.Context, s kv.Store, name string, seed []byte) (wire.Lock, error) {
 	q.lease = kv.LeaseID(binary.BigEndian.Uint64(seed)>>1 | 1)
 	if l, err := q.withLease(ctx, s, name); !errors.Is(err, kv.ErrLeaseNotFound) {

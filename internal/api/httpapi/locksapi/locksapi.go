@@ -97,7 +97,7 @@ func valueOf(p *httpapi.Params) (*string, error) {
 	}
 }
 
-// renewed renews the lease of a holder, and returns the response.
+// renewed renews the lease of the lock holder h, and returns the description of the lock for the HTTP response.
 func renewed(ctx context.Context, p coord.Proxy, name string, h coord.Holder) (wire.Lock, error) {
 	l, err := p.Store.KeepAlive(ctx, p.Lease)
 	return wire.Lock{
@@ -160,7 +160,8 @@ func release(r *httpapi.Request, _ *wire.None) (wire.ReleasedLock, error) {
 		err = coord.ErrLost
 	case !keepLease:
 		if _, err = r.Store.Revoke(r.Context(), p.Lease); errors.Is(err, kv.ErrLeaseNotFound) {
-			// The lease is already gone, but the release has succeeded: the client held the lock when its request first arrived.
+			// The lease is already gone. Report success anyway, because the transaction above has confirmed that the client held the
+			// lock.
 			err = nil
 		}
 	}

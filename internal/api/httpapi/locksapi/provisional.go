@@ -40,8 +40,9 @@ func (s *clientStore) acquire(ctx context.Context, name string, value *string, o
 	return coord.Acquire(ctx, s, name, options...)
 }
 
-// refresh restarts the short TTL that the lock key has while its client waits. It has no effect if the key is missing, or if the
-// method confirm has removed the TTL. This is necessary because the store can still execute a canceled refresh after confirm.
+// refresh restarts the short TTL that the lock key has while its client waits. It has no effect if the key is missing, or if the method
+// confirm has removed the TTL. Otherwise a canceled refresh that the store executes late could put the TTL back on the key of an acquired
+// lock.
 func (s *clientStore) refresh(ctx context.Context) error {
 	final := s.put.Load()
 	if final == nil {

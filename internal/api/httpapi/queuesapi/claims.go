@@ -37,8 +37,8 @@ func workerOf(r *httpapi.Request) (coord.Proxy, []coord.Option, error) {
 	return worker, options(coord.MaxAttempts(int(attempts)), coord.RetryDelay(first, limit)), p.Err()
 }
 
-// delayOf returns the duration in the parameter with this name, which may be 0. If the parameter is missing, delayOf returns
-// the argument otherwise.
+// delayOf returns the duration in the query parameter with the given name; a duration of 0 is allowed. If the parameter is missing,
+// delayOf returns its last argument as the default.
 func delayOf(p *httpapi.Params, name string, otherwise time.Duration) time.Duration {
 	if d, err := duration.ParseOrSeconds(p.Text(name)); err == nil && d == 0 {
 		return 0
@@ -114,7 +114,8 @@ func fail(r *httpapi.Request, body *wire.JobFailure) (wire.ChangedQueue, error) 
 	return endJob(r, func(j *coord.Job, ctx context.Context) error { return j.Fail(ctx, body.Reason) })
 }
 
-// endJob calls the function end for the job that the worker has claimed. If this succeeds, endJob revokes the worker's lease.
+// endJob calls the callback in the argument end with the job that the requesting worker has claimed. If the callback succeeds, endJob
+// revokes the worker's lease.
 func endJob(r *httpapi.Request, end func(*coord.Job, context.Context) error) (wire.ChangedQueue, error) {
 	worker, opts, err := workerOf(r)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 // pageBytes limits one page of a list of jobs. The page ends when the data of its jobs has reached this number of bytes.
 const pageBytes = 1 << 20
 
-// collecting returns a store that reserves memory for the data that a listing of queues keeps: the keys and values that record which
-// worker has claimed a job, and the name of each queue.
+// collecting returns a store for a request that lists queues. After each read, the store reserves memory for the data that the request
+// keeps. This data is the name of each queue, and the claim keys, which record which worker runs a job.
 func collecting(s httpapi.Store) httpapi.Store {
 	var last []byte
 	return httpapi.Collecting(s, func(k *kv.KeyValue) int {
@@ -113,7 +113,8 @@ func listJobs(r *httpapi.Request, _ *wire.None) (wire.Jobs, error) {
 // jsonCopies is the approximate number of bytes of memory that a JSON response needs for each byte of data.
 const jsonCopies = 4
 
-// truncate returns at most n bytes of data. Text remains valid UTF-8.
+// truncate returns the first n bytes of data, or all of data if it is shorter. If data is valid UTF-8, truncate returns fewer bytes where
+// necessary to avoid splitting a character.
 func truncate(data []byte, n int64) []byte {
 	if n >= int64(len(data)) {
 		return data

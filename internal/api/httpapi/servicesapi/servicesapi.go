@@ -217,9 +217,9 @@ func (a *api) put(r *httpapi.Request, body *service.Instance) (out wire.Register
 	return out, nil
 }
 
-// checkState rejects a registration that describes an instance as down or disabled, because a registration cannot set this state,
-// and the instance would still receive requests. There are two exceptions, so that a client can read an instance and register it
-// again unchanged: an instance that is already disabled, and a down instance that has a health check.
+// checkState rejects a registration that describes an instance as down or disabled. A registration cannot set these states, so the
+// instance would still receive requests. However, a client must be able to read an instance and register it again unchanged. Therefore
+// "disabled" is accepted if the instance is already disabled, and "down" is accepted if the instance has a health check.
 func checkState(ctx context.Context, s kv.KV, in *service.Instance) error {
 	if in.Disabled {
 		ref := servicekey.Ref{Service: strings.ToLower(in.Service), ID: in.ID}
