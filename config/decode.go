@@ -86,8 +86,8 @@ func canBeNil(k reflect.Kind) bool {
 	return k == reflect.Pointer || k == reflect.Slice || k == reflect.Map || k == reflect.Interface
 }
 
-// hasOwnType reports whether the type any receives a value as JSON instead of text. A boolean or number must convert back to the
-// same text, so that the version 1.10 does not become 1.1.
+// hasOwnType reports whether data is decoded as JSON when the Go target has the type any. Otherwise the target receives data as a string. A
+// boolean or number is decoded only if it converts back to the same text, so that the version 1.10 does not become 1.1.
 func hasOwnType(data []byte) bool {
 	var value any
 	if json.Unmarshal(data, &value) != nil {

@@ -104,8 +104,8 @@ func checkDecoded(v reflect.Value, exact any) error {
 	return nil
 }
 
-// checkFloat checks a number that was stored as a float. A program that declares a float expects rounding.
-// For an interface, package json has selected the type, so an integer must be exact.
+// checkFloat checks a JSON number, given as text, that was decoded into a float. If the Go field has a float type, rounding is allowed,
+// because the program expects it. If the field is an interface, package json has chosen the float type, so an integer must not be rounded.
 func checkFloat(text string, bits int, inInterface bool) error {
 	n, err := parseFloat(text, bits)
 	if err != nil || !inInterface || strings.ContainsAny(text, ".eE") {

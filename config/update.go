@@ -113,9 +113,9 @@ func merge(stored, before, after json.RawMessage) json.RawMessage {
 	return out
 }
 
-// storedName returns the key of the map fields that matches name. Like package json, it ignores
-// case. It skips a key that differs from name and exists in the map old, because that key belongs
-// to another field. If several keys match, it returns the last one in sort order.
+// storedName looks up the given name in the JSON object in the parameter fields, and returns the spelling that it has there. Like package
+// json, it ignores case. It skips another spelling that also exists in the parameter old, because that spelling belongs to a different
+// struct field. If several spellings match, it returns the last one in sort order.
 func storedName(fields, old map[string]json.RawMessage, name string) string {
 	found, exists := name, fields[name] != nil
 	for other := range fields { // the order does not matter

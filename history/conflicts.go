@@ -98,9 +98,9 @@ func originOf(e *keyEvent, states []keyState) *keyEvent {
 	return e
 }
 
-// repeats reports whether a second write of the same value is only a repetition of the first write, and not a separate change. later and
-// first are the authors of the writes. They must be the same client, which must not be anonymous, and the second write must not have a new
-// message.
+// repeats reports whether a second write of the same value only repeats the first write, and is not a separate change. The parameters are
+// the authors of the two writes. The result is true if both authors are the same client, this client is not anonymous, and the second write
+// has no new [kv.Author.Message].
 func repeats(later, first *kv.Author) bool {
 	return later.User == first.User && later.Name == first.Name && !isAnonymous(later) &&
 		(later.Message == "" || later.Message == first.Message)

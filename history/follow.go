@@ -169,8 +169,8 @@ func (b *Batch) add(records []kv.HistoryRecord) {
 	}
 }
 
-// read returns the history records from the revision in the argument from to the revision in the result last, newest first. Each record
-// contains all its changes.
+// read returns the history records of a range of revisions, newest first. The parameter from is the first revision of the range, and the
+// result last is its last revision. Each record contains all its changes.
 func (f *Follower) read(
 	ctx context.Context, from, latest kv.Revision,
 ) (last kv.Revision, records []kv.HistoryRecord, gaps []kv.HistoryGap, _ error) {

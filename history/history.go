@@ -97,7 +97,7 @@ func isHidden(key, first []byte) bool {
 	return bytes.HasPrefix(key, []byte(kv.ReservedPrefix)) && !bytes.HasPrefix(first, []byte(kv.ReservedPrefix))
 }
 
-// addGaps appends the gaps that all does not contain yet.
+// addGaps appends the gaps in the second list to the first list, without duplicates, and returns the result.
 func addGaps(all, more []kv.HistoryGap) []kv.HistoryGap {
 	for _, g := range more {
 		if !slices.ContainsFunc(all, func(known kv.HistoryGap) bool {

@@ -135,8 +135,8 @@ func (l *lastChange) examine(ctx context.Context, record *kv.HistoryRecord) ([]k
 	return c.revisions, c.checkIntended()
 }
 
-// checkStillUndone returns an error if a key has changed since the caller's last undo of this key. The search has skipped the
-// reverted change, but that change may now be in effect again.
+// checkStillUndone returns an error if a key has changed since the caller's last undo of this key. The search for the caller's last change
+// skips changes that were undone, but after a later write such a change may be in effect again.
 func (l *lastChange) checkStillUndone(ctx context.Context) error {
 	var names [][]byte
 	newest := map[string]*kv.KeyChange{}
@@ -159,7 +159,8 @@ func (l *lastChange) checkStillUndone(ctx context.Context) error {
 
 func hasEffect(c kv.KeyChange) bool { return c.Omitted != 0 || !equal(c.Prev, c.New) }
 
-// checkReverts returns an error unless the undo c has written every key that the change target has changed.
+// checkReverts verifies that c, which is an undo, has reverted the given change completely. It returns an error if c has not written every
+// key that the given change has written.
 func (c *ownChange) checkReverts(target *ownChange) error {
 	written := map[string]bool{}
 	for _, k := range c.keys {
@@ -240,8 +241,8 @@ func (l *lastChange) revertsOwnChange(ctx context.Context, record *kv.HistoryRec
 	return len(found) > 0, err
 }
 
-// ownRecords returns the history records that q selects and whose author is the caller. It returns an error if the history lacks records
-// from the revision first on, which is the lowest revision that q selects.
+// ownRecords returns the history records that q selects and whose author is the caller. The parameter first is the lowest revision that q
+// selects. ownRecords returns an error if the history lacks records at or after that revision.
 func (l *lastChange) ownRecords(ctx context.Context, q kv.HistoryQuery, first kv.Revision) (all []kv.HistoryRecord, _ error) {
 	q.Series, q.Own, q.NoChanges, q.Limit = keySeries, true, true, kv.MaxHistoryLimit
 	for page, err := range Pages(ctx, l.empty.store, q) {

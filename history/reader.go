@@ -89,8 +89,9 @@ func (r *Reader) Missing() (unknown []kv.UnknownKey, gaps []kv.HistoryGap) {
 	return unknown, slices.Clone(r.gaps)
 }
 
-// Err returns an error that wraps [kv.ErrHistoryGap] if a result lacks keys or may lack keys. For a range, it ignores that keys
-// with a lease or TTL can have been deleted in a gap of [kv.SeriesBusy]; [Reader.Missing] lists these gaps too.
+// Err returns an error that wraps [kv.ErrHistoryGap] if the result of an earlier read of r lacks keys, or may lack keys. For a read of a
+// key range, Err ignores gaps in the history of [kv.SeriesBusy], although keys with a lease or TTL can have been deleted in such a gap.
+// [Reader.Missing] lists these gaps too.
 func (r *Reader) Err() error {
 	unknown, gaps := r.Missing()
 	r.mu.Lock()

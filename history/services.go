@@ -60,7 +60,8 @@ func (p *Plan) skipUnchecked(ctx context.Context) error {
 	return nil
 }
 
-// needsCheck reports whether an instance must have a health check after the undo. health can be nil.
+// needsCheck reports whether a service instance must have a health check after the undo. The parameters are the changes of the three keys
+// of the instance. If health is nil, the instance is treated as having no stored health state.
 func needsCheck(instance, check Change, health *Change) bool {
 	switch {
 	case instance.New == nil:

@@ -26,13 +26,14 @@ type UndoRequest struct {
 	Revisions []kv.Revision
 	// To is a past revision; the undo restores the state that the keys had at this revision. If To is set, Key must be set too.
 	To kv.Revision
-	// Key and End select the keys, see [kv.Range]. With Revisions, an empty Key selects all changed keys. With To,
-	// keys below [kv.ReservedPrefix] are omitted, unless Key starts with this prefix.
+	// Key and End select the keys, see [kv.Range]. If the field Revisions is set, an empty Key selects all keys that those revisions have
+	// changed. If the field To is set, keys below [kv.ReservedPrefix] are omitted, unless Key starts with this prefix.
 	Key, End []byte
 
 	// Force makes the undo also revert keys that have changed again after the revisions that it undoes.
 	Force bool
-	// Partial permits an undo that cannot revert all keys, because of later changes or unknown values.
+	// Partial permits an undo that reverts only some of the keys. The undo then skips the keys that have changed again, and those whose old
+	// value is unknown.
 	Partial bool
 	// Base is the revision that the undo treats as the current state of the keys; 0 means the latest. To commit exactly the changes that a
 	// user has seen in a plan, pass the [Plan.Request] of that plan, in which Base is set.
@@ -118,7 +119,8 @@ type Plan struct {
 	exclude []string
 	memory  budget
 	leases  map[kv.LeaseID]bool // whether the lease exists
-	// now is the cluster time at the local time clockRead. Both are zero if no key has a TTL.
+	// now is a reading of the cluster time, and clockRead is the local time at which this reading was taken. Both are zero if no key of the
+	// undo has a TTL.
 	now       kv.Time
 	clockRead time.Time
 	// oldRecords contains the records of 'concord apply' as they were in the state that the undo restores. It is nil until they are needed.
@@ -140,8 +142,8 @@ func PlanUndo(ctx context.Context, s Store, r UndoRequest) (*Plan, error) {
 		return nil, err
 	}
 	status, err := s.HistoryStatus(ctx)
-	// A member that runs an older version does not support the history. An undo to the revision To still works, with the revisions that the
-	// member has in memory.
+	// A member that runs an older version does not support the history. If the request sets the field To, the undo can still restore that
+	// past revision, from the old revisions that the member has in memory.
 	if err != nil && (r.To == 0 || kv.CodeOf(err) != kv.Unsupported) {
 		return nil, err
 	}
@@ -193,7 +195,7 @@ func (r *UndoRequest) check() error {
 	return kv.Errorf(kv.InvalidArgument, "invalid undo: %s; nothing was done", problem)
 }
 
-// forRange returns the plan that restores the state at the revision To.
+// forRange returns the plan that resets a range of keys to their state at the revision [UndoRequest.To].
 func (p Plan) forRange(ctx context.Context) (_ *Plan, err error) {
 	r := &p.Request
 	states := DiffRequest{Key: r.Key, End: r.End, From: r.To, To: r.Base}
@@ -270,8 +272,9 @@ func (p *Plan) ended(ctx context.Context, k *kv.KeyValue) (Reason, error) {
 	return "", nil
 }
 
-// Check returns the error with which [Plan.Commit] would refuse the undo because some keys cannot be reverted, or nil. The error wraps
-// [ErrConflict] or [kv.ErrHistoryGap], unless the keys were skipped for the reason [Unchecked].
+// Check returns an error if [Plan.Commit] would refuse the undo because some keys cannot be reverted. The error wraps [ErrConflict] or
+// [kv.ErrHistoryGap]. It wraps neither if the only problem is that a service instance would be left without its health check; see
+// [Unchecked].
 func (p *Plan) Check() error {
 	if p.Request.Partial {
 		return nil

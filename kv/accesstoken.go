@@ -165,8 +165,8 @@ type NewAccessToken struct {
 	// the token does not expire.
 	TTL time.Duration
 	// Machine is the name of a machine if the new token is to be the root token of that machine. Such a token must have the role root and
-	// no TTL. If the token already exists but has no machine name, the store only adds the name to it. Below feature level 3, Machine is
-	// ignored.
+	// no TTL. If a token with this ID already exists without a machine name, the store creates no token and only records the name. Machine
+	// is ignored while the feature level of the cluster is below 3.
 	Machine string
 }
 

@@ -17,11 +17,11 @@ type ClusterAdmin interface {
 	// current state, then each change. A slow reader can miss states, but receives the
 	// latest one. The sequence ends when ctx is canceled or the member stops.
 	Follow(ctx context.Context) iter.Seq[MembershipView]
-	// Leave removes this member from the cluster and stops it. It first has a learner replace this member as a voter, and transfers the
-	// leadership. After a temporary failure, it retries until ctx ends, or for 30 election timeouts if ctx has no deadline. It returns an
-	// error if the other members would lose their majority, see [Overview.MayRemove]. It succeeds when a majority of the remaining voters
-	// has stored the removal. After an error that matches [ErrUnavailable], the remaining voters may still need the vote of this member:
-	// keep the member open, or open it again.
+	// Leave removes this member from the cluster and stops it. First, a learner replaces this member as a voter, and this member hands over
+	// the leadership. After a temporary failure, Leave retries until ctx ends, or for 30 election timeouts if ctx has no deadline. Leave
+	// returns an error if the other members would lose their majority, see [Overview.MayRemove]. It succeeds when a majority of the other
+	// voters has stored the removal. After an error that matches [ErrUnavailable], the other voters may still need the vote of this member
+	// to form a majority. In that case, keep the member open, or open it again.
 	Leave(ctx context.Context) error
 }
 
@@ -87,11 +87,11 @@ type ReadRules struct {
 	// LeaderReads allows reads at the level [Leader]. If it is false, the store serves
 	// them as [Strong].
 	LeaderReads bool
-	// History is how long old revisions remain available to reads and watches. 0
-	// retains almost none, and [MaxTTL] retains all. It does not affect the journal.
+	// History is how long old revisions remain available to reads and watches. 0 retains almost none, and [MaxTTL] retains all. The setting
+	// does not affect the recorded history of changes on disk; see [History].
 	History time.Duration
-	// HistoryBytes limits the size of the old revisions. The effective limit is the greater of
-	// HistoryBytes and the total size of the current keys.
+	// HistoryBytes limits the size of the old revisions that the store keeps in memory. If the total size of the current keys is greater,
+	// that size is the limit instead.
 	HistoryBytes int64
 }
 

@@ -30,8 +30,8 @@ type Caller struct {
 	// set, the store ignores AuthRevision. Instead, it checks the token when it executes the
 	// request, and returns [ErrInvalidAuthToken] if the token is invalid.
 	//
-	// A running watch ends when its [AccessToken] expires or is revoked. A watch that was started
-	// with a [LoginToken] continues in both cases.
+	// A running watch that was started with an [AccessToken] ends when that token expires or is revoked. A watch that was started with a
+	// [LoginToken] continues even after that token has expired or was revoked.
 	Token uint64
 }
 

@@ -157,8 +157,8 @@ type BackupTest struct {
 	Version uint64
 	// Failure is empty if the test has succeeded.
 	Failure string
-	// Markers are the names of the marker files in the destination. Two members use the same storage if they
-	// have a marker in common.
+	// Markers contains the names of the marker files that the member has found at the backup destination. Such a file identifies a storage
+	// location, so two members use the same storage if they have a name in common.
 	Markers []string
 }
 

@@ -15,8 +15,8 @@ const (
 
 // TokenLimits contains the limits of one access token. They apply while authentication is enabled.
 type TokenLimits struct {
-	// Rate and Watches limit the requests per second and the number of watches of the token. The server of each member applies them
-	// separately, instead of its own limits per caller. 0 means that the server's own limit applies.
+	// Rate limits the requests per second of the token, and Watches limits the number of its watches. Each member counts separately. These
+	// limits replace the member's general limits per caller. 0 means that the general limit applies.
 	Rate, Watches int64
 	// Leases limits how many leases that were created with this token can exist in the cluster; 0 means no limit.
 	Leases int64

@@ -90,8 +90,9 @@ type Cluster interface {
 	AddMember(ctx context.Context, m Member) (Member, error)
 	// PromoteMember makes a learner a voter. The learner must have caught up with the leader.
 	PromoteMember(ctx context.Context, id MemberID) error
-	// RemoveMember removes a member. Its ID cannot be used again. It returns when a majority of the remaining voters has
-	// stored the removal. After an error that matches [ErrUnavailable], they may still need the vote of the member.
+	// RemoveMember removes a member from the cluster. The ID of the member cannot be used again. The call returns when a majority of the
+	// other voters has stored the removal. After an error that matches [ErrUnavailable], the other voters may still need the vote of this
+	// member to form a majority.
 	RemoveMember(ctx context.Context, id MemberID) error
 	// UpdateMember replaces the addresses of the member m.ID.
 	UpdateMember(ctx context.Context, m Member) error

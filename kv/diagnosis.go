@@ -96,8 +96,8 @@ func MergeFindings(all []Finding) (merged []Finding) {
 
 // DiagnosisRequest selects the parts of a [Diagnosis].
 type DiagnosisRequest struct {
-	// Since is the length of a period that ends now. The diagnosis includes the events, the slow requests and the ended
-	// findings of this period.
+	// Since says how far the diagnosis looks into the past. The diagnosis includes the events and the slow requests of this period, and the
+	// problems that have ended during it.
 	Since time.Duration
 	// Keys adds the most used keys to the diagnosis; to find them, the members sample their requests for three seconds. Files adds the
 	// files for a bug report, which also takes three seconds.

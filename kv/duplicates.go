@@ -89,8 +89,8 @@ func conflict(changes []change) bool {
 		for len(deletes) > 0 && bytes.Compare(deletes[0].end, c.key) <= 0 {
 			heap.Pop(&deletes)
 		}
-		// A put conflicts with each delete whose range contains its key. The exception is a put
-		// that comes before the delete, if both are in nested transactions.
+		// A put conflicts with each delete whose range contains its key. For compatibility with etcd, there is one exception: a nested
+		// transaction may delete a key that an earlier nested transaction puts.
 		before := math.MaxInt
 		if c.nested {
 			before = c.op

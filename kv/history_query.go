@@ -50,7 +50,8 @@ const (
 	// DefaultHistoryLimit applies to a request whose Limit is 0. A Limit above MaxHistoryLimit is reduced to MaxHistoryLimit.
 	DefaultHistoryLimit = 100
 	MaxHistoryLimit     = 10_000
-	// HistoryPageBytes is the size of keys, values and messages after which a page ends.
+	// HistoryPageBytes limits the size of one page of history results. A page ends when its keys, values and messages have reached this
+	// size.
 	HistoryPageBytes = 4 << 20
 )
 
@@ -291,7 +292,8 @@ type PastRange struct {
 	// Limit is the maximum number of keys in the page, including those in [PastRangeResult.Unknown]; see [DefaultHistoryLimit]. Each page
 	// of a compacted revision reads the journal again, so large pages are faster.
 	Limit int
-	// KeysOnly omits the values. A key whose value is excluded or purged is then returned normally, and not in [PastRangeResult.Unknown].
+	// KeysOnly omits the values from the result. A key is then returned normally even if the history lacks its value because of
+	// [HistorySettings.Exclude] or [History.Purge]. Without KeysOnly, such a key is listed in [PastRangeResult.Unknown].
 	KeysOnly bool
 	Level    ReadLevel
 	// Reserve limits the memory for results, like [Range.Reserve]. It is called with the total size so far.

@@ -17,8 +17,9 @@ type Overview struct {
 	// Unconfirmed is true if no working leader has sent its [MemberReport]. It is then unknown how many voters can fail, because only the
 	// leader knows this.
 	Unconfirmed bool
-	// Tolerance is the number of voters that can fail according to the leader, which also considers the links between them.
-	// It is -1 if the leader cannot commit, and nil if the leader has not reported it.
+	// Tolerance is the number of voters that can fail while the cluster can still commit entries. The leader computes this number, and
+	// takes broken network links between the voters into account. Tolerance is -1 if the leader cannot commit, and nil if the leader has
+	// not reported the number.
 	Tolerance *int
 	// Commits is true if the leader is known to have a majority, so that it can commit entries. This can be true even if some members sent
 	// no [MemberReport], or some voters do not work properly.
@@ -47,7 +48,8 @@ type MemberOverview struct {
 	Unlinked []MemberID
 	// Failure is the error that stopped the member. It is known only if the member could send it to another member.
 	Failure string
-	// LostData is true if the data directory of the member is gone, or if its machine asks to join with an empty one.
+	// LostData is true if the data directory of the member is gone. It is also true if the member's machine asks to join the cluster again
+	// with an empty data directory.
 	LostData bool
 	// Silent is the time since any reporting member last received a message from this member. It is 0 if this member itself sent a report,
 	// or if the time is unknown.
@@ -69,7 +71,7 @@ type MemberOverview struct {
 // Up reports whether the member responded or is connected to the leader.
 func (m *MemberOverview) Up() bool { return m.Report != nil || m.Connected }
 
-// votes reports whether the member would count towards a majority as a voter.
+// votes reports whether the member works well enough to count towards a majority. It does not check whether the member is a voter.
 func (m *MemberOverview) votes() bool {
 	return m.Up() && !m.Unacknowledged && (m.Report == nil || !m.Report.DiskStalled)
 }
@@ -101,9 +103,9 @@ type MemberReport struct {
 	// DiskFull is true if the disk is full; the member then rejects puts. DiskStalled
 	// is true if a log write takes longer than the election timeout.
 	DiskFull, DiskStalled bool
-	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that counts towards the limit.
-	// MemoryFull is true if the limit is reached. If [Status.Blocked] is also true, the member does not work. If a voter is
-	// full but not blocked, all members reject writes that add data.
+	// MemoryLimit is the memory limit in bytes, or 0 if there is none. MemoryUsed is the memory that counts towards the limit. MemoryFull
+	// is true if the limit is reached. If [Status.Blocked] is also true, the member receives no further changes. If a voter has reached its
+	// limit and Blocked is false, all members reject writes that add data.
 	MemoryLimit, MemoryUsed int64
 	MemoryFull              bool
 	// Copy is the progress of the snapshot that the member is receiving from the leader, or nil if it is receiving none.

@@ -8,7 +8,7 @@ import (
 
 // ConfigReader is the report of a program about the configuration that it uses. It contains no values.
 type ConfigReader struct {
-	// ID distinguishes the reports that the same user or token has sent. It consists of 1 to 64 letters and digits.
+	// ID distinguishes several [ConfigReader] reports of the same user or token. It consists of 1 to 64 letters and digits.
 	ID string `json:"id,omitempty"`
 	// Caller is the authenticated user or token that sent the report. The member sets this field; the reporting program supplies all
 	// others.
@@ -36,9 +36,9 @@ func (r *ConfigReader) Reads(key string) bool {
 // ReaderRegistry stores the reports in which programs state which configuration they use; see [ConfigReader]. A caller needs only the
 // permission to read the keys that a report is about.
 type ReaderRegistry interface {
-	// ReportReader stores or renews a report. It expires after 20 seconds.
+	// ReportReader stores or renews a program's report about the configuration that it uses. A report expires after 20 seconds.
 	ReportReader(ctx context.Context, r ConfigReader) error
-	// RemoveReader removes a report of the caller, if it exists.
+	// RemoveReader removes the caller's [ConfigReader] report with the given ID, if that report exists.
 	RemoveReader(ctx context.Context, id string) error
 	// Readers returns the reports of the programs that read keys with a prefix. The reports omit the keys that these programs read outside
 	// of the prefix.

@@ -216,7 +216,8 @@ func (m Match) String() string {
 // Event is a change of a key.
 type Event struct {
 	Type EventType
-	// Match is set by watches with a filter; otherwise it is 0.
+	// Match says whether the key has started or stopped to match the filter of the watch, or still matches. It is 0 for a watch without a
+	// filter.
 	Match Match
 	// KV is the key after the change. For a delete, only Key and ModRevision are set.
 	KV KeyValue

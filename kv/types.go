@@ -52,7 +52,7 @@ func (id ClusterID) LogValue() slog.Value { return slog.StringValue(id.String())
 // LogValue makes logs in text and JSON contain the ID in hexadecimal.
 func (id LeaseID) LogValue() slog.Value { return slog.StringValue(id.String()) }
 
-// Add returns t+d. It rounds d up to milliseconds, so that a deadline is never too early.
+// Add returns t+d. It rounds d up to whole milliseconds, so that a deadline is never reached before the full duration d has passed.
 func (t Time) Add(d time.Duration) Time {
 	return t + Time((d+time.Millisecond-1)/time.Millisecond)
 }

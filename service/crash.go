@@ -45,8 +45,9 @@ func timeOf(millis int64) time.Time {
 	return time.UnixMilli(millis).UTC()
 }
 
-// Forget ends a mass failure of a service, and empties its list [Service.Crashed]. Registered instances remain. It returns
-// the sorted IDs of the instances that were retained or crashed.
+// Forget discards the failed instances of a service: those that clients still receive because of a mass failure (see
+// [Service.MassFailure]), and those in [Service.Crashed]. This ends the mass failure. Registered instances remain. Forget returns the
+// sorted IDs of the discarded instances.
 func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error) {
 	name, err = ParseName(name)
 	if err != nil {
@@ -76,7 +77,7 @@ func Forget(ctx context.Context, s kv.KV, name string) (ids []string, err error)
 		}
 	}
 	found := before.Service(name)
-	// Healthy instances also have a retained copy, but only the failed ones belong in the result.
+	// The store also has backup copies of healthy instances (see servicekey.Retained). Select only the instances that have failed.
 	retained := found.filter(func(in *Instance) bool { return in.Retained })
 	for _, in := range slices.Concat(retained, found.Crashed) {
 		ids = append(ids, in.ID)

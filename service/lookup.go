@@ -127,9 +127,9 @@ func (s Service) clone() Service {
 	return s
 }
 
-// halved reports whether more than half of the healthy instances have disappeared. The cause can be
-// a mass failure that the leader has not detected yet. After it detects one, the leader retains the
-// failed instances.
+// halved reports whether more than half of the healthy instances have disappeared between two states of a service. The cause can be a mass
+// failure that the leader has not detected yet. Once the leader detects it, clients receive the failed instances again; see
+// [Service.MassFailure].
 func halved(before, after Service) bool {
 	return len(before.Instances) >= 5 && !after.MassFailure && 2*len(after.Healthy()) < len(before.Healthy())
 }

@@ -225,9 +225,9 @@ func write(ctx context.Context, s kv.KV, in Instance, lease kv.LeaseID) (kv.Revi
 	return res.Revision, ignore(err, kv.ErrKeyNotFound, kv.ErrPermissionDenied)
 }
 
-// detachCheck deletes the stored instance with the ID of in, if two conditions hold: its address or port differs from in, and the caller
-// may not delete its health check. Otherwise that check would keep testing the old address. The next write creates an instance key that is
-// newer than the check, which makes the leader delete the check.
+// detachCheck gets rid of an old health check that the caller has no permission to delete. It acts only if the given instance is already
+// registered with a different address or port, because the check would then keep testing the old address. detachCheck deletes the key of
+// the registered instance. The next write creates an instance key that is newer than the check, which makes the leader delete the check.
 func detachCheck(ctx context.Context, s kv.KV, in Instance) error {
 	r := in.ref()
 	res, err := kv.GetKeys(ctx, s, 0, r.InstanceKey(), r.HealthKey())

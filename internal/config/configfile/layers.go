@@ -57,7 +57,8 @@ func (s Selector) Matches(d Document) bool {
 	})
 }
 
-// Named returns the entries of d that have the NAME of the selector. Spring also writes a list as NAME[0], NAME[1].
+// Named returns the entries of d whose key is NAME, for a selector of the form NAME=VALUE. The keys NAME[0], NAME[1] and so on also match,
+// because Spring writes lists in this form.
 func (s Selector) Named(d Document) (named []Entry) {
 	name, _, found := strings.Cut(string(s), "=")
 	for _, e := range d.Entries {

@@ -41,8 +41,9 @@ type step struct {
 	role role
 }
 
-// replacedBy returns the uses of this name (see [role]) with which a later [Layer] replaces an entry of the given layer. For example, a
-// later map replaces a value. If the given layer itself uses the name in two roles, these two roles do not replace each other.
+// replacedBy says when a later [Layer] replaces the entry that the given layer has under this name. It returns the kinds of use (see
+// [role]) that cause the replacement. For example, a map in a later layer replaces a plain value. If the given layer itself uses the name
+// in two roles, these two roles do not replace each other.
 func (s step) replacedBy(layer int) []role {
 	has := func(r role) bool { return s.layerOf(r) == layer }
 	switch {

@@ -185,8 +185,9 @@ type mergedMap struct {
 	key *yaml.Node
 }
 
-// addMerged adds to out the entries of the merged maps whose names out does not have yet. If one merge key (<<) lists several maps, earlier
-// maps have priority (yaml.org/type/merge.html). Programs disagree about the priority among several merge keys.
+// addMerged adds the entries of the maps that YAML merge keys (<<) refer to. It skips the names that the map out already has. If one merge
+// key lists several maps, earlier maps have priority (yaml.org/type/merge.html). If two separate merge keys give a name different values,
+// addMerged returns an error, because YAML libraries disagree about which value wins.
 func addMerged(out *node, merged []mergedMap) error {
 	origins := map[string]*yaml.Node{}
 	for _, m := range merged {
@@ -272,8 +273,8 @@ func (t *yamlTree) appendMerged(merged []mergedMap, key *yaml.Node, value *node)
 	return merged, nil
 }
 
-// yamlScalar returns the text as written, for example "no", "0x10" or "1e3". Other YAML libraries
-// could convert these values.
+// yamlScalar converts a YAML scalar to a node that keeps the text as written. For example, "no", "0x10" and "1e3" stay unchanged, although
+// other YAML libraries could convert them to a boolean or a number.
 func yamlScalar(n *yaml.Node) (*node, error) {
 	out := &node{line: n.Line, text: n.Value}
 	if isPlain(n) {

@@ -159,7 +159,8 @@ func (m yamlMask) hideQuestionMarks(text string) string {
 	return b.String()
 }
 
-// reveal reverses hide for a part of the file. Escapes have a meaning only in double quotes.
+// reveal restores the original text in a name or value in which [yamlMask.hide] has put placeholders. The parameter doubleQuoted says
+// whether the text was in double quotes, because YAML interprets backslash escapes only there.
 func (m yamlMask) reveal(text string, doubleQuoted bool) string {
 	if !strings.Contains(text, string(m)) {
 		return text

@@ -62,8 +62,9 @@ func Marker(path, kind string) string {
 // FileClaim is like [Files.Claim] for a single file. The zero value reserves no file.
 type FileClaim struct{ marker *os.File }
 
-// Hold reserves the file at path, which must contain no symbolic links. Call it before each write, because the directory may have been
-// deleted since the last call, or a link may have a new target.
+// Hold reserves the file at path for this process; see [FileClaim]. The path must contain no symbolic links, so the caller resolves them
+// first. Call Hold before each write, because the directory may have been deleted since the last call, or one of the resolved links may
+// have a new target.
 func (c *FileClaim) Hold(path, source string) error {
 	path = Marker(path, "lock")
 	if holds(c.marker, path) {

@@ -54,8 +54,8 @@ func (*Files) Names(entries []configfile.Entry) ([]string, error) {
 	return localNames(keysOf(entries), runtime.GOOS)
 }
 
-// Claim reserves the directory for the files that source describes, until release is called. Processes with
-// the same source can share it.
+// Claim reserves the directory of f until the returned function release is called. The parameter source is a text that describes where the
+// files come from. Processes that pass the same text can share the directory.
 func (f *Files) Claim(source string) (release func() error, err error) {
 	dir, err := f.own()
 	if err != nil {
@@ -99,9 +99,9 @@ func (f *Files) BeforeRead() {
 // errOutdated means that the files in the directory were last written from other keys or values than the expected ones.
 var errOutdated = errors.New("the files have other entries")
 
-// Outdated reports whether another process has written different entries to the directory since this process wrote the given
-// entries. If not, it stores the revision in the directory, so that a slower process does not write files of an earlier
-// revision.
+// Outdated reports whether another process has replaced the files in the directory by different ones. The parameter entries contains what
+// this process last wrote. If the files were not replaced, Outdated records the given revision in the directory, so that a slower process
+// does not overwrite them with files of an earlier revision.
 func (f *Files) Outdated(entries []configfile.Entry, revision kv.Revision) bool {
 	return errors.Is(f.publish(entries, revision, nil), errOutdated) // the next write reports other errors
 }
@@ -331,8 +331,9 @@ func deleteOthers(dir string, names []string) error {
 	})
 }
 
-// directoryAccess returns the mode and the owner with which the readers of the files can list their directory. Only the current user can
-// write there: another user could otherwise redirect the next write with a symbolic link.
+// directoryAccess returns the mode and the owner for a directory whose files have the access a. Every user who may read the files may also
+// list the directory. Only the current user may write to it, because another user could otherwise redirect the next write with a symbolic
+// link.
 func directoryAccess(a atomicfile.Access) atomicfile.Access {
 	if a == (atomicfile.Access{}) {
 		return a

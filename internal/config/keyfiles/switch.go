@@ -40,7 +40,7 @@ func (f *Files) switchLinks(dir string, names []string, entries []configfile.Ent
 	})
 	if previous != "" && hasOnly(dir, previous, names, entries) {
 		// The files are already current, so only update their mode and owner. Switching to a new subdirectory would delete the files of the
-		// previous configuration too early.
+		// previous configuration, which a running program may still be reading.
 		return f.write(filepath.Join(dir, previous), names, entries)
 	}
 	deleteWhere(dir, func(name string) bool { return strings.HasPrefix(name, filesPrefix) && name != previous })

@@ -135,8 +135,9 @@ func (c *checker) resolve(k Key) ([]string, *value, *Violation) {
 	return path, v, nil
 }
 
-// realPath returns the path of names that the key has in its configuration file, relative to the prefix of the schema. located is the path
-// into which a member would split the key. If the top of the file lies below the prefix, the names in between come from located.
+// realPath returns the path of names that the key has in its configuration file, relative to the prefix of the schema. The parameter
+// located is the path into which a member would split the key. If the file describes only a nested map of the schema, realPath takes the
+// names that lead to this map from that parameter.
 func (k Key) realPath(located []string) (path []string) {
 	if k.Path == nil || k.Name == "" {
 		return located
@@ -164,8 +165,9 @@ func commonLevels(a, b []string) (n int) {
 	return n
 }
 
-// hasOtherRules compares two ways to split a key into names: located is the path that a member would use, and path is the path in the
-// configuration file. It reports whether the schema has rules for the first name of located that differs from path.
+// hasOtherRules compares two ways to split a key into names. The first parameter is the split that a member would use, and the second is
+// the split in the configuration file. hasOtherRules finds the first name in which they differ, and reports whether the schema has rules
+// for the member's version of that name.
 func (c *checker) hasOtherRules(located, path []string) bool {
 	v := &value{kind: someKeys}
 	c.probe(located[:commonLevels(located, path)+1], v)
@@ -236,8 +238,8 @@ func (v *value) hasValueAbove(path []string) bool {
 	return false
 }
 
-// insert adds the value of a key to the tree. Insert a key before the keys below it. Those keys are then added to its value if
-// this is a JSON object, and replace its value otherwise.
+// insert adds the value of a key to the tree v. The caller must insert a key such as "a" before the keys below it, such as "a/b". If the
+// value of "a" is a JSON object, "a/b" is then added to that object. Otherwise "a/b" replaces the value of "a".
 func (v *value) insert(path []string, leaf *value) {
 	for _, name := range path {
 		if v.byName == nil {

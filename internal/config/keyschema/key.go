@@ -29,8 +29,8 @@ func (c *checker) put(name, text string) ([]string, *Violation) {
 	}
 	path, f := c.locate(name)
 	if path != nil {
-		// If the key contains a mistyped name, locate can split it into a path at which the schema expects a map. In this case, keep the
-		// failure f that locate has returned, because f describes the true cause.
+		// The method locate splits a key into property names. If the key has a mistyped name, the resulting path can end where the schema
+		// expects a map. In this case, keep the failure f that locate has returned, because f describes the true cause.
 		if wrong := c.checkText(path, text); f == nil || wrong == nil || wrong.expected != typeNames["object"] {
 			f = wrong
 		}

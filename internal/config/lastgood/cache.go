@@ -32,7 +32,8 @@ const maxReloads = 3
 type Options struct {
 	// Path must be in an existing directory.
 	Path string
-	// Subject describes the keys, for example by their prefixes. A file with another subject is not used.
+	// Subject is a text that describes the cached keys, for example by their prefixes. The cache does not use a file that was saved with a
+	// different Subject.
 	Subject string
 	// Cluster is the ID of the store's cluster if it is known without a request. Otherwise, the endpoints identify the cluster.
 	Cluster kv.ClusterID
@@ -228,7 +229,8 @@ func (c *Cache) load(ctx context.Context, cause error) (*content, error) {
 	return saved, c.mismatch(saved, cluster)
 }
 
-// mismatch returns an error if the file is for other keys or another cluster. cluster is 0 unless a member has responded.
+// mismatch returns an error if the saved content of the cache file is for other keys or for another cluster. The parameter cluster is the
+// ID of the current cluster, or 0 if no member has responded.
 func (c *Cache) mismatch(saved *content, cluster kv.ClusterID) error {
 	cluster, endpoints := cmp.Or(cluster, c.options.Cluster), c.endpoints()
 	shared := slices.ContainsFunc(endpoints, func(e string) bool { return slices.Contains(saved.Endpoints, e) })

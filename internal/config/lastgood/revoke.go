@@ -53,9 +53,9 @@ func (c *Cache) credential() string {
 	return ""
 }
 
-// Review must be called with the result of each read and watch; s can be nil. It erases the cache if the cluster from which the keys were
-// saved has rejected the credential that read them. If a different cluster denies access or has none of the keys, Review keeps the cache
-// and returns an error with the code [kv.Unavailable].
+// Review must be called with the result of each read and watch of the keys. s is the snapshot of the read, or nil if there is none. Review
+// erases the cache if the original cluster now rejects the credential with which the saved keys were read. If a different cluster denies
+// access or has none of the keys, Review keeps the cache and returns an error with the code [kv.Unavailable].
 func (c *Cache) Review(s *keymirror.Snapshot, result error) error {
 	if c != nil && s != nil {
 		c.mu.Lock()
@@ -132,8 +132,9 @@ func hasKeys(r keymirror.Record) bool {
 	return slices.ContainsFunc(r.Reads, func(read keymirror.Read) bool { return len(read.Keys) > 0 })
 }
 
-// lacksSaved reports whether keys have disappeared since the cache was saved. empty contains reads that now find no keys; the result is
-// true if one of them has keys in saved.
+// lacksSaved reports whether keys have disappeared from the store since the cache was saved. The parameter empty contains reads that now
+// find no keys. The parameter saved contains the reads in the cache file. The result is true if a read in the first list found keys
+// according to the second list.
 func lacksSaved(empty, saved keymirror.Record) bool {
 	return slices.ContainsFunc(saved.Reads, func(old keymirror.Read) bool {
 		return len(old.Keys) > 0 && slices.ContainsFunc(empty.Reads, func(read keymirror.Read) bool { return bytes.Equal(read.Key, old.Key) })

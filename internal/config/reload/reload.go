@@ -27,8 +27,8 @@ type Result struct {
 	// tries again after the duration Refresh.
 	Repeat  bool
 	Refresh time.Duration
-	// New is true if the program receives different values. They count as good only after the time [Loop.Settle]. Restart is
-	// true if the program must be restarted to receive them.
+	// New is true if the program receives values that differ from its previous ones. They count as good only after the program has run with
+	// them for the duration [Loop.Settle]. Restart is true if the program must be restarted to receive them.
 	New, Restart bool
 }
 
@@ -42,18 +42,18 @@ type Loop struct {
 	// Quiet, MaxQuiet and Spread delay the next read after a change. The loop waits until no key has changed for Quiet, but at most for
 	// MaxQuiet. It then waits for a further random time of up to Spread.
 	Quiet, MaxQuiet, Spread time.Duration
-	// Settle is how long the program must run with new values before Ready is called. If Ready succeeds, the values count as
-	// good, and Good is called with them. Good receives nil if no new values were waiting for this confirmation.
+	// Settle is the trial period for new values: how long the program must run with them before the loop calls the function Ready. If Ready
+	// succeeds, the values count as good, and the loop passes them to the function Good. Good receives nil if no new values were on trial.
 	Settle time.Duration
 	Ready  func(context.Context) error
 	Good   func(*keymirror.Snapshot)
-	// OneAtATime delays each change until the program has run with its current values for the duration Settle. The values before a change
-	// are then always known to be good.
+	// OneAtATime delays each change until the program has run with its current values for the trial period in the field Settle. The values
+	// before a change have then always passed their trial.
 	OneAtATime bool
 	Reporter   *report.Reporter
 
-	// attemptAt is the time of the next attempt, changedAt the time of the first change that is not read yet, and settledAt the
-	// end of the time Settle. Each is zero if it does not apply.
+	// attemptAt is the time of the next attempt to deliver the keys. changedAt is the time of the first change that the loop has not read
+	// yet. settledAt is the end of the trial period [Loop.Settle] for new values. Each is zero if it does not apply.
 	attemptAt, changedAt, settledAt time.Time
 	pause                           time.Duration
 	problem                         string
@@ -193,8 +193,9 @@ func (l *Loop) noteCluster(s *keymirror.Snapshot) {
 	}
 }
 
-// deniedState returns a checksum of the keys in a snapshot that has a denied read, and 0 for other snapshots. A denied read is
-// repeated even if no key has changed, and Record uses the checksum to recognize such a repetition.
+// deniedState returns a checksum of the keys in s if the store has refused one of the reads of s for lack of permission. Otherwise it
+// returns 0. The loop retries such a read even if no key has changed. [Loop.Record] uses the checksum to recognize that a retry has found
+// the same keys.
 func deniedState(s *keymirror.Snapshot) kv.Revision {
 	reads, sum := s.Record().Reads, kv.Revision(1)
 	if !slices.ContainsFunc(reads, func(r keymirror.Read) bool { return r.Denied }) {

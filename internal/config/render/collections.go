@@ -77,7 +77,8 @@ func mergeMaps(override bool) func(base, other map[string]any) (map[string]any, 
 	}
 }
 
-// merge merges nested maps of any type. Without override, a value of base has priority unless an 'if' treats it as false.
+// merge copies the entries of the second map into the first map, recursively. If the parameter override is false, an existing value is
+// replaced only if a template's 'if' treats it as false, as it does for "" and 0.
 func merge(base, other reflect.Value, override bool, depth int) error {
 	if depth > maxDepth {
 		return errDeep

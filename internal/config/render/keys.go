@@ -13,7 +13,7 @@ import (
 
 // pair is a key in the result of ls and tree.
 type pair struct {
-	// Path is the complete key. Key is the rest of the key after the prefix that the template function has received.
+	// Path is the complete key. Key is the same key without the prefix that the template has asked for.
 	Path, Key, Value         string
 	CreateIndex, ModifyIndex uint64
 	consulPair               `yaml:",inline"`
@@ -105,7 +105,8 @@ func (e *execution) keyOrDefault(path, fallback string) (string, error) {
 func oneLevel(name string) bool  { return name != "" && !strings.Contains(name, "/") }
 func allLevels(name string) bool { return name != "" && !strings.HasSuffix(name, "/") }
 
-// list returns a function that lists a directory. If required is true, an empty result is an error.
+// list returns a template function that lists the keys below a prefix. If the parameter required is true, that function returns an error
+// when it finds no keys.
 func (e *execution) list(selects func(name string) bool, required bool) func(string) ([]*pair, error) {
 	return func(argument string) ([]*pair, error) {
 		if argument == "" { // often from an unset variable

@@ -55,7 +55,8 @@ func integer(result *big.Int) (any, error) {
 	return nil, errors.New("the result has more than 64 bits")
 }
 
-// pick returns a function that returns the lower operand for the sign -1, and the higher one for +1. An integer remains an integer.
+// pick returns a template function that selects one of two numbers: the minimum if the parameter sign is -1, and the maximum if it is +1.
+// An integer is not converted to a float.
 func pick(sign int) func(second, first any) (any, error) {
 	return func(second, first any) (any, error) {
 		a, floatA, errA := operand(first)

@@ -106,7 +106,7 @@ func (t *Template) Render(ctx context.Context, s *keymirror.Snapshot) ([]byte, e
 // noValue is the text that package template prints for nil.
 const noValue = "<no value>"
 
-// Warnings returns the first few reasons for which the last output can be incomplete.
+// Warnings returns messages that explain why the last rendered output may be incomplete. Only the first few such messages are kept.
 func (t *Template) Warnings() []string { return t.warnings }
 
 // UsesDNS reports whether the last output contains addresses of host names. They can change without a change of the keys.

@@ -72,7 +72,7 @@ func sortedTags(all []string) tags {
 	return slices.Compact(sorted)
 }
 
-// The states of Consul. No instance has the state warning.
+// These are Consul's names for the health states of a service instance. Consul's state "warning" never occurs in Concord.
 const passing, critical, maintenance = "passing", "critical", "maintenance"
 
 var (

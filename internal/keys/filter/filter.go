@@ -84,8 +84,8 @@ func (f *Filter) UsesValue() bool { return f.usesValue }
 // match, and the error is [ErrNoFields] or [ErrTooExpensive].
 func (f *Filter) Match(k *kv.KeyValue) (bool, error) { return f.MatchContext(context.Background(), k) }
 
-// MatchContext is like [Filter.Match], but returns the error of ctx if ctx has ended. A loop over many
-// keys needs it, because the budget limits only the time for one key.
+// MatchContext is like [Filter.Match], but returns the error of ctx if ctx has ended. Use it in a loop over many keys, because the filter's
+// own time limit applies to each key separately and does not limit the whole loop.
 func (f *Filter) MatchContext(ctx context.Context, k *kv.KeyValue) (bool, error) {
 	return f.match(ctx, k, nil)
 }

@@ -49,8 +49,8 @@ func (c *compiler) matches(n *ast.BinaryNode) (term, error) {
 	}}, nil
 }
 
-// pattern compiles a regular expression. It checks the cost of each step before that step, because the
-// limits of package regexp allow seconds and hundreds of megabytes.
+// pattern compiles a regular expression. Before it parses or compiles the expression, it checks the estimated cost of that work. The limits
+// of package regexp are not enough, because they allow seconds of CPU time and hundreds of megabytes.
 func (c *compiler) pattern(pattern string) (_ *regexp.Regexp, instructions int, _ error) {
 	c.classCost += classCost(pattern)
 	if c.classCost > maxClassCost {

@@ -28,9 +28,9 @@ type Copy interface {
 	// Compare reports whether the copy contains the key of k, and whether it contains this state of the key. Comparing revisions is not
 	// enough, because another cluster can use the same revisions for other values.
 	Compare(k *kv.KeyValue) (exists, same bool)
-	// Apply applies a batch of events to the local copy. When [Run] lists all keys, it passes the differences between the copy and the
-	// store as batches in which More is set, and sets the field Match of each event. If the listing fails, Run starts a new one. If Apply
-	// returns an error, Run ends, unless the error is temporary or concerns an unavailable revision.
+	// Apply applies a batch of events to the local copy. [Run] also calls it while it lists all keys: the events are then the differences
+	// between the copy and the store. In such a batch, the field More is true, and each event has its field Match set. If the listing
+	// fails, Run starts a new one. An error of Apply ends Run, unless the error is temporary or concerns an unavailable revision.
 	Apply(ctx context.Context, b kv.WatchBatch, listing bool) error
 	// Listed is called after each complete listing: the copy now equals the store at rev.
 	Listed(rev kv.Revision) error
@@ -87,7 +87,8 @@ type follower struct {
 	complete bool        // false from the start of a listing until its successful end
 }
 
-// step lists the keys if list is true, and then watches them. It always returns an error.
+// step makes one attempt to follow the keys. If the parameter list is true, it first reads all keys. It then watches the keys until the
+// watch ends, and returns the reason. The error is therefore never nil.
 func (f *follower) step(ctx context.Context, list bool) error {
 	if list {
 		if err := f.list(ctx); err != nil {

@@ -20,8 +20,8 @@ const MaxBytes = 1 << 20
 const (
 	firstKeys = 100
 	maxKeys   = 10_000
-	// factor controls the number of keys per page. From one page to the next, this number is multiplied by at most factor. After a page was
-	// too large, it is divided by factor.
+	// factor controls how fast the number of keys per page changes. The next page has at most this many times the keys of the previous
+	// page. After a page was too large, the number of keys is divided by this constant.
 	factor = 8
 	// keyOverhead is the approximate memory of a [kv.KeyValue] without its key and value.
 	keyOverhead = 100

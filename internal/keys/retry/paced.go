@@ -43,9 +43,9 @@ func PacedWithReport(ctx context.Context, report func(error)) context.Context {
 // Unpaced undoes [Paced].
 func Unpaced(ctx context.Context) context.Context { return context.WithValue(ctx, pacedKey{}, nil) }
 
-// InTurn returns the result of call. If ctx is from [Paced] and a rate limit has recently rejected a call, the calls with this context run
-// one at a time, so that they do not compete for the allowed rate. Only the calls that run one at a time receive a context on which Paced
-// has an effect.
+// InTurn runs the given function and returns its result. If ctx is from [Paced] and a rate limit has recently rejected a request, the
+// functions with this context run one at a time, so that they do not compete for the allowed rate. The client's retries after a rate limit
+// (see [Paced]) are enabled only for functions that run one at a time.
 func InTurn[R any](ctx context.Context, call func(context.Context) (R, error)) (res R, err error) {
 	p, _ := ctx.Value(pacedKey{}).(*pacing)
 	if p == nil {

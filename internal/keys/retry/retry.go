@@ -72,8 +72,8 @@ type Backoff struct {
 	limit time.Duration // of the previous pause
 }
 
-// Wait pauses for a random time between half of the current limit and the limit, so that clients that
-// failed together do not retry together. It returns false if ctx ends earlier.
+// Wait pauses before the next attempt. The maximum length of the pause grows with each call. The actual length is random, between half of
+// that maximum and the maximum, so that clients that failed together do not retry together. Wait returns false if ctx ends earlier.
 func (b *Backoff) Wait(ctx context.Context) bool {
 	b.limit = backoff.Next(b.limit, cmp.Or(b.First, 50*time.Millisecond), cmp.Or(b.Max, 2*time.Second))
 	return Sleep(ctx, b.limit/2+rand.N(b.limit/2+1))

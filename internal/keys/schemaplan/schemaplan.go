@@ -59,8 +59,9 @@ func (e Exempt) Check(ctx context.Context, s kv.Store, writes []kv.Op, planned S
 	return remaining, nil
 }
 
-// doesWithout reports whether the planned state no longer needs a required key. This is true in three cases: a map replaces the
-// key, no key with the prefix optional remains, or a value replaces a map that contained the key.
+// doesWithout reports whether the key in the parameter required may be missing after the planned writes, although the schema requires it.
+// The parameter optional is the key prefix of an enclosing map that may be absent. The result is true in three cases: a map replaces the
+// key, no key with that prefix remains, or a value replaces a map that contained the key.
 func (s State) doesWithout(required, optional string) (ok bool, failure error) {
 	has := func(key string, end []byte) bool {
 		found, err := s([]byte(key), end)

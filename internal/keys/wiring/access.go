@@ -27,8 +27,8 @@ type Access interface {
 // created.
 type Offboarding struct {
 	Who string
-	// Keep lists credentials that remain valid. If KeepBefore is not zero, credentials that have not changed since this time also remain
-	// valid. A credential also remains valid if it was created with a credential that remains valid.
+	// Keep lists credentials that are not revoked. If KeepBefore is not zero, credentials that have not changed since this time are not
+	// revoked either. Neither are credentials that were created with one of the spared credentials.
 	Keep       []string
 	KeepBefore time.Time
 	DryRun     bool

@@ -17,8 +17,8 @@ type Trust interface {
 	ReadTrust(context.Context) ([]trust.Issuer, []*trust.Rule, error)
 	// CountLogins maps the name of each rule to the number of current logins that have matched it.
 	CountLogins() map[string]int
-	// Offboarded reports whether the caller with this name was offboarded at or after issuedAt, the time at which its JWT was
-	// issued (see [trust.Login.IssuedAt]).
+	// Offboarded reports whether an [Offboarding] has revoked the credentials of the named caller since the caller's JWT was issued. The
+	// parameter issuedAt is the time of issue (see [trust.Login.IssuedAt]); an offboarding at exactly this time counts too.
 	Offboarded(name string, issuedAt int64) bool
 	// ExplainRules answers an access query for a caller with an external login. serials contains the [trust.Rule.Serial] of each rule that
 	// the login has matched.

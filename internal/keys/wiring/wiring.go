@@ -26,7 +26,8 @@ type Member struct {
 	// Access and Doctor are nil for a store that is not a cluster member.
 	Access Access
 	Doctor Doctor
-	// Readers is nil if the store is not a cluster member, or is a wrapper that changes keys.
+	// Readers stores the reports of programs about the configuration that they use. It is nil if the store is not a cluster member, or is a
+	// wrapper that changes keys.
 	Readers kv.ReaderRegistry
 	// Hidden names the fields of Capabilities that the member supports, but that are nil because the store is a wrapper around the member.
 	Hidden []string

@@ -190,7 +190,7 @@ func (p *Plan) write(ctx context.Context, key string, value []byte, current *kv.
 		p.Changes = append(p.Changes, change)
 	} else {
 		p.Unchanged++
-		// Take ownership without writing the key, because a write would restart the programs that watch the key.
+		// Make the configuration the owner of the key without writing the key, because a write would restart the programs that watch it.
 		if takenOver || corrected {
 			p.record.adopt(current)
 			p.compare = append(p.compare, unchanged(key, current.ModRevision))
@@ -258,8 +258,9 @@ func (p *Plan) DeleteAsRanges(prefix string) {
 	}
 }
 
-// DependOn adds comparisons to the transaction. [Plan.Commit] then returns [ErrOutdated] if, since [New], another client has created a key
-// below prefix, or has deleted a key prefix+name. If values is true, Commit also fails after a change of the value of such a key.
+// DependOn makes the plan depend on other keys below prefix. [Plan.Commit] then returns [ErrOutdated] if another client has made one of
+// these changes after the call of [New]: it has created a key below prefix, or it has deleted the key prefix+name for one of the given
+// names. If the parameter values is true, a changed value of a key below prefix also causes that error.
 func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 	all := kv.Compare{Key: []byte(prefix), End: kv.Prefix([]byte(prefix)), Target: kv.CompareCreate, Relation: kv.Less}
 	all.Number = int64(p.revision) + 1
@@ -272,7 +273,7 @@ func (p *Plan) DependOn(prefix string, names iter.Seq[string], values bool) {
 		compared[string(c.Key)] = true
 	}
 	for name := range names {
-		// The comparison of the range above cannot detect a deletion, so also require that each key exists.
+		// The comparison of the whole key range cannot detect a deleted key, so also require that each named key still exists.
 		if key := prefix + name; !compared[key] {
 			p.related = append(p.related, kv.Compare{Key: []byte(key), Target: kv.CompareVersion, Relation: kv.Greater})
 		}

@@ -16,8 +16,9 @@ import (
 // The methods in this file examine or revert a plan after its commit. Their parameter written is the revision of the commit.
 // They work without the history.
 
-// Versions returns, for each key, the revision at which the key got the state that the configuration specifies. The keys that the plan
-// changes and the other keys are in separate maps.
+// Versions returns, for each key of the configuration, the revision at which the key got its configured state. The parameter written is the
+// revision that [Plan.Commit] has returned. The first result contains the keys that the plan changes, and the second result contains the
+// other keys.
 func (p *Plan) Versions(written kv.Revision) (changed, unchanged map[string]kv.Revision) {
 	changed, unchanged = map[string]kv.Revision{}, map[string]kv.Revision{}
 	for _, c := range p.Changes {

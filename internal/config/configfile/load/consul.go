@@ -27,7 +27,7 @@ type exportEntry struct {
 var errNoExport = errors.New("the input is a JSON list, but not from 'consul kv export', whose objects have the fields key, flags " +
 	`and value; write one object per line, for example with: jq -c '.[]'`)
 
-// parseExportEntry returns the put for an entry, and whether the entry has flags.
+// parseExportEntry converts one entry of a Consul export to a put. It also reports whether the entry uses Consul's field "flags".
 func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	var e exportEntry
 	switch err := strictjson.Unmarshal(data, &e); {
@@ -36,7 +36,8 @@ func parseExportEntry(data []byte) (op kv.Op, flagged bool, err error) {
 	case err != nil:
 		return op, false, lineError(data, err)
 	case e.Flags == nil:
-		// An export of Consul always has flags. Reject other lists, because a value such as "true" would be decoded as base64.
+		// Each entry of a Consul export has the field "flags". Reject JSON lists without it, because their values may not be in base64: a
+		// value such as "true" would be decoded to wrong bytes.
 		return op, false, errNoExport
 	case e.Namespace != "" && e.Namespace != "default", e.Partition != "" && e.Partition != "default":
 		return op, false, errors.New("the key has a namespace or a partition; remove these fields, and load each with its own --add-prefix")

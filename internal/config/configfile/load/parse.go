@@ -158,7 +158,7 @@ func newScanner(r io.Reader) *scanner {
 
 var errZeroByte = errors.New("the line contains a zero byte; the input is not a text file")
 
-// next returns the next put. At the end it returns [io.EOF], and otherwise a [LineError].
+// next returns the put for the next item of the input. At the end of the input, the error is [io.EOF]. Any other error is a [LineError].
 func (s *scanner) next() (it item, err error) {
 	if s.items == 0 {
 		c, err := s.skipSpace()
