@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/internal/sys/atomicfile"
 )
 
-// ChangeAddrs applies changes to the settings file. Unless the parameter to is empty, it also changes the
-// endpoint in the machine's profile from the address from to the address to. After an error, both files are
-// as before. undo restores each file that was not changed again in the meantime.
+// ChangeAddrs writes the given settings to the settings file. It also replaces an endpoint in the machine's profile: the parameter from is
+// the old address, and the parameter to is the new one, or "" for no change. After an error, both files are unchanged. The function undo
+// restores each of the two files, unless it was changed again in the meantime.
 func (l Layout) ChangeAddrs(cluster string, changes Settings, from, to string) (undo func() error, err error) {
 	paths := []string{l.ProfileFile(cluster), l.SettingsFile()}
 	before := readAll(paths)

@@ -33,7 +33,7 @@ type Joiner struct {
 	PeerAddrs func(seed string) []string
 }
 
-// Joined is the response of a member, with the addresses at which this machine has reached the cluster.
+// Joined contains a member's response to a join request, and the addresses at which the joining machine has reached the cluster.
 type Joined struct {
 	*wire.JoinResponse
 	// Endpoint is a client address, and Seed a peer address as IP:PORT.

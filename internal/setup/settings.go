@@ -93,8 +93,8 @@ func editSettings(text string, changes Settings) (string, error) {
 	return out.String(), nil
 }
 
-// settingLines maps the numbers of the lines in which a setting starts to its name. It returns an error if
-// the replacement of a line, or an appended line, could change other settings.
+// settingLines returns a map from line numbers to the names of the settings that start in those lines. It returns an error if the text
+// cannot be edited line by line, because replacing or appending a line could change other settings.
 func settingLines(text string) (map[int]string, error) {
 	const probe = "appended setting"
 	var doc yaml.Node

@@ -234,7 +234,8 @@ func (l Layout) writeKeys(k *Keys) error {
 	return l.setAsideRotatedKeys()
 }
 
-// setAsideRotatedKeys renames the directory with the keys of earlier rotations, so that the member uses [Layout.KeysDir] again.
+// setAsideRotatedKeys renames the directory with the keys that earlier key rotations have created. The member then uses the keys in
+// [Layout.KeysDir] again.
 func (l Layout) setAsideRotatedKeys() error {
 	dir := profile.RotatedKeysDir(l.Dir)
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {

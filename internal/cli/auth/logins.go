@@ -155,7 +155,8 @@ func endLogins(ctx context.Context, env *cmdutil.Env, c *client.Client, who, own
 	return env.PrintValue(all, count+" ended")
 }
 
-// ownLast returns the IDs of logins, with the caller's own login last. After that login has ended, the caller could not end the others.
+// ownLast returns the IDs of the given logins in the order in which to revoke them. The caller's own login is last, because without it the
+// caller could not revoke the others.
 func ownLast(logins []client.IssuerLogin, own string) []string {
 	var others, last []string
 	for _, l := range logins {

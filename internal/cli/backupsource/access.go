@@ -25,17 +25,19 @@ type Machine struct {
 	// the machine has created new keys.
 	Keys    [][sha256.Size]byte
 	KeysDir string
-	// Token is the root token that the machine has received together with the keys in KeysDir, or "". If the restored state contains this
-	// token, the root tokens of the other machines belong to the same keys, and remain valid. Otherwise the restore revokes them.
+	// Token is the root token that the machine has received together with the keys in KeysDir, or "". If the backup contains this token, it
+	// was made while those keys were in use, and the root tokens of the other machines remain valid. Otherwise the restore revokes the root
+	// tokens of the other machines.
 	Token string
-	// Pod is true for a restore in a Kubernetes pod. Such a member has no machine token; it adds the root token from its Kubernetes secret.
+	// Pod is true for a restore in a Kubernetes pod. A member in a pod has no root token of its own machine. It adds the root token from
+	// its Kubernetes secret to the cluster instead.
 	Pod bool
 }
 
 // rootTokenFile is the file in the data directory that receives a new root token.
 const rootTokenFile = "root.token"
 
-// accessReport collects the text that tells the operator which credentials and permissions a restore has made valid again.
+// accessReport collects the text that tells the operator which credentials and permissions are valid again after a restore from a backup.
 type accessReport struct {
 	strings.Builder
 	rootToken string // empty if the operator needs no new one
@@ -68,8 +70,9 @@ func (o *Options) loadWithoutEndedAccess(s *Selected, report *accessReport) (*ba
 	return state, nil
 }
 
-// settleAccess decides which credentials and permissions are valid in the restored cluster. To find later revocations, it uses others: the
-// newest cluster state of each backup series in s.earlier, s.copies, s.later and s.following, in this order.
+// settleAccess decides which credentials and permissions are valid in the restored cluster. It searches the list others for revocations
+// that were made after the backup. That list contains the newest cluster state of each backup series in s.earlier, s.copies, s.later and
+// s.following, in this order.
 func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterState, report *accessReport) error {
 	ending := backup.Ending{
 		Now: time.Now(), KeepCredentials: o.keepAccess, Encrypted: s.hasKey || s.recipients != 0, Recipients: s.recipients,
@@ -102,8 +105,8 @@ func (o *Options) settleAccess(state *backup.State, s *Selected, others []laterS
 		}
 	}
 	for _, l := range later {
-		// With --newest-access, the restored state already has the newest credentials. Do not compare them with those of the later backup
-		// l: l may not be the newest backup, and the comparison would then revoke the credentials that were created after l.
+		// With --newest-access, the restored state already has the newest credentials. Skip the comparison with the later backup in the
+		// variable l. If that backup is not the newest one, the comparison would revoke the credentials that were created after it.
 		if o.newestAccess {
 			l.access = l.access.WithoutCredentials()
 		}
@@ -142,8 +145,9 @@ func lackingAccess(state *backup.State, later []laterState, now time.Time) (line
 	return slices.Compact(lines)
 }
 
-// takeNewestAccess replaces the credentials and permissions in state with those of the newest state in later. It keeps the credentials that
-// a later cluster lacks only because it was restored from an older backup: that cluster never had them, and so has not revoked them.
+// takeNewestAccess replaces the credentials and permissions in the parameter state with those of the newest cluster state in the list
+// later. There is one exception. A later cluster may lack a credential only because it was restored from an older backup. That cluster has
+// never revoked the credential, so it is kept.
 func takeNewestAccess(state *backup.State, own backup.Access, later []laterState, report *accessReport) error {
 	if len(later) == 0 {
 		return kv.Errorf(kv.FailedPrecondition, "the newest state cannot be read; nothing was restored")
@@ -162,9 +166,9 @@ func takeNewestAccess(state *backup.State, own backup.Access, later []laterState
 	return state.TakeAccess(newest)
 }
 
-// continuation returns the later cluster states that continue the state being restored, so that their revocations apply to it. The
-// candidates are in newest: the newest state of each backup series in s.later and s.following. The result known is the time up to which the
-// returned states contain all revocations.
+// continuation finds the newer backups whose revocations of credentials must be applied to the state being restored. They must come from
+// the same cluster, or from a cluster that continues it after a restore. The candidates are in the list newest, which has the newest state
+// of each backup series in s.later and s.following. The returned states contain all revocations up to the returned time.
 func (s *Selected) continuation(state *backup.State, own backup.Access, newest []laterState, notes io.Writer) (
 	later []laterState, known time.Time,
 ) {
@@ -205,8 +209,8 @@ type laterState struct {
 	first *backup.Access
 }
 
-// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. It discards the error,
-// because the output of the restore lists all credentials and permissions that are lost as a result.
+// readFirst returns the credentials and permissions in the oldest full backup of a series, or nil after an error. The error needs no report
+// of its own, because the restore prints all credentials and permissions that are lost without this backup.
 func readFirst(r series.Reader) *backup.Access {
 	if len(r.Series.Fulls) == 0 {
 		return nil
@@ -292,8 +296,8 @@ func (m *Machine) checkKeys(state *backup.State, notes io.Writer) error {
 	if len(m.Keys) > 2 { // more than one secret and one authority
 		fmt.Fprintln(notes, "warning: a replacement of the keys was incomplete, so old keys still work; run 'concord cluster rotate-keys' again")
 	}
-	// Warn about reused keys even if the backup does not list them as replaced. The backup can be older than the replacement, or have a
-	// feature level that does not record replacements.
+	// Warn that the machine reuses existing keys, even if the backup does not list them as replaced by a key rotation. The backup can be
+	// older than the rotation, or have a feature level at which replaced keys are not recorded.
 	if m.Keys != nil {
 		fmt.Fprintln(notes, "Using the saved keys. If a removed machine has them, run 'concord cluster rotate-keys --now'.")
 	}

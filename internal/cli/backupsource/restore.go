@@ -95,8 +95,9 @@ type Selected struct {
 	hasKey     bool      // a single backup is read with a key
 	recipients uint32    // the fingerprint of the encryption keys of the newest object in a destination
 	time       time.Time // of the state after Load; zero for a single backup
-	// earlier contains the backup series of the branches (see [series.Branches]) before that of the selected state. copies contains the
-	// series of later branches that ran at the same time as the original cluster.
+	// earlier and copies contain other backup series of the cluster. A cluster begins a new series when it starts with an old copy of its
+	// data; see [series.Branches]. The series in earlier precede the one that is restored. The series in copies began later, and come from
+	// copies of the cluster that ran at the same time as the original.
 	earlier, copies []series.Reader
 	// later contains the backup series of the same cluster that extend beyond the point in time that the user has selected for the restore.
 	later []series.Reader
@@ -105,8 +106,9 @@ type Selected struct {
 	following []series.Reader
 }
 
-// Select finds the cluster state that the flags select at location, which is a backup file of any format, or a bucket or directory with
-// scheduled backups. task is the verb that describes the operation in error messages and in the progress display.
+// Select finds the backed-up cluster state that flags such as --at select. The parameter location names a backup file of any format, or a
+// bucket or directory with scheduled backups. The parameter task is a verb that describes the operation in error messages and in the
+// progress display.
 func (o *Options) Select(ctx context.Context, std cmdutil.Streams, task, location string) (*Selected, error) {
 	if !IsDestination(location) {
 		f, err := o.OpenBackup(std, task, location)

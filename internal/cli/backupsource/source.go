@@ -230,7 +230,8 @@ func WarnAboutTimes(stderr io.Writer, b *series.Rebuilt) {
 	}
 }
 
-// FormatTime formats t in the local time zone. It rounds up to a whole second, so that --at with the result includes the state at t.
+// FormatTime formats t in the local time zone. It rounds up to a whole second, so that a user who passes the result to --at gets all
+// changes up to t.
 func FormatTime(t time.Time) string {
 	return pasttime.Format(t.Add(time.Second - time.Millisecond).Local())
 }

@@ -28,7 +28,7 @@ type Load struct {
 type Result struct {
 	Latency Histogram
 	Elapsed time.Duration
-	// Missed is the number of calls that were due, but had not started at the end because all clients were busy.
+	// Missed is the number of scheduled calls that had not started by the end of the benchmark, because all clients were busy.
 	Missed int64
 }
 

@@ -42,8 +42,8 @@ func HintFor(err error) string {
 	if !ok {
 		return h.text
 	}
-	// If no member in the profile was reached, use a general hint. The hint for the error of a single address could mislead, because
-	// another server may have that address now.
+	// If no member in the profile was reached, use a general hint. A specific hint for the error at one address could mislead, because that
+	// address may now belong to a server outside the cluster.
 	if h.profile == "" && errors.Is(err, client.ErrUnreachable) {
 		h.profile = noMemberProfileHint
 	}

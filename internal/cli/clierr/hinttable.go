@@ -100,7 +100,7 @@ var hints = []hint{
 			"Otherwise use a later time or revision, or a backup; 'concord cluster history' shows what the history contains.",
 	},
 	{is: kv.ErrUnsupported, code: kv.FailedPrecondition, always: true, text: "'concord cluster status' lists the versions."},
-	// This hint is tentative, because gRPC returns the same error for a member with an older version as for other causes.
+	// This hint names an outdated member only as a possible cause, because gRPC returns the same error for other causes.
 	{is: kv.ErrUnsupported, code: kv.Unsupported, text: "If an old member is the cause, 'concord cluster status' lists the versions."},
 	{is: ErrConflict, text: "'concord get KEY -o json' prints the current value and its mod_revision."},
 

@@ -212,7 +212,7 @@ func (r *recoveryResult) text(dir string) string {
 	return b.String()
 }
 
-// startText describes how to start the member. A member with a cluster name needs its settings and keys, which are
+// startText describes how to start the recovered member. If its cluster has a name, the member also needs its settings and keys, which are
 // not in the data directory.
 func (r *recoveryResult) startText(name, dir string) string {
 	if r.Member.ClusterName != "" {

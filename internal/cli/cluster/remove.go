@@ -166,8 +166,8 @@ func (r *removal) revoke(ctx context.Context, cfg client.Config, machine string,
 	return err
 }
 
-// describeRemaining adds notes about the tokens that remain valid, and that the removed machine may know.
-// found is true if a root token with the name of the machine existed.
+// describeRemaining adds notes about the access tokens that remain valid although the removed machine may know them. The parameter found is
+// true if the cluster had a root token with the name of that machine.
 func (r *removal) describeRemaining(machine string, found bool, tokens []kv.AccessToken) {
 	names := func(keep func(*kv.AccessToken) bool) string {
 		return cmdutil.NameList(cmdutil.TokenNames(cmdutil.FilterTokens(tokens, keep)))
@@ -183,8 +183,9 @@ func (r *removal) describeRemaining(machine string, found bool, tokens []kv.Acce
 	}
 }
 
-// hasUnknownCreator reports whether t grants rights and does not record which machine has created it. This is the case if t was created
-// below feature level 3, or by a root token that was itself created below that level and belongs to no machine.
+// hasUnknownCreator reports whether the token t has roles or permissions, but does not record which machine has created it. This is the
+// case if t was created while the cluster's feature level was below 3. It is also the case if the creator of t is a root token from that
+// time that belongs to no machine.
 func hasUnknownCreator(t *kv.AccessToken) bool {
 	hasRights := len(t.Roles)+len(t.Permissions) > 0
 	unknown := t.Creator == "" || t.Origin == "" && t.Creator == kv.TokenUser(kv.TokenID{}, kv.RootName)

@@ -264,8 +264,8 @@ func (s *rotationSummary) listRules(rules []client.IssuerRule) []string {
 		strings.Join(s.Rules, ", ")}
 }
 
-// listTokens finds the tokens that remain valid after the rotation, and that someone who stole a machine's keys could have. It stores their
-// names in s, and returns the lines to print.
+// listTokens finds the access tokens that remain valid after the key rotation, although a thief of a machine's keys could have them. It
+// stores their names in s, and returns the lines to print.
 func (s *rotationSummary) listTokens(tokens []kv.AccessToken) (lines []string) {
 	s.Created = map[string][]string{}
 	var machines []string

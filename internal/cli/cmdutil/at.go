@@ -64,8 +64,8 @@ func (p PastTime) EndOfSecond() time.Time {
 	return p.Add(time.Second - time.Millisecond)
 }
 
-// NoteSameSecond prints a note if changes were made within the second that starts at p. The history displays
-// them with the time p, but the state at p does not contain them yet. rev is the revision of that state.
+// NoteSameSecond prints a note if changes were made within the second that starts at the time p. Such changes can confuse the user: the
+// change history displays them with the time p, but a read at p does not see them yet. rev is the revision that was current at p.
 func (p PastTime) NoteSameSecond(ctx context.Context, c *client.Client, stderr io.Writer, rev kv.Revision) {
 	if p.EndOfSecond().Equal(p.Time) {
 		return

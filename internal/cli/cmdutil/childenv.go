@@ -118,9 +118,8 @@ func absolute(path string) string {
 	return path
 }
 
-// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has no saved
-// profiles. Some commands pass their connection to a child only because the child could otherwise use the profile of another cluster.
-// These commands call ProfileVariables.
+// ProfileVariables is like [Env.ConnectionVariables], but returns nil if this command uses no profile and the user has no saved profiles.
+// It is for commands whose only concern is that a child process could use the profile of another cluster.
 func (env *Env) ProfileVariables() []string {
 	if p, _ := env.Profile(); p == nil && len(profile.Names()) == 0 {
 		return nil

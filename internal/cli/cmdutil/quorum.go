@@ -16,8 +16,9 @@ import (
 const (
 	// quorumTimeout limits the read that shows whether the cluster has a quorum. It is longer than an election.
 	quorumTimeout = 4 * time.Second
-	// secondReadAfter is how long the quorum check waits for its first read before it sends a second one. The second read can succeed if
-	// the first is blocked at a member without a leader, and a watch has since moved the client to a healthy member.
+	// secondReadAfter is how long the quorum check waits for its first read before it sends a second one. The first read can be blocked at
+	// a member without a leader. The second one can still succeed, because a watch may have switched the client to a healthy member in the
+	// meantime.
 	secondReadAfter = quorumTimeout - time.Second
 	// quorumInterval is the time between two quorum checks of a command that watches keys.
 	quorumInterval = 3 * time.Second

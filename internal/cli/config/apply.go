@@ -163,8 +163,8 @@ func runApply(ctx context.Context, env *cmdutil.Env, o *applyOptions) error {
 		if o.check || o.dryRun {
 			return o.judgePlan(ctx, env, s, p)
 		}
-		// Check the programs that read the configuration even if no key changes. Otherwise a CI pipeline whose change they have rejected
-		// would succeed when it is repeated.
+		// Check the programs that read the configuration even if no key changes. Suppose that they have rejected a change, which has failed
+		// a CI pipeline. Without this check, a second run of that pipeline would succeed.
 		readers, err := startRollout(ctx, env, s, o, p)
 		return cmp.Or(err, readers.await(ctx, p, 0))
 	})

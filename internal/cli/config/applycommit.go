@@ -61,8 +61,8 @@ func isTooLarge(err error) bool {
 }
 
 // commitChecked commits the changes of a plan that checkSchemas has accepted. It repeats the schema check after a confirmation prompt, and
-// whenever another client changes the checked keys before the commit. If these keys keep changing, or are too many for one transaction, it
-// prints a note and commits without this protection.
+// whenever another client changes the checked keys before the commit. These keys may keep changing, or be too many for one transaction. It
+// then prints a note, and commits without requiring that they are unchanged.
 func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (revision kv.Revision, err error) {
@@ -94,7 +94,8 @@ func commitChecked(ctx context.Context, env *cmdutil.Env, c *client.Client, o *a
 	}
 }
 
-// checkAgain returns a new plan with the same changes as shown, after it has repeated checkSchemas on the current keys.
+// checkAgain plans the changes again for the current keys, and repeats checkSchemas. It returns an error if the new plan conflicts with the
+// parameter shown, the plan that the user has seen.
 func checkAgain(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, file *configfile.File,
 	shown *apply.Plan,
 ) (*apply.Plan, error) {

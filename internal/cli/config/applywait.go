@@ -24,8 +24,9 @@ type rollout struct {
 	env    *cmdutil.Env
 	client *client.Client
 	*applyOptions
-	// readers contains the programs that read the configuration, as the cluster has listed them just before the write or later. A program
-	// that disappears from the cluster's list remains here, because the configuration change itself can have ended it.
+	// readers contains the programs that read the configuration. The list is requested from the cluster just before the change is written,
+	// and is updated afterwards. A program that the cluster no longer lists remains here, because the configuration change itself may have
+	// made it exit.
 	readers []seenReader
 	// unproven is true if one of the programs that --undo-if selects has not accepted the previous configuration, which was stored before
 	// this change.
@@ -52,8 +53,9 @@ func newRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *appl
 	return r, nil
 }
 
-// startRollout lists the readers, and waits until those that --undo-if selects have accepted or rejected
-// the previous change. It returns nil without --wait. Call it before the write.
+// startRollout prepares --wait, and must be called before the configuration change is written. It lists the programs that read the
+// configuration. It then waits until the programs that --undo-if selects have accepted or rejected the previous change, because an undo
+// would restore that configuration. It returns nil without --wait.
 func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *applyOptions, p *apply.Plan) (*rollout, error) {
 	if o.wait == 0 {
 		return nil, nil
@@ -75,8 +77,8 @@ func startRollout(ctx context.Context, env *cmdutil.Env, c *client.Client, o *ap
 	}
 	r.readers = slices.DeleteFunc(r.readers, func(reader seenReader) bool { return reader.gone })
 	r.unproven = slices.ContainsFunc(r.readers, func(s seenReader) bool { return behind(s) || r.selects(s) && s.Rejected != 0 })
-	// A program has not accepted the previous configuration change, so the author of that change may be about to undo it. Pause to allow
-	// for this, because the undo would fail after this command's write.
+	// A program has not accepted the previous configuration change, so the author of that change may be about to undo it. Wait briefly to
+	// let that undo happen first, because it would fail once this command has written the keys.
 	if r.unproven {
 		retry.Sleep(ctx, 8*pollReaders)
 	}
@@ -149,8 +151,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 		case reader.Rejected >= needed:
 			problem = fmt.Sprintf("has rejected revision %d: %s", reader.Rejected, reader.Reason)
 			v.undo = v.undo || needed == int64(written) && r.selects(reader)
-		// The program has accepted the change only if it reports no rejected revision. If it reports one, and also a higher accepted
-		// revision, then the accepted revision is left over from an earlier cluster.
+		// The program has accepted the change only if it reports no rejected revision. A program can report both a rejected revision and a
+		// higher accepted one. The accepted revision is then left over from an earlier cluster, and proves nothing.
 		case reader.Revision >= needed && reader.Rejected == 0:
 			v.accepted++
 			continue
@@ -170,7 +172,8 @@ func (r *rollout) judge(versions map[string]kv.Revision, written kv.Revision) (v
 	return v
 }
 
-// hasSuccessor reports whether the same program on the same host has accepted a revision, for example after a restart.
+// hasSuccessor reports whether a program that has disappeared (the parameter gone) runs again on the same host, for example after a
+// restart. The new process must have accepted the configuration at the given revision or a later one.
 func (r *rollout) hasSuccessor(gone seenReader, revision int64) bool {
 	host, _, _ := strings.Cut(gone.Instance, ",")
 	return slices.ContainsFunc(r.readers, func(s seenReader) bool {

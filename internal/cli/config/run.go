@@ -195,7 +195,7 @@ type runner struct {
 	// entries is the configuration that the program uses.
 	entries []configfile.Entry
 	// previous is the configuration to use if the program fails with the current one, or nil. mayUseCache is true during the first start of
-	// the program, when the only available fallback is the cache file.
+	// the program. There is no previous configuration at that time, so the one in the cache file is used instead.
 	previous    []configfile.Entry
 	mayUseCache bool
 	// failed contains the last values with which the program has failed, and failure the cause.

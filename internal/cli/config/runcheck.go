@@ -33,8 +33,8 @@ func (r *runner) loadFirst(ctx context.Context) error {
 	return r.loadCached(ctx, err)
 }
 
-// loadOld returns to the previous configuration after the program has failed with the current one. At the first
-// start, it loads the configuration in the cache instead. It returns an error if there is no older configuration.
+// loadOld returns to the previous configuration after the program has failed with the current one. If this was the first start of the
+// program, loadOld loads the configuration from the cache file instead. It returns an error if there is no older configuration.
 func (r *runner) loadOld(ctx context.Context, cause error) error {
 	previous, mayUseCache := r.previous, r.mayUseCache
 	r.previous, r.mayUseCache = nil, false
@@ -77,8 +77,8 @@ func (r *runner) runCheck(ctx context.Context, entries []configfile.Entry) error
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}
 		defer os.RemoveAll(private)
-		// The mode 0711 lets the check run as any user that --owner and --mode permit. Other users cannot list this
-		// directory, so they cannot find the subdirectory with the random name.
+		// The mode 0711 lets other users enter this directory, because the command of --check may run as any user that --owner and --mode
+		// permit. Other users cannot list the directory, so they cannot discover the subdirectory with the random name.
 		if err := os.Chmod(private, 0o711); err != nil {
 			return fmt.Errorf("create the directory for --check: %w", err)
 		}

@@ -64,8 +64,8 @@ func (r *runner) run(ctx context.Context) error {
 		if err == nil {
 			again, err = r.runOnce(ctx, env)
 		} else {
-			// The disk can become full after prepareFiles has checked it. Try the same values only once more, because
-			// each attempt restarts the program.
+			// The disk can become full after prepareFiles has checked its free space. Retry the same configuration values only once,
+			// because each attempt restarts the program.
 			if values := r.received(r.entries); !maps.Equal(values, unwritten) {
 				unwritten = values
 				r.keys.SetChanged()

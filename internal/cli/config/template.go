@@ -230,8 +230,9 @@ func (r *renderer) run(ctx context.Context, s *client.Client) error {
 	return r.reloadAndSave(ctx)
 }
 
-// update renders the snapshot that read provides, and installs the output. If this fails and no update has succeeded yet, it renders the
-// values in the cache file instead. rejected is true if the output for the cluster's values has failed the check or could not be written.
+// update renders the template with the keys that the function read provides, and writes the output file. If this fails and no update has
+// succeeded yet, it renders the values in the cache file instead. rejected is true if the output for the cluster's values has failed the
+// command of --check, or could not be written.
 func (r *renderer) update(ctx context.Context, read func(use func(*keymirror.Snapshot) error) error) (rejected bool, err error) {
 	defer r.awaitTurn(ctx)()
 	fallback := r.cache
@@ -335,7 +336,8 @@ func (r *renderer) attempt(ctx context.Context, keys *keymirror.Tracker) (result
 	case err != nil:
 		problem = fmt.Errorf("%s is not changed: %w", r.file.Path, err)
 	}
-	// Run a pending reload even if the update has failed, because the program may not have loaded the last good file yet.
+	// Run the command of --reload, if it is still due, even if this update of the output file has failed. The program that reads the file
+	// may not have loaded its last good version yet.
 	if failure := r.reloadAndSave(ctx); failure != nil {
 		problem, result.Repeat, result.Reason = errors.Join(problem, failure), true, cmp.Or(result.Reason, "the command of --reload has failed")
 	}

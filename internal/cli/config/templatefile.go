@@ -84,7 +84,8 @@ func (r *renderer) install(ctx context.Context, output []byte, revision kv.Revis
 		return f.Close()
 	})
 	if err == nil && !changed && r.cache != nil && (!r.started || !bytes.Equal(output, r.accepted)) {
-		// The file is unchanged, but another command may have written it without --check. Check it before its values enter the cache.
+		// The output file is unchanged, but another command may have written it without --check. Run the command of --check before the
+		// values are saved in the cache file.
 		var target string
 		if target, _, err = r.file.Target(); err == nil {
 			err = r.runCheck(ctx, target)
@@ -113,8 +114,8 @@ func (r *renderer) hasOther(output []byte) bool {
 	return len(content) > 0 && !bytes.Equal(content, output)
 }
 
-// reloadAndSave runs a pending reload, and then saves the rendered keys in the cache. It does not save them if another command has replaced
-// the output file in the meantime.
+// reloadAndSave runs the command of --reload if it is still due, and then saves the keys that the template has used in the cache file. It
+// does not save them if another command has replaced the output file in the meantime.
 func (r *renderer) reloadAndSave(ctx context.Context) error {
 	if err := r.reloadIfPending(ctx); err != nil {
 		return err
@@ -145,7 +146,8 @@ func (r *renderer) reloadIfPending(ctx context.Context) error {
 	return nil
 }
 
-// preview prints the output, and checks it in the directory of the file, so that relative paths have the same meaning.
+// preview prints the rendered template instead of writing the output file. It runs the check of --check in the directory of the output
+// file, so that relative paths in the rendered text have their usual meaning.
 func (r *renderer) preview(ctx context.Context, output []byte) error {
 	if _, err := r.env.Out.Write(output); err != nil || r.check == "" {
 		return err
@@ -184,7 +186,8 @@ func (r *renderer) runCommand(ctx context.Context, flag, command string) error {
 	c := shellCommand{flag: flag, text: command, variables: r.env.ConnectionVariables(), out: r.env.Err, timeout: r.runTimeout}
 	return c.run(context.WithoutCancel(ctx), func(limited context.Context, cmd *exec.Cmd) (childprocess.Status, error) {
 		status, err := childprocess.Run(limited, cmd, childprocess.Options{Interrupted: ctx})
-		// Do not call Raise for --check: Raise can end this process before the temporary file of the check is deleted.
+		// Raise ends this process if Ctrl-C has ended the command. Do not call it for --check, because this process could then exit before
+		// it has deleted the temporary file for the check.
 		if flag == "--reload" {
 			status.Raise()
 		}

@@ -83,8 +83,8 @@ func AdjustHeapLimit(ctx context.Context, limit int64, stateBytes func() int64) 
 	}
 }
 
-// limitHeapForStart limits the Go heap during the start of a member, until end is called. The size of the stored data is unknown while the
-// member reads its snapshot and its log, so the function assumes that the data uses most of the memory limit.
+// limitHeapForStart limits the Go heap during the start of a member, until the returned function is called. The size of the stored data is
+// unknown while the member reads its snapshot and its log. limitHeapForStart therefore assumes that the data uses most of the memory limit.
 func limitHeapForStart(ctx context.Context, limit int64) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var adjusting sync.WaitGroup
@@ -113,9 +113,9 @@ func runtimeBytes() int64 {
 // costly, because each collection shrinks the stacks of idle goroutines, which must then grow again.
 const minGarbage = 30 << 20
 
-// gcPercentFor returns the lowest value of GOGC at which the garbage collector uses little CPU time. The cost of a collection depends on
-// scanned, the number of bytes that it scans, which excludes the buffers of large responses. The cost is also acceptable with only one
-// collection per second; allocated is the number of bytes allocated in the last second.
+// gcPercentFor returns the lowest value of GOGC at which the garbage collector uses little CPU time. The parameter scanned is the number of
+// bytes that a collection scans, and determines its cost; buffers of large responses are not scanned. The parameter allocated is the number
+// of bytes allocated in the last second. It matters because one collection per second also counts as little CPU time.
 func gcPercentFor(inUse, scanned, allocated uint64) int {
 	for _, percent := range [...]uint64{25, 50, 100, 150, 200} {
 		if inUse*percent/100 >= max(min(allocated, scanned*5/2), scanned, minGarbage) {

@@ -37,8 +37,8 @@ func ReleaseIdleMemory(ctx context.Context) {
 	}
 }
 
-// idleDetector detects when a busy process becomes idle. Its fields contain the total number of
-// allocated bytes at the last call of loadEnded, and at the last call that returned true.
+// idleDetector detects when a busy process becomes idle. Both fields store the total number of bytes that the process had allocated at a
+// call of loadEnded. The first field is from the latest call, and the second from the latest call that returned true.
 type idleDetector struct{ atLastCall, atLastEnd uint64 }
 
 // loadEnded reports whether the process has become idle after it has allocated a lot of memory. The

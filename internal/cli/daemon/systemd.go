@@ -160,8 +160,8 @@ func (s *Systemd) handleReload(log *slog.Logger) {
 	}
 }
 
-// operatorChecks are the checks of /readyz whose failure only an operator can repair. The member reports a completed start to
-// systemd even if they fail, or if it is in conflict with another cluster. Otherwise 'systemctl start' would never return.
+// operatorChecks are the checks of /readyz whose failure only an operator can repair. The member reports a completed start to systemd even
+// if these checks fail, and also if it is in conflict with another cluster. Otherwise 'systemctl start' would never return.
 var operatorChecks = []string{"memory", "disk_space"}
 
 func failedCheck(err error, names ...string) bool {
@@ -172,8 +172,8 @@ func failedCheck(err error, names ...string) bool {
 // Ready returns the reason why the member is not ready, such as the missing members of a quorum.
 func (m runningMember) Ready(ctx context.Context) error {
 	err := m.Server.Ready(ctx)
-	// With etcd's rules, /readyz fails on a learner. Ask the node whether it is ready instead, because a learner may never be promoted, and
-	// 'systemctl start' would then never return.
+	// In etcd-compatible mode, /readyz fails on a learner. Use the node's own readiness check instead. Otherwise 'systemctl start' would
+	// never return for a learner that is never promoted.
 	if failedCheck(err, pages.LearnerCheck) {
 		ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 		defer cancel()

@@ -26,12 +26,13 @@ const (
 // The annotations of a flag.
 const onEmpty, onZero, wasEmpty, writtenPath = "concord-on-empty", "concord-on-zero", "concord-was-empty", "concord-written-path"
 
-// OnEmpty sets the policy of flags for an empty value. The default is [Reject], because the usual cause is an unset variable.
+// OnEmpty sets the [Policy] that applies if one of the named flags has an empty value. The default is [Reject], because an empty value
+// usually comes from an unset shell variable.
 func OnEmpty(flags *pflag.FlagSet, p Policy, names ...string) {
 	annotate(flags, onEmpty, string(p), names)
 }
 
-// OnZero sets the policy of flags for the number or duration 0. The default is [Accept].
+// OnZero sets the [Policy] that applies if one of the named flags is set to the number or duration 0. The default is [Accept].
 func OnZero(flags *pflag.FlagSet, p Policy, names ...string) {
 	annotate(flags, onZero, string(p), names)
 }
@@ -109,7 +110,8 @@ func (l recordingList) Set(text string) error {
 	return l.list.Set(text)
 }
 
-// Check applies the policies to the flags that the user has set. If Check is called again, it does not repeat its warnings.
+// Check applies each flag's [Policy] for empty and zero values to the flags that the user has set. If Check is called again, it does not
+// repeat its warnings.
 func Check(flags *pflag.FlagSet, warnings io.Writer) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) { err = cmp.Or(err, check(f, warnings)) })
 	return err
@@ -142,7 +144,8 @@ func check(f *pflag.Flag, warnings io.Writer) error {
 	return nil
 }
 
-// CheckPath returns a usage error if another command would delete the file or directory at path.
+// CheckPath returns a usage error if path is in a directory that 'concord run --files' manages, because that command deletes all other
+// files in its directory.
 func CheckPath(path string) error {
 	if err := keyfiles.CheckOutside(path); err != nil {
 		return clierr.Usage(err, "Specify another path.")

@@ -70,7 +70,7 @@ type recordList struct {
 	limit, revision flagvalue.NonNegative
 	author, series  string
 	all             bool
-	// omitted prints a line about the keys of a record that the text output omits.
+	// omitted prints a line about those keys of the history record r that the text output does not show.
 	omitted func(r *kv.HistoryRecord, text string)
 	// beforeNotes, if set, is called after the last record and before any notes are printed. It flushes buffered output.
 	beforeNotes func() error
@@ -221,9 +221,9 @@ func printReserved(stderr io.Writer, hidden int) {
 	}
 }
 
-// noMatchError returns the error for a query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap]
-// instead if missing records could be the cause: the query's revisions or times overlap a gap in the history, or a gap covers
-// records that should still be retained.
+// noMatchError returns the error for a history query without results. Its code is normally NotFound. It wraps [kv.ErrHistoryGap] instead if
+// a gap in the history could hide a match. This is the case if a gap overlaps the revisions or times of the query, or covers records that
+// should still be retained.
 func noMatchError(q *kv.HistoryQuery, all *kv.HistoryPage) error {
 	bounded := len(q.Revisions) > 0 || !q.Since.IsZero() || !q.Until.IsZero()
 	err := kv.Errorf(kv.NotFound, "the history contains no matching change")

@@ -206,7 +206,7 @@ func otherSources(ctx context.Context, env *cmdutil.Env, c *client.Client, r *hi
 	return "A backup can contain the missing values."
 }
 
-// printLaterChange prints the author of the last change of the first key with a conflict, if the history has it.
+// printLaterChange prints who has last changed the first of the conflicting keys, if the cluster's change history records this.
 func printLaterChange(ctx context.Context, env *cmdutil.Env, c *client.Client, p *history.Plan) {
 	i := slices.IndexFunc(p.Skipped, func(s history.Skipped) bool { return s.Reason == history.Changed })
 	if i < 0 {

@@ -130,8 +130,8 @@ func printRange(ctx context.Context, env *cmdutil.Env, r kv.Range, single bool) 
 	})
 }
 
-// suggestPrefix adds a hint to notFound if keys exist below the missing key of r. This costs another request.
-// If standard error is not a terminal, the request is therefore sent only for a key that ends with a slash.
+// suggestPrefix adds a hint to the error notFound if the missing key of r is a prefix of existing keys. Finding this out costs another
+// request. If standard error is not a terminal, that request is therefore sent only for a key that ends with a slash.
 func suggestPrefix(ctx context.Context, std cmdutil.Streams, s kv.KV, r kv.Range, notFound error) error {
 	prefix := string(r.Key)
 	if !strings.HasSuffix(prefix, "/") {

@@ -76,9 +76,9 @@ func NewListCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// ResolveLevelFlag returns the command line of 'concord ls' with --one-level in place of each --level
-// that has this meaning. With the name of a consistency as its value, --level means --consistency.
-// The flag parser cannot distinguish the two forms.
+// ResolveLevelFlag rewrites the arguments of 'concord ls', in which --level has two meanings that the flag parser cannot distinguish. With
+// a value that names a read consistency, --level means --consistency and is left unchanged. Used as a boolean flag, it is replaced by
+// --one-level.
 func ResolveLevelFlag(args []string) []string {
 	args = slices.Clone(args)
 	for i, arg := range args {
@@ -135,7 +135,7 @@ func listRange(ctx context.Context, env *cmdutil.Env, r kv.Range, prefix []byte)
 type jsonChild struct {
 	Key       *string `json:"key,omitempty"`
 	KeyBase64 string  `json:"key_base64,omitempty"`
-	// Keys is the number of keys with this prefix. It is omitted if the child is a single key.
+	// Keys is the number of keys with this prefix. It is omitted if this entry of the listing is a single key instead of a prefix.
 	Keys int64 `json:"keys,omitempty"`
 }
 

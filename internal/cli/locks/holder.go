@@ -90,8 +90,8 @@ func (h *holder) runCommand(cmd *exec.Cmd, o childprocess.Options) (childprocess
 	return childprocess.Run(h.lock.Context(), cmd, o)
 }
 
-// awaitLoss waits briefly for the cancellation of the lock's context if the lease has passed its deadline. Otherwise, after this process
-// was suspended, the caller could see that the program was killed, but not yet that the lock was lost.
+// awaitLoss waits briefly for the cancellation of the lock's context if the lease has passed its deadline. This matters after this process
+// was suspended. Without the wait, the caller could see that the program was killed, but not yet that the lost lock is the cause.
 func (h *holder) awaitLoss() {
 	if time.Now().After(h.lock.Lease().Deadline()) {
 		select {

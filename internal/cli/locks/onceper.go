@@ -41,18 +41,19 @@ type lastRun struct {
 	Host   string    `json:"host,omitempty"`
 }
 
-// maxEarly limits how much earlier than its period a run may start. It is more than an hour, because
-// daylight saving time can shorten a day by one hour.
+// maxEarly limits how long before the start of its --once-per interval a program may run. It is more than an hour, because daylight saving
+// time can shorten a day by one hour.
 const maxEarly = 2 * time.Hour
 
-// earliest returns the time from which the next run is permitted. A run can be early, because cron does not start programs at
-// exact intervals, and a start that is a second too early would otherwise skip a whole period.
+// earliest returns the time from which the next run of the program is permitted. This is slightly before the end of the --once-per
+// interval, because cron does not start programs at exact intervals. Otherwise a start that comes one second before that end would be
+// skipped, and the program would miss a whole interval.
 func (s schedule) earliest(last lastRun) time.Time {
 	return last.Period.Add(s.period - min(s.period/10, maxEarly))
 }
 
-// next returns the record of a run that starts now. If the run is early, it counts for the coming period, so that the
-// following periods do not start earlier.
+// next returns the record of a run of the program that starts now. If the run starts shortly before the next --once-per interval, it counts
+// for that interval. Otherwise each such run would move the following intervals to an earlier time.
 func (s schedule) next(last lastRun, now time.Time) lastRun {
 	run := lastRun{Started: now, Period: now}
 	if due := last.Period.Add(s.period); due.After(now) {
@@ -80,9 +81,9 @@ func (s schedule) isDue(ctx context.Context, store kv.KV) (last lastRun, due boo
 // holder records the run before it starts the program, and withdraws that record within this time if the start fails.
 const startTime = time.Second
 
-// mayBeDue reports whether the program may run now, like isDue, but for a client that does not hold the lock. If another client holds the
-// lock and has recorded a run, mayBeDue waits briefly and checks again, because that client withdraws the record if its program fails to
-// start.
+// mayBeDue reports whether the program may run now, like isDue, but for a client that does not hold the lock. Another client may hold the
+// lock and have recorded that it runs the program. mayBeDue then waits briefly and checks again, because that client withdraws the record
+// if its program fails to start.
 func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, due bool, err error) {
 	if last, due, err = s.isDue(ctx, store); due || err != nil {
 		return last, due, err
@@ -97,8 +98,8 @@ func (s schedule) mayBeDue(ctx context.Context, store kv.Store) (last lastRun, d
 	return s.isDue(ctx, store)
 }
 
-// store saves run as the last run. The key expires at the end of the run's period, so that a record from a clock that is far
-// ahead cannot prevent later runs.
+// store saves run in the cluster as the last run of the program. The key expires at the end of the run's --once-per interval. Otherwise a
+// machine whose clock is far ahead could store a future time that prevents later runs.
 func (s schedule) store(ctx context.Context, fenced kv.KV, run lastRun) (err error) {
 	if ttl := time.Until(run.Period.Add(s.period)); run.Period.IsZero() || ttl < time.Millisecond {
 		_, err = kv.Delete(ctx, fenced, s.key)

@@ -270,7 +270,8 @@ func newQueueRetryCommand(std cmdutil.Streams) *cobra.Command {
 	})
 }
 
-// failedJobs returns the delayed and dead jobs with the given IDs, or without IDs all dead jobs.
+// failedJobs returns the jobs with the given IDs, each of which must be in the state [coord.JobDelayed] or [coord.JobDead]. If ids is
+// empty, it returns all jobs in the state JobDead.
 func failedJobs(ctx context.Context, q *coord.Queue, name string, ids []string) (jobs []coord.JobInfo, _ error) {
 	found := map[string]bool{}
 	for _, id := range ids {

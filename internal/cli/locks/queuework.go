@@ -161,8 +161,8 @@ func (w *worker) stopWhenEmpty(ctx context.Context, q *coord.Queue) {
 	}
 }
 
-// isDenied reports whether the caller may not delete jobs. A transaction without conditions never executes its
-// Failure branch, but the store checks the permissions of both branches.
+// isDenied reports whether the caller lacks the permission to delete jobs. It tests this with a delete in the Failure branch of a
+// transaction without conditions. That branch is never executed, but the store still checks its permissions.
 func (w *worker) isDenied(ctx context.Context) bool {
 	_, err := w.client.Txn(ctx, kv.Txn{Failure: []kv.Op{{Kind: kv.OpDelete, Key: []byte(w.name + queuekey.Jobs)}}})
 	return errors.Is(err, kv.ErrPermissionDenied)
@@ -240,8 +240,8 @@ func jobFailure(code int, errorOutput string) error {
 
 const exitCannotExecute = 126
 
-// stopWith ends the worker with the result of the program. It returns an error, so that the job returns to the queue; the
-// attempt does not count.
+// stopWith stops the queue worker, and saves the exit status and the start error of the job's program as the worker's result. It always
+// returns an error, so that the job returns to the queue. The attempt does not count as a failure of the job.
 func (w *worker) stopWith(status childprocess.Status, startErr error) error {
 	w.stop()
 	w.endWork()

@@ -161,8 +161,8 @@ func (m *machine) restore(dir string, state *setup.State) error {
 	return err
 }
 
-// enableAuth enables authentication, and gives an access token the role root. Restored data can have users
-// and tokens, with or without authentication.
+// enableAuth enables authentication, and gives an access token the role root. Data from a restored backup can already contain users and
+// tokens, even if authentication is disabled in it.
 func enableAuth(ctx context.Context, node *concord.Node, token, member string) error {
 	id, err := kv.ParseSecretToken(token)
 	if err = cmp.Or(err, node.Ready(ctx)); err != nil {

@@ -120,9 +120,9 @@ func (m *machine) receiveKeys(ctx context.Context, token *invitation.Token) (*se
 	return state, m.saveKeys(state, pending, token)
 }
 
-// renewKeys exchanges a new join token for the current keys, on a machine that was set up before. The cluster may have replaced its
-// keys or revoked the root token of the machine since then. If the exchange fails, the machine keeps its keys, because a member must
-// also start while the others are stopped.
+// renewKeys exchanges a new join token for the cluster's current keys, on a machine that was set up before. Since that setup, the cluster
+// may have replaced its keys or revoked the machine's root token. If the exchange fails, the machine keeps its old keys and continues,
+// because a member must be able to start while the other members are stopped.
 func (m *machine) renewKeys(ctx context.Context, state *setup.State, token *invitation.Token) error {
 	p, saved := &plan{Member: m.settings}, m.settings.File
 	p.DataDir = saved["data-dir"]

@@ -62,7 +62,8 @@ func newMachine(std cmdutil.Streams, flags *pflag.FlagSet, dir, withDir string) 
 	return m, nil
 }
 
-// readSettings sets m.settings. The flags take precedence over variables.
+// readSettings loads m.settings from the flags, the environment variables and the settings file. The flags take precedence. A missing
+// settings file is an error only if needsFile is true.
 func (m *machine) readSettings(needsFile bool) (err error) {
 	s, flags := settings.Default(), pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)

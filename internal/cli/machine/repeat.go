@@ -42,8 +42,9 @@ func (m *machine) copyAdvice(state *setup.State) string {
 		dataDir, m.SettingsFile(), m.StateFile(), m.KeysDir(), m.ProfileFile(state.Cluster))
 }
 
-// checkNoCopy returns an error if this machine is a clone of another one. This is the case if the cluster has refused a join
-// token because the member's name is in use, although the member on this machine is stopped. refusal is the cluster's error.
+// checkNoCopy returns an error if this machine is a clone of another one. The parameter refusal is the cluster's error for the join
+// request. If it says that the member's name is in use, although the member on this machine is stopped, then the same member runs on
+// another machine.
 func (m *machine) checkNoCopy(state *setup.State, refusal error) error {
 	name := m.savedSettings(state)["name"]
 	if !errors.Is(refusal, kv.ErrMemberExists) || backup.InUse(m.DataDir(m.savedDataDir(state), state.Cluster, name)) {

@@ -77,8 +77,8 @@ func (m *machine) start(ctx context.Context, state *setup.State, report reportFu
 	return err
 }
 
-// runService starts the service, and waits until it is ready. If it returns an error and failed is false,
-// the service still runs and keeps trying to become ready.
+// runService starts the systemd service, and waits until it is ready. An error does not always mean that the service has stopped: if the
+// result failed is false, the service still runs and keeps trying to become ready.
 func (m *machine) runService(ctx context.Context, state *setup.State, restart bool, report reportFunc) (failed bool, _ error) {
 	if err := setup.StartService(ctx, restart); err != nil {
 		return true, err
@@ -87,7 +87,8 @@ func (m *machine) runService(ctx context.Context, state *setup.State, restart bo
 	return errors.Is(err, setup.ErrServiceFailed), err
 }
 
-// runForeground runs the member until ctx ends. failed is true if it has ended with an error before it has served clients.
+// runForeground runs the member in this process until ctx ends. failed is true if the member has stopped with an error before it began to
+// serve clients.
 func (m *machine) runForeground(ctx context.Context, state *setup.State, s *settings.Member, report reportFunc) (failed bool, _ error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return true, err
@@ -253,8 +254,9 @@ func (m *started) getsVote(ctx context.Context) bool {
 	return err != nil || pilot.Enabled && (replaces || voters < pilot.Voters && learners > voters%2)
 }
 
-// awaitsLinks reports whether all voters respond, but the cluster does not yet tolerate as many failures as their number permits. This
-// happens after the promotion of two learners, because they start to test their connection to each other only when they are voters.
+// awaitsLinks reports whether the cluster still waits for the voters to test their connections to each other. In that case all voters
+// respond, but the status shows fewer tolerated failures than the number of voters permits. This happens after the promotion of two
+// learners, because they start to test the connection between them only when they are voters.
 func (m *started) awaitsLinks() bool {
 	isAbsent := func(o client.MemberStatus) bool { return !o.Learner && !o.Answered }
 	return m.status.Health.Survives < (m.status.Health.Voters-1)/2 && !slices.ContainsFunc(m.status.Members, isAbsent)

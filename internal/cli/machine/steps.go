@@ -34,8 +34,8 @@ const (
 	renewKeys     step = "renew keys"     // leads back to NeedsFiles if the cluster responds
 )
 
-// steps returns the setup actions that the command r must perform on a machine with the given setup state, or an error if the command is
-// not permitted in that state. It reads no file, and uses l only for the paths in error messages.
+// steps returns the setup actions that the command r must perform on a machine with the given setup state. It returns an error if the
+// command is not permitted in that state. It reads no file, and uses the parameter l only for the paths in error messages.
 func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 	if r.token != nil {
 		return r.joinSteps(l, state)
@@ -54,8 +54,8 @@ func (r request) steps(l setup.Layout, state *setup.State) ([]step, error) {
 		flags := strings.TrimSpace(fmt.Sprintf("--restore %q %s", state.Backup, state.Selection))
 		return nil, kv.WithNextStep(kv.Errorf(kv.Exists, "an interrupted command had %s; nothing was changed", flags),
 			"repeat that command, or delete "+l.StateFile()+" and the data directory")
-	// Create the data directory only in the phase NeedsData. If a repeated command created it again after the loss of a disk, the
-	// result would be a second cluster.
+	// Create the data directory only in the setup phase NeedsData. Otherwise, if the user repeated the command after the loss of a disk, it
+	// would create a second cluster.
 	case phase == setup.NeedsData:
 		return []step{checkFlags, checkStopped, createData}, nil
 	case phase == setup.Complete && r.backup != "":
@@ -78,9 +78,9 @@ func (r request) joinSteps(l setup.Layout, state *setup.State) ([]step, error) {
 	return []step{checkFlags, checkStopped}, nil
 }
 
-// followRestore updates the cluster ID in the machine's setup state if the join token belongs to a restored cluster, which has a new ID. It
-// does so if the member's data already belongs to the restored cluster, or if the member has no data and knows the certificate authority
-// that the token identifies.
+// followRestore updates the cluster ID in the machine's setup state after a restore has given the cluster a new ID. It takes the new ID
+// from the join token, in two cases. In the first, the member's data already has that ID. In the second, the member has no data, but the
+// machine has the certificate authority that the token identifies.
 func (m *machine) followRestore(state *setup.State, token *invitation.Token) {
 	if token == nil || state.Phase() != setup.Complete || state.ClusterID == token.Cluster.String() || m.readSettings(true) != nil {
 		return

@@ -92,8 +92,9 @@ func (p pod) podsWhere(ctx context.Context, f func(ip string) bool) (ips []strin
 	return ips, len(results), err
 }
 
-// announce returns the generation number with an HMAC over it and over the nonce of one request. The HMAC
-// also covers the DNS domain, so that it is invalid in another installation with the same secret.
+// announce returns this pod's generation, the number that identifies the latest restore or recovery, together with an HMAC. The HMAC covers
+// the generation and the nonce of one request. It also covers the DNS domain, so that it is invalid in another installation with the same
+// secret.
 func (p pod) announce(generation int64, nonce string) (string, error) {
 	data, err := os.ReadFile(keysDir + "/secret")
 	mac := hmac.New(sha256.New, []byte(cmp.Or(textfile.Lines(data)...)))

@@ -96,7 +96,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// suffix returns the text that is appended to the cluster name and to the data directory of a generation.
+// suffix returns the text that is appended to the cluster name and to the data directory after a restore or recovery. The parameter
+// generation is the number that identifies this restore or recovery.
 func suffix(generation int64) string {
 	if generation == 0 {
 		return ""

@@ -111,8 +111,9 @@ func (p pod) recover(std cmdutil.Streams, from, dir string) error {
 	return nil
 }
 
-// startGeneration creates the data of a new generation with the function create, and waits until the other pods have joined
-// it. The member is stopped first, so that create can use its memory. If create fails, the member continues with its old data.
+// startGeneration starts a restored or recovered cluster (a new generation), and waits until the other pods have joined it. The function
+// create writes the data of that cluster. This pod's member is stopped first, to free its memory for create. If create fails, the member
+// continues with its old data.
 func (p pod) startGeneration(ctx context.Context, std cmdutil.Streams, create func(current, next string) error) error {
 	if isModeEtcd() {
 		return clierr.Usage(errors.New("this command needs the mode serve"),
@@ -197,7 +198,8 @@ func (p pod) createGeneration(ctx context.Context, create func(current, next str
 	if err != nil {
 		return err
 	}
-	// Derive the new generation number from the current time, so that it also exceeds the number of any pod that does not respond now.
+	// Derive the generation, the number that identifies this restore or recovery, from the current time. It then also exceeds the
+	// generation of any pod that does not respond now.
 	now, _ := strconv.ParseInt(time.Now().UTC().Format("20060102150405"), 10, 64)
 	next := max(now, current+1, p.newestGeneration(ctx)+1)
 	if err := cmp.Or(create(dataDir(current), dataDir(next)), ctx.Err()); err != nil {

@@ -236,8 +236,9 @@ func checkKeysVersion() error {
 	return writeNumber(keysFile, given)
 }
 
-// checkKeys validates given, the version of the keys in a Kubernetes secret. It must equal wanted, unless wanted is 0, and must not be
-// older than newest. A secret without a version contains the first keys, and counts as version 1.
+// checkKeys validates the parameter given, which is the version of the cluster's keys in a Kubernetes secret. That version must not be
+// lower than the parameter newest. It must also equal the parameter wanted, unless that is 0. A secret without a version contains the
+// original keys, and counts as version 1.
 func checkKeys(given, wanted, newest int64) error {
 	given = max(given, 1)
 	if wanted != 0 && given != wanted {

@@ -47,7 +47,8 @@ func (p pod) shrink(ctx context.Context, std cmdutil.Streams, c *client.Client, 
 		set, number := splitName(m.Name)
 		return set == p.set && number >= replicas
 	}
-	// Handle the learners first. Otherwise a learner that must leave could be promoted in place of a removed voter.
+	// Process the learners before the voters. Otherwise the cluster could replace a removed voter by promoting a learner that must also be
+	// removed.
 	slices.SortStableFunc(members, func(a, b kv.Member) int { return cmp.Compare(fmt.Sprint(b.Learner), fmt.Sprint(a.Learner)) })
 	remaining := len(members)
 	for _, m := range members {

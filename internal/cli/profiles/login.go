@@ -200,8 +200,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// A restore changes the cluster ID and ends all browser logins. A new browser login may therefore replace
-	// an old one with another cluster ID, if the name and the authorities of the cluster are the same.
+	// A restore changes the cluster ID and invalidates all browser logins. A profile from a new browser login may therefore replace one
+	// from an old browser login although their cluster IDs differ. The cluster name and the CA certificates must be the same.
 	if err != nil || old.ID() == p.ID() || fromBrowser(p) && fromBrowser(old) && old.Authorities != "" && old.Authorities == p.Authorities &&
 		old.Cluster == p.Cluster {
 		return old, err
@@ -210,8 +210,8 @@ func replacedProfile(p *profile.Profile) (*profile.Profile, error) {
 		"choose another name with --profile, or remove the old profile with 'concord profile rm "+output.ShellQuote(p.Name)+"'")
 }
 
-// confirmCredentials asks the user for confirmation before p overwrites different saved credentials, because the old profile can contain
-// the only copy of a token. A token that the cluster rejects is replaced without a question.
+// confirmCredentials asks the user for confirmation before the profile p replaces a saved profile with different credentials. The saved
+// profile can contain the only copy of a token. If the cluster rejects that token, nothing is lost, and the user is not asked.
 func confirmCredentials(ctx context.Context, env *cmdutil.Env, old, p *profile.Profile, yes bool) error {
 	if old.Token == p.Token && old.User == p.User && (old.Cert == p.Cert || p.Token+p.User != "") || old.Token+old.User+old.Cert == "" {
 		return nil

@@ -68,12 +68,13 @@ func runRefresh(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, name str
 	return err
 }
 
-// findCluster is like update, but also accepts a cluster with another ID. If a browser login has ended, as
-// it does in each restore and recovery, findCluster repeats the login and sets the new token in cfg and p.
+// findCluster is like the function update, but also accepts a cluster whose ID differs from that in the profile. A browser login may have
+// become invalid, as it does in each restore and recovery. findCluster then repeats the login, and sets the new token in cfg and p.
 func findCluster(ctx context.Context, env *cmdutil.Env, sso *ssoOptions, cfg *client.Config, p *profile.Profile) (
 	[]client.MemberStatus, error,
 ) {
-	// Try the profile's cluster ID first. The original cluster may still run, although a restored copy has taken over one of its addresses.
+	// Try first with the cluster ID that is saved in the profile. The original cluster may still run, even if a cluster restored from its
+	// backup now responds at one of its addresses.
 	members, err := update(ctx, *cfg, p)
 	hasOtherID := errors.Is(err, client.ErrOtherCluster)
 	if hasOtherID {

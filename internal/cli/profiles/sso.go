@@ -88,7 +88,7 @@ func (o *ssoOptions) run(ctx context.Context, env *cmdutil.Env, name string, yes
 	return err
 }
 
-// logIn lets the person log in with a browser at the cluster of cfg, which has no credentials.
+// logIn lets the user log in with a browser. cfg describes the connection to the cluster, and contains no credentials.
 func (o *ssoOptions) logIn(ctx context.Context, env *cmdutil.Env, cfg client.Config) (login client.ExternalLogin, _ error) {
 	c, err := client.New(cfg)
 	if err != nil {

@@ -36,7 +36,8 @@ func NewServeCommand(std cmdutil.Streams) *cobra.Command {
 	}
 	s.AddFlags(cmd.Flags())
 	cmd.Flags().StringVar(&config, "config", os.Getenv(envvar.Config), "settings file (CONCORD_CONFIG)")
-	// Only warn about most empty or zero values, because a member must still start with a command line that an earlier release accepted.
+	// For most flags, an empty or zero value causes only a warning, because a member must still start with a command line that an earlier
+	// release accepted.
 	flags := cmd.Flags()
 	flags.VisitAll(func(f *pflag.Flag) { flagvalue.OnEmpty(flags, flagvalue.Warn, f.Name) })
 	flagvalue.OnEmpty(flags, flagvalue.Reject, "data-dir", "name", "cluster", "peers", "backup-to", "backup-recipient")

@@ -142,7 +142,8 @@ func (s *serviceProcess) awaitCluster(ctx context.Context) error {
 	}
 }
 
-// knownMembers returns the addresses of the members that one member knows, or nil if none responds. It needs no leader.
+// knownMembers returns the addresses of all members according to the member that responds, or nil if none responds. It works even if the
+// cluster has no leader.
 func knownMembers(ctx context.Context, c *client.Client) (members []kv.Member) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
@@ -164,8 +165,8 @@ type serviceProcess struct {
 
 	// requested is the instance as the flags describe it, and instance is the same with all defaults.
 	requested, instance service.Instance
-	// provisional is true if the cluster has not been available since the command started. The default address of the
-	// instance is then only a guess.
+	// provisional is true if the cluster has not been available since the command started. The default address under which the service
+	// instance is registered is then only a guess.
 	provisional bool
 	// announced is the host and port that the program has received in its environment variables.
 	announced string
@@ -243,9 +244,9 @@ func (s *serviceProcess) command(program []string) *exec.Cmd {
 	return cmd
 }
 
-// listensElsewhere reports whether the program accepts connections at the provisional address, but not at
-// the final one. Such an instance would never be registered. The final address is tested last, because the
-// program can begin to listen on all addresses between the two tests.
+// listensElsewhere reports whether the program accepts connections at the address that was guessed for it (s.announced), but not at the
+// address to register. Such a service instance would never be registered. The address to register is tested last, because the program can
+// begin to listen on all addresses between the two tests.
 func (s *serviceProcess) listensElsewhere(ctx context.Context) bool {
 	final := s.instance.HostPort()
 	return s.announced != final && accepts(ctx, s.announced) && !accepts(ctx, final) && ctx.Err() == nil
@@ -264,12 +265,13 @@ const (
 	portPoll = 25 * time.Millisecond
 	// portHint is the delay before the warning that the service's port accepts no connections.
 	portHint = 5 * time.Second
-	// bindTime is the delay before the registration if the port is already in use. The user's
-	// program cannot listen on that port, and usually fails within this time. An earlier
-	// registration could replace the registration of the instance that uses the port.
+	// bindTime is how long the registration of a service instance is delayed if its port is already in use. The user's program cannot
+	// listen on that port, and usually fails within this time. Without the delay, this process could overwrite the registration of the
+	// instance that uses the port.
 	bindTime = 500 * time.Millisecond
-	// takeoverTime is the longest delay before the registration if another process uses the port and has registered the same instance. If
-	// the user's program still runs after this time, it is assumed to share the port with that process.
+	// takeoverTime is the longest time for which the registration of a service instance is delayed. The delay applies if another process
+	// uses the port and has registered the same instance. If the user's program still runs after this time, it is assumed to share the port
+	// with that process.
 	takeoverTime = 10 * time.Second
 	// registerGrace is how long a stop waits for a registration that is in progress.
 	registerGrace = 5 * time.Second
@@ -345,7 +347,8 @@ func (s *serviceProcess) awaitOtherProcess(ctx context.Context) {
 	}
 }
 
-// canRetry reports whether a registration that has failed with err can succeed later. Each attempt has a new lease.
+// canRetry reports whether the registration of a service instance can succeed later after it has failed with err. Each attempt uses a new
+// lease.
 func canRetry(err error) bool {
 	return retry.TemporaryOrFull(err) || errors.Is(err, kv.ErrLeaseNotFound)
 }

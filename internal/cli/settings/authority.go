@@ -106,9 +106,9 @@ func machineAddrs() (all []netip.Addr) {
 	return all
 }
 
-// JoinedPeerAddrs returns the peer addresses of a member with the setting join-only. The first of the seeds is the address at which
-// 'concord join' has reached the cluster. The member advertises the local address from which it connects to that seed. The first member has
-// no seeds, and advertises all its networks. The result is not saved, because addresses can change.
+// JoinedPeerAddrs returns the peer addresses that a member with the setting join-only advertises. seeds[0] is the address at which 'concord
+// join' has reached the cluster. The member advertises the local address from which it connects to seeds[0]. The cluster's first member has
+// no seeds, and advertises its addresses in all networks. The result is not saved, because addresses can change.
 func (s *Member) JoinedPeerAddrs(seeds []string) (addrs []string) {
 	switch { // the start of the member reports errors
 	case len(s.Cluster.Advertise) > 0:
@@ -198,8 +198,8 @@ func (m *ownMachine) certified(addrs []string, cert *x509.Certificate) (out []st
 		}
 	}
 	for _, name := range append(likely, others...) {
-		// Skip a name that also resolves to another machine, because it names a group of machines. The host's own
-		// name may resolve to a loopback address, as on Debian (127.0.1.1).
+		// Skip a DNS name that also resolves to another machine, because it names a group of machines. A loopback address does not count as
+		// another machine, because the host's own name may resolve to one, as on Debian (127.0.1.1).
 		foreign := func(ip netip.Addr) bool {
 			return !slices.Contains(m.addrs, ip.Unmap()) && !(ip.IsLoopback() && (isHost(name) || m.isLocal()))
 		}

@@ -74,7 +74,8 @@ func resolveLinks(path string) string {
 	return filepath.Join(resolveLinks(parent), filepath.Base(path))
 }
 
-// schedule returns the settings in a form that members can compare. Its errors omit keys and URLs, which can contain secrets.
+// schedule returns the backup settings in a form that can be compared between members. Its errors omit keys and URLs, which can contain
+// secrets.
 func (s *backupSettings) schedule(dataDir string) (out kv.BackupSchedule, err error) {
 	if s.To == "" {
 		return out, nil
@@ -111,8 +112,8 @@ func (s *backupSettings) open(location, dataDir string, checkSpace func(dir stri
 	return store, err
 }
 
-// parseWithUnit parses a duration, and rejects a number without a unit. Next to --backup-keep-daily 7, a
-// user would expect such a number to mean days, not seconds.
+// parseWithUnit parses a duration, and rejects a number without a unit. A user could expect such a number to mean days instead of seconds,
+// as it does in --backup-keep-daily 7.
 func parseWithUnit(text string) (time.Duration, error) {
 	d, err := duration.Parse(text)
 	if err != nil || d < 0 {
@@ -121,8 +122,8 @@ func parseWithUnit(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// task returns the function that creates the backups of node. After task has returned, node accepts requests
-// that change the backup schedule.
+// task returns the function that creates the scheduled backups of node. As a side effect, task makes node accept requests that change the
+// backup schedule.
 func (s *backupSettings) task(node *concord.Node, log *slog.Logger) daemon.Task {
 	host := backups.HostOf(node)
 	own, err := s.schedule(host.Dir)

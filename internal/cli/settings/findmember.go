@@ -85,10 +85,9 @@ const (
 	localPortStep   = 100
 )
 
-// findPorts selects the member that this process runs, and listens on its client port and peer
-// port. It first tries each stopped member on this machine with the ports that belong to its name
-// (see localPort). Only one process can listen on a port, so concurrent processes select different
-// members.
+// findPorts selects which of the members on this machine this process runs, and listens on that member's client port and peer port. It
+// first tries each stopped member with the ports that are derived from the member's name (see localPort). Only one process can listen on a
+// port, so concurrent processes select different members.
 func (s *Member) findPorts(host string, members, stopped []backup.FoundMember) error {
 	type choice struct {
 		backup.FoundMember

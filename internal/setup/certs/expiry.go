@@ -22,13 +22,13 @@ type Expiry struct {
 	*x509.Certificate
 	// Place is a file, or another description of where the certificate is used.
 	Place string
-	// Own is true for the certificate authority with which the member signs its own certificate. Spare is true for a trusted authority
-	// that is possibly no longer in use.
+	// Own is true for the certificate authority with which the member signs its own certificate. Spare is true for a certificate authority
+	// that the member trusts, but that may no longer be in use.
 	Own, Spare bool
 }
 
-// Expiring returns the certificates in this process's TLS files that have expired or will soon, sorted by expiry. An embedded
-// server has no such files; Expiring then checks the certificates in other instead.
+// Expiring returns the certificates that have expired or will expire soon, sorted by expiry. It checks the TLS files of the servers in this
+// process. A server that is embedded in another program has no such files; Expiring then checks the certificates in the parameter other.
 func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	for key := range served.Range {
 		if s := key.(weak.Pointer[Source]).Value(); s == nil {
@@ -47,8 +47,8 @@ func Expiring(now time.Time, other ...*x509.Certificate) (all []Expiry) {
 	return all
 }
 
-// due reports whether to warn of e now. For the cluster's own authority, the warning starts a year before
-// the expiry, because all clients need time to receive the new authority.
+// due reports whether the certificate e expires soon enough to need a warning. For the cluster's own certificate authority, the warning
+// starts a year before the expiry, because all clients need time to receive the new authority.
 func (e *Expiry) due(now time.Time) bool {
 	const day = 24 * time.Hour
 	left := e.NotAfter.Sub(now)

@@ -8,9 +8,9 @@ import (
 	"weak"
 )
 
-// WithPublic returns a copy of cfg, a result of [Source.Server], that presents the certificate in the files cert and key to
-// clients that request one of its names. Other clients, and all that request [MemberName], receive the certificate of cfg.
-// The files are loaded again when they change.
+// WithPublic returns a copy of cfg that has a second server certificate, from the files cert and key. cfg must be a result of
+// [Source.Server]. A client receives the second certificate if it requests one of the host names in that certificate. Other clients, and
+// all that request [MemberName], receive the certificate of cfg. The files are loaded again when they change.
 func WithPublic(cfg *tls.Config, cert, key string, log *slog.Logger) (*tls.Config, error) {
 	public, err := Open(Files{Cert: cert, Key: key}, log)
 	if err != nil {

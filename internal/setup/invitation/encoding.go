@@ -33,9 +33,9 @@ type format struct {
 	again string
 }
 
-// Both prefixes start with the prefix of access tokens. If a client sends such a text as its credential, a
-// member therefore treats it as an access token, and rejects it because of its length. With another prefix, the
-// member would look up the hash of the text, and could find an entry of a join token (see [Token.Entries]).
+// Both prefixes start with the prefix of access tokens. If a client sends a join token or login code as its credential, a member therefore
+// parses it as an access token, and rejects it because of its length. With another prefix, the member would look up the hash of the
+// credential among its access tokens, and could find one that stands for a join token (see [Token.Entries]).
 const (
 	JoinPrefix  = kv.TokenPrefix + "join_"
 	LoginPrefix = kv.TokenPrefix + "login_"

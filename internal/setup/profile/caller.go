@@ -54,8 +54,9 @@ func (p *Profile) InheritedCaller() (Caller, error) {
 	return c, nil
 }
 
-// InheritCaller overrides the credentials of p if the parent process has overridden them with flags. Otherwise the child of a command with
-// a restricted token would use the token that is saved in the profile. After an error, p has no user and no token.
+// InheritCaller overrides the credentials of the profile p if the parent process has overridden them with flags. Otherwise, if the parent
+// runs with a restricted token, its child process would still use the token that is saved in the profile. After an error, p has no user and
+// no token.
 func (p *Profile) InheritCaller() error {
 	c, err := p.InheritedCaller()
 	if c.Cert != nil {

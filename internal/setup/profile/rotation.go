@@ -39,8 +39,9 @@ type Replacement struct {
 	Replaces []string `json:"replaces"`
 }
 
-// ReadReplacement reads the [Replacement] of the member whose settings are in dir. ok is true if it replaces at
-// least one of the given authorities. r.Authorities also contains the given authorities that it does not replace.
+// ReadReplacement reads the [Replacement], which contains the keys after a key rotation, of the member whose settings are in dir. The
+// parameter authorities contains CA certificates. ok is true if the rotation has replaced at least one of these certificates. Those that it
+// has not replaced are included in r.Authorities.
 func ReadReplacement(dir, authorities string) (r Replacement, ok bool) {
 	path := filepath.Join(RotatedKeysDir(dir), ReplacementFile)
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
@@ -96,7 +97,8 @@ func (p Profile) TokenLoader() func() string {
 	return func() string { return p.replaced().Token }
 }
 
-// update saves p if this process may write its file. Otherwise each later process applies the same change again, in memory only.
+// update saves the changed profile p if this process may write its file. If it may not, the file stays outdated, and each process that
+// loads it repeats the change in memory.
 func (p *Profile) update() {
 	if f, err := os.OpenFile(p.Path, os.O_WRONLY, 0); err == nil && f.Close() == nil {
 		_ = p.save(atomicfile.Replace) // keeps the mode of the file, so that a group does not lose its access

@@ -151,8 +151,9 @@ func withoutSkipped(all []kv.Member, skip []string, self kv.MemberID) (members [
 	return members, nil
 }
 
-// ask requests the report of p at all its peer addresses, and stores the report and one responding address in p. New keys are
-// later sent only to that address, because another machine that knows the old secret can have one of the other addresses.
+// ask requests the key rotation status of the member p at all its peer addresses. It stores the status and one responding address in p. New
+// keys are later sent only to that address, because one of the other addresses may belong to another machine that knows the old cluster
+// secret.
 func (s *service) ask(ctx context.Context, p *participant) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -212,8 +213,8 @@ func (s *service) distribute(ctx context.Context, r kv.KeyRotation, d decision, 
 	if !d.create {
 		at := slices.IndexFunc(members, func(p participant) bool { return p.report.Version == d.version })
 		if err := s.call(ctx, &members[at], request{Share: true, Version: d.version, Skip: r.Skip}); err != nil {
-			// Name the members that lack the keys in the error, not the member that was asked to send them. That member has responded, so
-			// the user must not be advised to skip it.
+			// The error names the members that lack the new keys, not the member that was asked to send the keys to them. The sender has
+			// responded, so the user must not be advised to exclude it from the key rotation.
 			failed := &awaited{reasons: []string{err.Error()}}
 			for i := range d.targets {
 				failed.members = append(failed.members, label(&d.targets[i].Member))
@@ -265,8 +266,8 @@ func (s *service) share(ctx context.Context, v version, skip []string) error {
 	return each(members, func(p *participant) error { return s.send(ctx, p, request{Keys: &stored.Next}) })
 }
 
-// check verifies that the member p has completed the key rotation v. p must use only the keys of that rotation, and its peer port must
-// reject the old cluster secrets that the local member no longer uses.
+// check verifies that the member p has completed the key rotation v. That member must use only the keys of this rotation. Its peer port
+// must also reject the old cluster secrets, which the local member no longer uses.
 func (s *service) check(ctx context.Context, p *participant, v version) error {
 	if keys := &p.report.Keys; !slices.Equal(keys.Secrets, []string{v.Secret}) || !slices.Equal(keys.Authorities, []string{v.Authority}) {
 		return errors.New("still uses an old key")

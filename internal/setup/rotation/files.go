@@ -110,8 +110,9 @@ func (f *Files) save(s state) error {
 
 // derive writes the files that are derived from state.json: the member's keys, and the [profile.Replacement] for the machine's profiles.
 func (f *Files) derive(s *state) error {
-	// Make state.json durable first: after an interrupted change, it may be only in the page cache. Otherwise the member could report
-	// a phase, and fall back to the previous phase after a power failure. By then, the other members may reject its old secret.
+	// Make state.json durable first: after an interrupted change, it may be only in the page cache. Otherwise the member could report a
+	// phase of the key rotation, and fall back to the previous phase after a power failure. By then, the other members may reject its old
+	// cluster secret.
 	if err := f.disk.SyncDir(f.rotated); err != nil {
 		return err
 	}

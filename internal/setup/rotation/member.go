@@ -149,8 +149,8 @@ func (s *service) addRootToken(ctx context.Context, token string) error {
 	return nil
 }
 
-// report returns the rotation and the phase of this member. It sets Unsettled if the running member does
-// not yet use exactly the keys of that phase.
+// report returns which key rotation this member takes part in, and its phase in that rotation. It sets the field Unsettled if the running
+// member does not yet use exactly the keys of that phase.
 func (s *service) report() (report, error) {
 	stored, err := s.Files.load()
 	if err != nil {
@@ -193,7 +193,7 @@ func (s *service) Report() *kv.KeyReport {
 	secretFile, authorityDir := s.SecretFile, s.AuthorityDir
 	if s.Files != nil {
 		secretFile, authorityDir = s.Files.SecretFile(), s.Files.Dir()
-		// After a rotation, the key files need no check: the next start rewrites them from state.json.
+		// After a key rotation, the key files need no check, because the member rewrites them from state.json at its next start.
 		if stored := s.Files.state.Load(); stored != nil {
 			keys.Pending, keys.Transition = stored.Phase < checked, stored.Phase == secretRetired && !stored.Next.Version.Now
 			return &keys

@@ -98,8 +98,8 @@ func decide(r kv.KeyRotation, members []participant, tokens []kv.AccessToken) (d
 		d.step = kv.KeysInTransition
 		return d, nil
 	}
-	// Revoke the old tokens before the members drop the old certificate authority, because members accept join tokens again as soon as they
-	// have dropped it.
+	// Revoke the old tokens before the members stop trusting the old certificate authority. From then on, the members accept join requests
+	// again, so an old join token could be used.
 	if lowest == secretRetired || lowest == authorityRetired {
 		d.revoke = obsoleteTokens(d.version, members, tokens)
 		if len(d.revoke) > 0 {

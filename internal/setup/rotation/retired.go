@@ -27,8 +27,8 @@ func Fingerprints(secrets []string, authorities string) (all [][sha256.Size]byte
 	return all
 }
 
-// retire adds the key fingerprints in former to the cluster's list of replaced secrets and certificate authorities. It omits those that the
-// rotation state current still uses.
+// retire adds the key fingerprints in the list former to the cluster's list of replaced secrets and certificate authorities. It omits the
+// fingerprints of keys that are still in use according to the parameter current.
 func (s *service) retire(ctx context.Context, former [][sha256.Size]byte, current *state) error {
 	inUse := Fingerprints(current.Secrets, current.Authority.Authorities)
 	former = slices.DeleteFunc(former, func(key [sha256.Size]byte) bool { return slices.Contains(inUse, key) })
@@ -79,8 +79,9 @@ func (s *service) followRetiredKeys(ctx context.Context) error {
 	return nil
 }
 
-// replaceOldTokens repeats the replacement of the root tokens if the cluster's data is older than the last rotation, as after a
-// recovery from an old copy. Each member replaces its own root token, and revokes the join tokens and the tokens of removed machines.
+// replaceOldTokens replaces the machines' root tokens again if the cluster's data is older than the last key rotation. This happens after a
+// recovery from an old copy of the data, in which the old tokens are still valid. Each member replaces its own root token, and revokes the
+// join tokens and the tokens of removed machines.
 func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 	// keys.Replaced also contains the ID of the current token, so the search below must exclude that ID.
 	current, invalid := kv.ParseSecretToken(keys.Token)
@@ -105,7 +106,8 @@ func (s *service) replaceOldTokens(ctx context.Context, keys *state) error {
 		former := t.MachineName() != "" && !slices.ContainsFunc(members, func(m kv.Member) bool { return m.Name == t.MachineName() })
 		return !former && !t.IsJoinToken() && !t.OfFirstMachine()
 	})
-	// Revoke this member's old token last. As long as it exists, the next call repeats an interrupted replacement.
+	// Revoke this member's old root token last. The next call detects by that token that the replacement of the tokens was interrupted, and
+	// repeats it.
 	for _, t := range append(ended, tokens[own]) {
 		if _, err := s.host.Tokens.RevokeAccessToken(ctx, t.ID); err != nil && !errors.Is(err, kv.ErrTokenNotFound) {
 			return err

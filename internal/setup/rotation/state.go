@@ -45,8 +45,8 @@ type version struct {
 	Recipients string `json:"recipients,omitempty"`
 }
 
-// compare orders rotations from oldest to newest. Two concurrent commands can create rotations with the
-// same number. A rotation with Now then counts as newer; otherwise the ID of the authority decides.
+// compare orders key rotations from oldest to newest. Two concurrent commands can create rotations with the same number. An emergency
+// rotation (the field Now) then counts as newer. If that does not decide, the IDs of the certificate authorities are compared.
 func (v version) compare(o version) int {
 	if v.Number == o.Number && v.Now != o.Now {
 		if v.Now {
@@ -98,7 +98,7 @@ type state struct {
 
 	Phase phase   `json:"phase"`
 	Next  newKeys `json:"next"`
-	// Token is the root token of the machine. NextToken replaces it after the cluster has stored NextToken.
+	// Token is the root token of the machine. The token in NextToken replaces it as soon as the cluster has stored that new token.
 	NextToken string `json:"next_token"`
 	Token     string `json:"token,omitempty"`
 	// Replaced contains the hashes of the root tokens and certificate authorities that the machine's client profiles may still contain, and
