@@ -37,7 +37,8 @@ func (c *Client) SecretKeys(ctx context.Context) (SecretKeys, error) {
 	return send(ctx, c, &wire.GetSecretKeys, wire.None{})
 }
 
-// ChangeSecretKeys adds or removes rules, and returns all rules.
+// ChangeSecretKeys adds or removes the rules that select the keys whose values the command line and the console hide. It returns all
+// such rules after the change.
 func (c *Client) ChangeSecretKeys(ctx context.Context, change SecretKeysChange) (SecretKeys, error) {
 	return send(ctx, c, &wire.ChangeSecretKeys, change)
 }

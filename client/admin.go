@@ -40,9 +40,9 @@ func (c *Client) ClusterDemote(ctx context.Context, member string) (kv.Member, e
 	return changedMember(send(ctx, c, &wire.DemoteMember, wire.MemberRef{Member: member}))
 }
 
-// ClusterRemove removes the member with a name or hexadecimal ID, and returns it. A leader first transfers its
-// leadership. The request is rejected if the remaining members would have no majority. Prefer this method to
-// [Client.RemoveMember], which uses etcd's API, unless the server can be etcd.
+// ClusterRemove removes a member from the cluster, and returns it. The argument member is its name or its hexadecimal ID. A leader
+// first transfers its leadership. The request is rejected if too few voters would be available for a quorum after the removal. Prefer
+// this method to [Client.RemoveMember], which uses etcd's API, unless the server can be etcd.
 func (c *Client) ClusterRemove(ctx context.Context, member string) (kv.Member, error) {
 	return changedMember(send(ctx, c, &wire.RemoveMember, wire.MemberRef{Member: member}))
 }

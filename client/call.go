@@ -24,8 +24,9 @@ const (
 	retryOnConcord
 	// alwaysRetry is for idempotent writes.
 	alwaysRetry
-	// harmless is the retry policy for idempotent writes that do no harm if the server executes them late. They are always retried. Unlike
-	// with alwaysRetry, the caller receives the error of the last attempt, even if the outcome of an earlier attempt is unknown.
+	// harmless is the retry policy for idempotent writes that do no harm if the server executes them late. They are always retried. If
+	// all attempts fail, the caller receives the error of the last attempt. The policy alwaysRetry differs in this: it reports an
+	// unknown outcome if the server may have executed an earlier attempt.
 	harmless
 	// readOnly is the retry policy for requests that change nothing. They are always retried, and their error messages do not say whether a
 	// change was made.
@@ -139,8 +140,8 @@ func (c *Client) waitForRate(ctx context.Context, err error, pause *retry.Backof
 	return pause.Wait(ctx)
 }
 
-// paced calls f, and repeats it after a pause if a rate limit rejects the request and ctx is from [retry.Paced]. It is for requests
-// that do not use the function call, because f selects the endpoint itself.
+// paced calls f. If a rate limit rejects the request of f, and ctx comes from [retry.Paced], paced pauses and calls f again. It is for
+// requests that select their endpoint themselves, and therefore cannot use the retry loop in the function [call].
 func (c *Client) paced(ctx context.Context, f func(context.Context) error) error {
 	_, err := retry.InTurn(ctx, func(ctx context.Context) (none struct{}, err error) {
 		ctx, cancel := c.withTimeout(ctx)
@@ -251,8 +252,8 @@ func (c *Client) mayRepeat(ctx context.Context, again retryPolicy) bool {
 	if again != retryOnConcord {
 		return again != neverRetry
 	}
-	// Only Concord recognizes the request ID of a retry. If an outage has interrupted the first call of a client, the kind
-	// of the server is still unknown, so the client waits until an endpoint responds.
+	// A write is safe to retry only with a Concord server, because etcd ignores request IDs. If an outage has interrupted the client's
+	// first call, the client does not know yet whether the server is Concord or etcd. It therefore waits until an endpoint responds.
 	pause := c.newBackoff()
 	for {
 		kind, err := c.findServerKind(ctx)

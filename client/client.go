@@ -49,8 +49,8 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// Stall is the time without any response from an endpoint after which the client checks the health of the endpoint; default 1 s.
 	// If the endpoint does not respond within twice this time, the client closes the connection. If the deadline of a call is near,
-	// the client checks earlier. The call then moves to another endpoint if the current endpoint lacks a connection or a quorum and
-	// the other endpoint has it.
+	// the client checks earlier. The call can then move to another endpoint in two cases. Either only the other endpoint has a
+	// connection, or only the other endpoint has a quorum.
 	Stall time.Duration
 	// Backoff is the pause after all endpoints have failed. It doubles after each further failure
 	// of all endpoints, up to MaxBackoff. Half of each pause is random. The defaults are 20 ms and

@@ -105,9 +105,9 @@ func (c *Client) PromoteMember(ctx context.Context, id kv.MemberID) error {
 	return err
 }
 
-// RemoveMember removes a member through etcd's API. Its ID cannot be used again. By default, the server rejects the
-// request if the remaining voters would have no majority. With a Concord server, prefer [Client.ClusterRemove]: it also
-// accepts a name, and transfers the leadership before it removes a leader.
+// RemoveMember removes a member through etcd's API. The ID of the removed member cannot be used again. By default, the server rejects
+// the request if too few voters would be available for a quorum after the removal. With a Concord server, prefer
+// [Client.ClusterRemove]: it also accepts a name, and transfers the leadership before it removes a leader.
 func (c *Client) RemoveMember(ctx context.Context, id kv.MemberID) error {
 	req := &pb.MemberRemoveRequest{ID: uint64(id)}
 	_, err := call(ctx, c, neverRetry, unary(pb.NewClusterClient, pb.ClusterClient.MemberRemove, req))

@@ -70,8 +70,8 @@ func (c clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	return nil, nil
 }
 
-// needsNoClusterCheck reports whether a call may use a connection whose cluster ID is not verified yet. Three calls may: the request
-// for the cluster ID, the login that this request can need, and the health check.
+// needsNoClusterCheck reports whether a call may use a connection whose cluster ID is not verified yet. This is allowed for the
+// request that reads the cluster ID, for a login before that request, and for the health check.
 func needsNoClusterCheck(ctx context.Context, method string) bool {
 	if ctx.Value(checkingKey{}) != nil {
 		return true

@@ -28,8 +28,8 @@ const (
 	// proxyStreamBytes is the maximum number of bytes that the client sends on one stream through a proxy. The limit is necessary
 	// because a proxy treats the whole stream as one request, and nginx ends a request after 1 MiB by default.
 	proxyStreamBytes = 1_000_000
-	// callOverheadBytes is an upper bound for the bytes that one call adds to a combined stream besides its request: the framing of the
-	// request, and a possible later message that cancels the call.
+	// callOverheadBytes is an upper bound for the bytes that one call adds to a [combinedStream], not counting the request itself. It
+	// covers the framing of the request, and a possible later message that cancels the call.
 	callOverheadBytes = 128
 )
 
@@ -53,7 +53,8 @@ type combinedStream struct {
 	// calls contains the calls whose result has not arrived yet, by call number. A canceled call also stays here until its result
 	// arrives.
 	calls map[uint64]*combinedCall
-	// lastCall is the number of the newest call. The server may have received the calls up to lastSent.
+	// Calls are numbered in ascending order. lastCall is the number of the newest call. lastSent is the highest number of a call that
+	// the server may have received.
 	lastCall, lastSent uint64
 	// room is the number of bytes that the client may still send on this stream; see proxyStreamBytes.
 	room int64
@@ -72,8 +73,8 @@ type queuedBatch struct {
 
 // combinedCall is a call that waits for its result.
 type combinedCall struct {
-	// done receives true when the result has arrived or the stream has failed. Only then may the caller read kind, data and err. The
-	// field timer sends false to done when the deadline of a timeoutContext passes.
+	// done receives true when the result has arrived or the stream has failed. Only then may the caller read the fields kind, data and
+	// err. done receives false when the call times out, that is, when the deadline of its [timeoutContext] passes.
 	done  chan bool
 	timer *time.Timer
 	kind  extension.ItemKind // whether data is a response or an error status
@@ -91,7 +92,7 @@ func newCombinedCall() any {
 // batchCodec is a gRPC codec that copies each received message into the reusable buffer of an [extension.Batch].
 type batchCodec struct{ encoding.CodecV2 }
 
-// Name is empty, so that the stream has the same content type as other calls.
+// Name returns an empty codec name, so that gRPC uses the same content type for streams with this codec as for other calls.
 func (batchCodec) Name() string { return "" }
 
 func (batchCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -251,12 +252,12 @@ func (s *combinedStream) wakeSender() {
 	}
 }
 
-// sendFirst sends the first message of the queue. The caller holds s.mu, which is unlocked meanwhile.
+// sendFirst sends the first message of the queue. The caller holds s.mu; sendFirst unlocks it while it sends.
 func (s *combinedStream) sendFirst() {
 	first := s.queue[0]
 	s.queue = slices.Delete(s.queue, 0, 1)
-	// The calls count as sent before SendMsg starts. Otherwise end could report a call as not sent although the server has
-	// received it, and the caller would send it again.
+	// Mark the calls as sent before SendMsg starts. Otherwise [combinedStream.end] could report a call as not sent although the server
+	// has received it, and the caller would send it again.
 	s.lastSent = first.lastCall
 	s.mu.Unlock()
 	_ = s.stream.SendMsg(first.Message()) // receiveAll gets the status of a failed stream

@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	// streamPeriod is how often the client replaces its stream for combined calls, because proxies can close
-	// streams that stay open for a long time.
+	// streamPeriod is how often the client replaces its [combinedStream], the gRPC stream that carries many calls. The replacement is
+	// necessary because proxies can close streams that stay open for a long time.
 	streamPeriod = 5 * time.Second
-	// The client opens a stream for combined calls only after it has made minCallsForStream calls within one streamPeriod.
+	// The client starts to send its calls together on one gRPC stream, a [combinedStream], only after it has made minCallsForStream
+	// calls within one streamPeriod.
 	minCallsForStream = 16
 	// A range request that can return more than maxCombinedKeys keys is sent as a unary call.
 	maxCombinedKeys = 16
@@ -34,12 +35,13 @@ type connection struct {
 	session *session
 	running sync.WaitGroup
 
-	// stream is the stream on which new combined calls are sent. It is nil while calls are rare.
+	// stream is the gRPC stream on which new calls are sent, several in one message. It is nil while calls are rare, and each call is
+	// then sent as a unary call.
 	stream atomic.Pointer[combinedStream]
-	// calls counts the calls in the current streamPeriod that are suitable for a combined stream.
+	// calls counts the calls in the current streamPeriod that could be sent together on one gRPC stream; see [combinedStream].
 	calls atomic.Int64
-	// largeRead is true if the last read returned a large value. The next read is then sent as a unary call, because a combined call
-	// would copy a large value more often.
+	// largeRead is true if the last read returned a large value. The next read is then sent as a unary call, because the stream that
+	// many calls share, the [combinedStream], would copy a large value more often.
 	largeRead atomic.Bool
 
 	// mu guards the following fields, and the replacement of stream.
@@ -48,8 +50,9 @@ type connection struct {
 	closed bool
 }
 
-// Invoke implements [grpc.ClientConnInterface]. It sends deletions and transactions on the combined stream if possible. Puts and reads
-// are not combined here: they have a hand-written encoding, and the functions that send them call combine directly.
+// Invoke implements [grpc.ClientConnInterface]. If possible, it sends deletions and transactions on the [combinedStream], which packs
+// several calls into one message. Invoke does not do this for puts and reads, because they have a hand-written encoding. The functions
+// that send them call [connection.combine] directly.
 func (c *connection) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	kind := extension.CombinedKinds[method]
 	message := request.(proto.Message)
@@ -68,9 +71,9 @@ func (c *connection) Invoke(ctx context.Context, method string, request, respons
 	return c.ClientConn.Invoke(ctx, method, request, response, opts...)
 }
 
-// combine makes a combined call, or returns errNotSent if the request needs a unary call. encode appends the request
-// to a buffer. decode reports whether the response is well-formed, and must not retain it. The only supported option
-// is [grpc.Peer].
+// combine sends a request on the [combinedStream], which packs several calls into one message, and waits for the response. It returns
+// errNotSent if the request must be sent as a unary call instead. The function encode appends the request to a buffer. The function
+// decode reports whether the response is well-formed, and must not retain it. The only supported option is [grpc.Peer].
 func (c *connection) combine(
 	ctx context.Context, kind extension.ItemKind, encode func([]byte) []byte, decode func([]byte) bool, opts []grpc.CallOption,
 ) error {
@@ -94,7 +97,7 @@ func (c *connection) combine(
 	return err
 }
 
-// expectsSmallResult reports whether the response to r is probably small enough for a combined call.
+// expectsSmallResult reports whether the response to r is probably small enough to share a [combinedStream] with other calls.
 func (c *connection) expectsSmallResult(r *kv.Range) bool {
 	oneKey := len(r.End) == 0
 	fewKeys := r.Limit > 0 && r.Limit <= maxCombinedKeys
@@ -115,16 +118,16 @@ func (c *connection) observeRead(result []kv.KeyValue) {
 	}
 }
 
-// currentStream returns the combined stream on which to send a call, or nil if the call must be sent as a unary call. It also counts the
-// calls, and opens a stream in the background once they are frequent.
+// currentStream returns the gRPC stream that many calls share, or nil if the call must be sent as a unary call. It also counts the
+// calls, and opens such a stream in the background once they are frequent.
 func (c *connection) currentStream() *combinedStream {
 	calls := c.calls.Add(1)
 	s := c.stream.Load()
 	if s != nil && s.credentials == c.session.current() && !s.spent.Load() {
 		return s
 	}
-	// While there is no stream, only two calls in each streamPeriod need the mutex: the first call starts the timer of the period, and
-	// call number minCallsForStream opens the stream.
+	// While the connection has no [combinedStream], most calls return here without locking the mutex. Only two calls in each
+	// streamPeriod continue: the first call starts the timer of the period, and call number minCallsForStream opens the stream.
 	if s == nil && calls != 1 && calls != minCallsForStream {
 		return nil
 	}
@@ -160,7 +163,7 @@ func (c *connection) endPeriod() {
 	c.running.Go(c.open)
 }
 
-// open opens a new combined stream, on which the connection then sends its calls.
+// open opens a new [combinedStream]. The connection then sends its calls together on this gRPC stream instead of as unary calls.
 func (c *connection) open() {
 	s := openCombined(c)
 	c.mu.Lock()

@@ -27,8 +27,9 @@ func (c *Client) Diagnose(ctx context.Context, r kv.DiagnosisRequest) (kv.Diagno
 	return d, sinceVersion(err, "0.4.0")
 }
 
-// bestInformed returns the best endpoint for a diagnosis: the leader if the cluster serves requests, or else the member that reaches
-// the most other members. It returns nil if the client has only one endpoint, or if no endpoint responds.
+// bestInformed returns the endpoint whose member is best placed to diagnose the cluster. If the cluster serves requests, this is the
+// leader. Otherwise it is the member that reaches the most other members. The result is nil if the client has only one endpoint, or if
+// no endpoint responds.
 func (c *Client) bestInformed(ctx context.Context) (best *endpoint) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -41,7 +41,8 @@ type endpoint struct {
 	learned identity
 	verify  func(context.Context) error
 
-	// name is nil unless the address has a host name. ip is then set once, by the first successful lookup.
+	// name is the host name in the address of the endpoint, or nil if the address has none. If there is a host name, the field ip is
+	// set once, by the first successful DNS lookup.
 	name *hostName
 	ip   atomic.Pointer[string]
 	// obsolete is true if the host name no longer resolves to this address, or if the profile no longer lists it. The client removes
@@ -51,8 +52,8 @@ type endpoint struct {
 	// The method watchStalls uses these counters to detect an endpoint that does not respond.
 	callsInProgress atomic.Int64
 	answeredCalls   atomic.Uint64
-	// wasWaiting and seenAnswers record callsInProgress > 0 and answeredCalls at the previous check of watchStalls. Only watchStalls
-	// uses these fields.
+	// The method watchStalls stores here what it saw at its previous check: wasWaiting is true if calls were in progress, and
+	// seenAnswers is the value of answeredCalls. No other method uses these fields.
 	wasWaiting  bool
 	seenAnswers uint64
 

@@ -30,7 +30,7 @@ func (c *Client) round(ctx context.Context) iter.Seq[*endpoint] {
 	}
 }
 
-// leave is called after a call has failed at the endpoint failed. It makes the next endpoint in the list the current endpoint, unless
+// leave is called after a call has failed at the given endpoint. It makes the next endpoint in the list the current endpoint, unless
 // another call has already changed the current endpoint.
 func (c *Client) leave(failed *endpoint) {
 	c.refresh()
@@ -80,10 +80,11 @@ func (c *Client) patience(ctx context.Context) time.Duration {
 
 var errAbandoned = errors.New("another endpoint works")
 
-// attempt is like callEndpoint, but ends early if e does not work while another endpoint does. The other endpoint then becomes
-// the current endpoint. A member that hangs or is cut off would otherwise use up the time of the call.
+// attempt sends a request to the endpoint e, like callEndpoint. It stops waiting for the response if e does not work while another
+// endpoint does. The other endpoint then becomes the current endpoint. Otherwise a member that hangs or is partitioned from the
+// cluster would use up the whole timeout of the call.
 func attempt[R any](ctx context.Context, c *Client, e *endpoint, again retryPolicy, f request[R]) (res R, sent bool, err error) {
-	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // a timer is too expensive for each combined call
+	if len(c.endpoints()) == 1 || e.conn.Load().stream.Load() != nil { // calls that share a stream are too frequent for a timer each
 		return callEndpoint(ctx, e, f)
 	}
 	limited, abandon := context.WithCancelCause(ctx)

@@ -52,7 +52,8 @@ func (c *Client) CallHTTP(ctx context.Context, method, path string, request, ans
 	return c.paced(ctx, func(ctx context.Context) error { return c.sendHTTP(ctx, method, path, body, answer) })
 }
 
-// sendHTTP is [Client.CallHTTP] for an encoded body, without the wait for a rate limit.
+// sendHTTP is like [Client.CallHTTP], but takes a body that is already encoded. It does not wait and retry if a rate limit rejects the
+// request.
 func (c *Client) sendHTTP(ctx context.Context, method, path string, body []byte, answer any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -241,7 +242,7 @@ func responseTooLarge(address, method, path string) error {
 }
 
 // sinceVersion converts a [kv.NotFound] error to an error that says that the member is older than the given version of Concord. Use it
-// only for HTTP routes that return kv.NotFound for no other reason than that the member lacks the route.
+// only for an HTTP route that never returns kv.NotFound itself, so that this error can only mean that the member lacks the route.
 func sinceVersion(err error, version string) error {
 	if err != nil && kv.CodeOf(err) == kv.NotFound {
 		return kv.WithNextStep(kv.Errorf(kv.Unsupported, "this member runs a version of Concord before %s", version), "upgrade the members")

@@ -30,24 +30,25 @@ func (c *Client) Issuers(ctx context.Context) (Issuers, error) {
 	return all, sinceVersion(err, "0.4.0")
 }
 
-// SetIssuer adds or replaces an issuer. It needs the role root.
+// SetIssuer adds or replaces a trusted OpenID Connect issuer. The caller needs the role root.
 func (c *Client) SetIssuer(ctx context.Context, name string, s IssuerSettings) (Issuers, error) {
 	all, err := sendTo(ctx, c, &wire.SetIssuer, name, nil, s)
 	return all, sinceVersion(err, "0.4.0")
 }
 
-// DeleteIssuer deletes an issuer and its rules, and ends all logins that these rules have granted. It needs the role root.
+// DeleteIssuer deletes a trusted OpenID Connect issuer and its login rules, and revokes all logins that these rules have granted. The
+// caller needs the role root.
 func (c *Client) DeleteIssuer(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuer, name, nil, wire.None{})
 }
 
-// SetIssuerRule adds or replaces a rule. If the new rule has different conditions or a shorter TTL, the logins that the old rule has
-// granted end.
+// SetIssuerRule adds or replaces a rule that lets identities of an OpenID Connect issuer log in. If the new rule has different
+// conditions or a shorter TTL than the old rule, the logins under the old rule are revoked.
 func (c *Client) SetIssuerRule(ctx context.Context, name string, s RuleSettings) (Issuers, error) {
 	return sendTo(ctx, c, &wire.SetIssuerRule, name, nil, s)
 }
 
-// DeleteIssuerRule deletes a rule, and ends the logins that the rule has granted.
+// DeleteIssuerRule deletes a login rule of an OpenID Connect issuer, and revokes the logins that the rule has granted.
 func (c *Client) DeleteIssuerRule(ctx context.Context, name string) (Issuers, error) {
 	return sendTo(ctx, c, &wire.DeleteIssuerRule, name, nil, wire.None{})
 }
@@ -63,8 +64,9 @@ func (c *Client) IssuerLogins(ctx context.Context, who string) (IssuerLogins, er
 	return all, sinceVersion(err, "0.5.0")
 }
 
-// EndIssuerLogin ends a login. idOrToken is the ID or the token of the login; a token is converted to the ID, and is not sent. A
-// caller can always end its own login. The error for an unknown login wraps [kv.ErrTokenNotFound].
+// EndIssuerLogin revokes a login that was made through an OpenID Connect issuer. idOrToken is the ID or the token of the login. The
+// client converts a token to its ID, and sends only the ID. A caller may always revoke its own login. The error for an unknown login
+// wraps [kv.ErrTokenNotFound].
 func (c *Client) EndIssuerLogin(ctx context.Context, idOrToken string) (IssuerLogin, error) {
 	if id, isToken := trust.LoginID(idOrToken); isToken {
 		idOrToken = id.String()
@@ -83,8 +85,9 @@ func (c *Client) CanJWT(ctx context.Context, jwt string, p kv.Permission) (JWTRe
 }
 
 // BrowserLogin logs a person in at an OpenID Connect issuer, and returns the token. issuer can be empty if the cluster has only one
-// issuer. The function visit must open address in a browser, wait until the browser is redirected to redirectURI, and return the query
-// string of that redirect. The parameter state in this query string has the value of the argument state.
+// issuer. The function visit must open its argument address in a browser, and wait until the browser is redirected to redirectURI. It
+// must then return the query string of that redirect. visit can recognize the redirect by the OAuth parameter "state", which equals
+// its argument state.
 func (c *Client) BrowserLogin(
 	ctx context.Context, issuer, redirectURI string, visit func(address, state string) (query string, err error),
 ) (ExternalLogin, error) {

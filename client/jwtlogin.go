@@ -108,8 +108,9 @@ func (e *endpoint) postJWT(ctx context.Context, request wire.JWTLogin) (login wi
 	return login, sinceVersion(err, "0.4.0")
 }
 
-// renewLogin extends the token after each third of its TTL, until the client is closed. The token remains the same, so streams
-// and request IDs stay valid. If all renewals fail, the next call after the expiry logs in, and reports the cause.
+// renewLogin extends the lifetime of the login token after each third of its TTL, until the client is closed. The token remains the
+// same, so streams and request IDs stay valid. If all renewals fail, the token expires. The next call then logs in again, and returns
+// the error if that fails too.
 func (c *Client) renewLogin() {
 	var ttl time.Duration
 	var due <-chan time.Time // nil until the first login

@@ -61,7 +61,8 @@ type memberFinder struct {
 	originIsLocal  bool
 }
 
-// observe is called with the cluster ID of each response. If the ID has changed, it starts a new search for members. f can be nil.
+// observe is called with the cluster ID of each response. If the ID has changed, it starts a new search for the members of the
+// cluster. If f is nil, it does nothing.
 func (f *memberFinder) observe(cluster uint64) {
 	if f == nil || cluster == 0 || f.cluster.Load() == cluster {
 		return
@@ -70,8 +71,9 @@ func (f *memberFinder) observe(cluster uint64) {
 	f.wake()
 }
 
-// observeHTTP is called after an HTTP response, which contains no cluster ID. It starts the first search for members, unless that has
-// already happened. f can be nil.
+// observeHTTP is called after each HTTP response. It starts the first search for the other members of the cluster, unless that search
+// has already started. Unlike [memberFinder.observe], it cannot detect a new cluster ID, because HTTP responses contain none. If f is
+// nil, it does nothing.
 func (f *memberFinder) observeHTTP() {
 	if f != nil && f.cluster.Load() == 0 && !f.started.Load() {
 		f.wake()
@@ -181,9 +183,9 @@ func isEndpointOf(e *endpoint, m *pb.Member) bool {
 	return slices.Contains(toAddrs(m.ClientURLs), e.target)
 }
 
-// setOrigin stores e in f.origin if the client is connected directly to the member that has sent the member list. That is the case if
-// remote, the peer address of the connection, is a client address of that member. Otherwise setOrigin returns false, because the
-// connection passes through a proxy or a NAT, which the client must not bypass.
+// setOrigin checks whether the endpoint e is connected directly to the member that has sent the member list. If so, it stores e in
+// f.origin. The connection is direct if its peer address, the parameter remote, is a client address of that member. Otherwise the
+// connection passes through a proxy or a NAT, which the client must not bypass, and setOrigin returns false.
 func (f *memberFinder) setOrigin(ctx context.Context, e *endpoint, remote net.Addr, list *pb.MemberListResponse) bool {
 	tcp, ok := remote.(*net.TCPAddr)
 	self := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == list.Header.MemberId })
@@ -216,8 +218,9 @@ func isAddress(ctx context.Context, advertised string, remote *net.TCPAddr) bool
 	return slices.ContainsFunc(ips, remote.IP.Equal)
 }
 
-// learn tries the addresses addrs in order, and adds an endpoint for the first one at which the member id responds. It reports whether it
-// has added one. The URL scheme comes from the configured endpoint f.origin, so that a member list from the server cannot disable TLS.
+// learn tries the addresses addrs in order, and adds an endpoint for the first one at which the member with the given ID responds. It
+// reports whether it has added one. The URL scheme comes from the configured endpoint f.origin, so that a member list from the server
+// cannot disable TLS.
 func (f *memberFinder) learn(ctx context.Context, id identity, addrs []string) bool {
 	scheme, _, _ := strings.Cut(f.origin.http.base, "://")
 	for _, addr := range addrs {
@@ -253,8 +256,8 @@ func (f *memberFinder) configs(scheme string) []*Config {
 	return []*Config{own, &shared}
 }
 
-// connect returns an endpoint for address if the member id responds there, otherwise nil. The endpoint repeats this
-// check before each new connection, because another cluster can take over the address.
+// connect returns an endpoint for the given address if the member with the given ID responds there, and otherwise nil. The endpoint
+// repeats this check before each new connection, because another cluster can take over the address.
 func (f *memberFinder) connect(ctx context.Context, id identity, address string, cfg *Config) *endpoint {
 	verify := func(ctx context.Context) error {
 		if id.cluster != f.cluster.Load() {
@@ -279,7 +282,7 @@ type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 
 var errOtherMember = kv.Errorf(kv.Unavailable, "the address no longer belongs to this member of the cluster")
 
-// checkIdentity returns an error unless the member id responds at address. It sends no token and no password.
+// checkIdentity returns an error unless the member with the given ID responds at the given address. It sends no token and no password.
 func checkIdentity(ctx context.Context, id identity, address string, cfg *Config) (err error) {
 	e, err := newEndpoint(address, cfg, nil)
 	if err != nil {

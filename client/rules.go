@@ -30,7 +30,7 @@ func sendRule[Q, A any](ctx context.Context, c *Client, e *wire.Endpoint[Q, A], 
 	return response, err
 }
 
-// Quotas returns the quotas with their use. See [kv.QuotaAdmin].
+// Quotas returns the quotas of key prefixes, each with its current usage. See [kv.QuotaAdmin].
 func (c *Client) Quotas(ctx context.Context) (all []kv.Quota, _ error) {
 	res, err := sendRule(ctx, c, &wire.GetQuotas, "", wire.None{})
 	for _, q := range res.Quotas {
@@ -54,7 +54,8 @@ func (c *Client) RemoveQuota(ctx context.Context, prefix string) error {
 	return err
 }
 
-// Schemas returns the schemas without their documents. See [kv.SchemaAdmin].
+// Schemas lists the schemas that validate the values under key prefixes. The result omits the text of each schema, which
+// [Client.Schema] returns. See [kv.SchemaAdmin].
 func (c *Client) Schemas(ctx context.Context) (all []kv.Schema, _ error) {
 	res, err := sendRule(ctx, c, &wire.GetSchemas, "", wire.None{})
 	for _, s := range res.Schemas {

@@ -13,9 +13,10 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// stateWatch implements [FilteredWatch.Initial]. [keymirror.Run] keeps a copy of keys up to date from a source, and stateWatch serves
-// as both. As the source, it reads and watches only the matching keys. As the copy, it yields each change to the caller, and stores
-// values only if [kv.WatchRequest.PrevKV] is set.
+// stateWatch implements a watch that first yields the existing keys; see [FilteredWatch.Initial]. It uses [keymirror.Run], which
+// copies keys from a source to a mirror and keeps them up to date. stateWatch has both roles. As the source, it reads and watches only
+// the keys that match the filter. As the mirror, it yields each change to the caller, and stores values only if
+// [kv.WatchRequest.PrevKV] is set.
 type stateWatch struct {
 	client *Client
 	req    FilteredWatch
@@ -133,9 +134,9 @@ func (s *stateWatch) record(ev *kv.Event) {
 // that batch tells the caller that the initial keys are complete.
 func (*stateWatch) Listed(kv.Revision) error { return nil }
 
-// findUnmatched corrects the events in b, which come from comparing a new read of all matching keys with the known keys. This comparison
-// produces a delete event even for a key that still exists but no longer matches the filter. findUnmatched changes such events into put
-// events.
+// findUnmatched corrects the events in b. These events were computed by comparing two sets of the keys that match the watch's filter:
+// the known keys, and the keys of a new read. A key that still exists but no longer matches therefore looks deleted. findUnmatched
+// changes the delete event of such a key into a put event.
 func (s *stateWatch) findUnmatched(ctx context.Context, b kv.WatchBatch) error {
 	var keys [][]byte
 	var deletes []*kv.Event

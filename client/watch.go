@@ -123,8 +123,8 @@ func (f *watch) runAt(ctx context.Context, e *endpoint) error {
 		if resumable(err) || f.waitsForRate(ctx, err) {
 			return nil
 		}
-		// Reset the count of logins if the watch has worked since the last login. A long watch can see any number of tokens expire,
-		// even if it receives no events, so maxLogins must limit only consecutive logins that did not help.
+		// Reset the count of logins if the watch has made progress since the last login. The limit maxLogins must apply only to
+		// consecutive logins that did not help, because a long-running watch needs a new login each time its token expires.
 		advanced := f.next != before
 		tokenExpiredLater := f.accepted && errors.Is(err, kv.ErrInvalidAuthToken)
 		if advanced || tokenExpiredLater {
@@ -312,8 +312,8 @@ func (f *watch) receive(r *pb.WatchResponse) error {
 	return nil
 }
 
-// created handles a "watch created" response. For the first such response, it yields an empty
-// batch.
+// created handles the response with which the server confirms that it has created the watch. The watch receives one such response
+// after each reconnection, but yields an empty batch only for the first.
 func (f *watch) created(now kv.Revision) error {
 	if f.opened {
 		return nil

@@ -110,8 +110,8 @@ func (b *DoubleBarrier) enterOnce(ctx context.Context) (context.Context, error) 
 // these keys from the keys of a lock.
 const participant = "/participant-"
 
-// enter creates a participant's key with an empty value, and waits until the value is a group ID.
-// The last participant of a group writes this ID to the keys of the whole group.
+// enter creates a participant's key with an empty value, and waits until enough participants have entered to form a group. The last
+// one to enter signals this by writing a group ID to the keys of all participants of the group.
 func (b *DoubleBarrier) enter(ctx context.Context, l *Lock) (group string, err error) {
 	ctx, cancel := joined(ctx, l.ctx)
 	defer cancel()

@@ -35,10 +35,11 @@ type JobInfo struct {
 	// Reason describes the last failure of the job. It is retained until the job is done, but for at most seven days after that
 	// failure. The reason of a dead letter does not expire.
 	Reason string
-	// Failed is the time of that failure. It is zero if the time is unknown, as after the crash of a worker.
+	// Failed is the time of the job's last failure. It is zero if the time is unknown, as after the crash of a worker.
 	Failed time.Time
-	// Since is the time at which a waiting job became available, or a running job was delivered, by the clock of the
-	// producer or worker. It is zero if the time is unknown, and in the other states.
+	// Since is the time at which a waiting job became available, by the clock of the process that queued it. For a running job, it is
+	// the time at which the worker received the job, by the worker's clock. It is zero for delayed jobs and dead letters, and if the
+	// time is unknown.
 	Since time.Time
 	// Worker names the host and the process of a running job. It is empty if the worker uses the HTTP API or an older version of this
 	// package, or if the quota for the queue's keys was full when the worker claimed the job.

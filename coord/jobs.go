@@ -75,9 +75,9 @@ func (q *Queue) Add(ctx context.Context, data []byte) (id string, err error) {
 // DefaultRemember is the time for which the command line and the HTTP API remember the ID of a job; see [Queue.AddWithID].
 const DefaultRemember = 24 * time.Hour
 
-// AddWithID adds a job with an ID of at most [MaxJobID] bytes. The queue remembers the ID for the duration remember. During this time,
-// further calls with the same ID add nothing and return false, even if the job is already done. A call can therefore be repeated after
-// any error. If remember is 0, the call neither checks nor remembers the ID. With an etcd server, remember must be 0.
+// AddWithID adds a job with an ID of at most [MaxJobID] bytes. The parameter remember is how long the queue remembers the ID. During
+// this time, further calls with the same ID add nothing and return false, even if the job is already done. A call can therefore be
+// repeated after any error. If remember is 0, the call neither checks nor remembers the ID. With an etcd server, remember must be 0.
 func (q *Queue) AddWithID(ctx context.Context, id string, data []byte, remember time.Duration) (added bool, err error) {
 	if err := cmp.Or(q.opts.check(q.name), checkJobID(id)); err != nil {
 		return false, err
@@ -102,7 +102,8 @@ func (q *Queue) IsEmpty(ctx context.Context) (bool, error) {
 	return n == 0 && err == nil, err
 }
 
-// count returns the number of jobs. It stops reading further pages when the number has reached the argument enough.
+// count returns the number of jobs. It reads the keys page by page, and stops early once it has counted at least as many jobs as the
+// last parameter specifies.
 func (q *Queue) count(ctx context.Context, enough int64) (n int64, _ error) {
 	r := pager.Prefix(q.name + queuekey.Jobs)
 	r.KeysOnly = true
@@ -313,7 +314,8 @@ func (q *Queue) tryClaim(ctx context.Context, entry string) (*Job, error) {
 	return j, err
 }
 
-// unlessExhausted returns a claimed job. If the job has no attempt left, it becomes a dead letter, and the result is nil.
+// unlessExhausted returns j, a job that was just claimed, if it has an attempt left. Otherwise it makes the job a dead letter and
+// returns nil.
 func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 	if !j.abandoned || !j.queue.opts.retries.isLast(j.Attempt-1) {
 		return j, nil
@@ -327,9 +329,9 @@ func (j *Job) unlessExhausted(ctx context.Context) (*Job, error) {
 
 func (j *Job) key() []byte { return []byte(j.queue.name + queuekey.Jobs + j.entry) }
 
-// claim creates the key that assigns the job to this worker, and reads the job. It is safe to call
-// claim again after an error. If another worker has claimed or finished the job,
-// j.lock.place.created remains 0.
+// claim creates the key that assigns the job to this worker, and reads the job. It is safe to call claim again after an error. If
+// another worker has claimed or finished the job, claim creates no key. The caller detects this by j.lock.place.created, the create
+// revision of the key, which remains 0.
 func (j *Job) claim(ctx context.Context) error {
 	err := j.claimWith(ctx, j.encodeClaim())
 	if errors.Is(err, kv.ErrQuotaExceeded) { // a full quota has room only for an empty claim
@@ -450,9 +452,10 @@ func (j *Job) replace(ctx context.Context, more []kv.Op) error {
 	return err
 }
 
-// checkEnded is called if a retry of the deletion of the job finds that the job is already deleted. It returns nil if an earlier
-// request of this worker, whose response was lost, has deleted the job, and [ErrLost] if another worker has. It can tell them apart
-// because only this worker deletes the job and this worker's claim key in the same revision.
+// checkEnded is called if this worker retries the deletion of its job, and finds that the job is already deleted. It returns nil if
+// this worker's earlier request has deleted the job and only the response was lost. It returns [ErrLost] if another worker has deleted
+// the job. To find out who did, it checks whether the job and this worker's claim key were deleted in the same revision. Only this
+// worker's own request does that.
 func (j *Job) checkEnded(ctx context.Context) error {
 	s, claim := j.queue.store, &j.lock.place
 	var released kv.Revision

@@ -12,8 +12,8 @@ import (
 // versions do not delete it with the job. The time of the failure is not stored, but computed from the remaining TTL.
 const failureTTL = 7 * 24 * time.Hour
 
-// crashReason is the failure reason of a job whose worker has lost its claim without finishing or returning the job. No write is
-// necessary to record this case, because the version of the job's key counts the deliveries.
+// crashReason is the failure reason of a job whose worker has lost the job's lock without finishing or returning the job. This reason
+// is not stored. It is inferred from the version of the job's key, which counts how often the job was delivered.
 const crashReason = "a worker has crashed, or could not store the result"
 
 // failureKey returns the key with the last failure of a job, or nil if the job has not been returned to its queue yet.
@@ -24,9 +24,9 @@ func (q *Queue) failureKey(entry string) []byte {
 	return []byte(q.name + queuekey.Dead + entry + queuekey.Reason)
 }
 
-// keepFailure returns the put that stores why the job has failed. It is called when the job moves to a new key, whose last part is next. It
-// returns nil if there is no reason to store. If the argument reason is empty, for example because the worker has stopped, the job keeps
-// the reason of its previous failure.
+// keepFailure returns the put that stores why the job has failed, or nil if there is no reason to store. It is called when the job
+// moves to a new key. The parameter next is the last part of that key. If the parameter reason is empty, for example because the
+// worker has stopped, the job keeps the reason of its previous failure.
 func (j *Job) keepFailure(ctx context.Context, next, reason string) []kv.Op {
 	put := kv.Op{Kind: kv.OpPut, Key: j.queue.failureKey(next), Value: shortReason(reason), TTL: failureTTL}
 	earlier := j.queue.failureKey(j.entry)

@@ -86,8 +86,8 @@ func leaseFor(ctx context.Context, s kv.Leaser, ttl time.Duration, keyOf func(kv
 	return l, nil
 }
 
-// start creates the lease in the store and starts renewing it. If keyOf is not nil, start also
-// reserves the lock key that keyOf returns for the new lease.
+// start creates the lease in the store and starts renewing it. If the function keyOf is not nil, start calls it with the new lease ID,
+// and records that a lock uses the returned key; see [Lease.reserve].
 func (l *Lease) start(ctx context.Context, keyOf func(kv.LeaseID) string) error {
 	sent, res, err := grant(ctx, l.store, l.requested)
 	if err != nil {
@@ -123,11 +123,12 @@ func (l *Lease) use(key string) bool {
 	return l.reserve(key)
 }
 
-// free is called after a lock was released. If s is nil, it ends the reservation of the lock's key.
+// free is called after the lock with the given key was released. If the parameter s is nil, free lets other locks use this key with
+// this lease again.
 //
-// A non-nil s means that the key may still exist in the store s, or may be created there later. The
-// key then stays reserved, and each renewal of the lease tries to delete it. In this case, a shared
-// lease accepts no new locks, and is revoked after its last lock is released.
+// A non-nil s means that the key may still exist in the store s, or may be created there later. Other locks then still cannot use the
+// key, and each renewal of the lease tries to delete it. In this case, a shared lease accepts no new locks, and is revoked after its
+// last lock is released.
 func (l *Lease) free(ctx context.Context, key []byte, s kv.KV) {
 	l.keeper.mu.Lock()
 	if s == nil {
@@ -164,9 +165,8 @@ func (l *Lease) isUsed() bool {
 	return false
 }
 
-// grant creates a lease. It chooses the lease ID itself, so that a retry can find the lease after a
-// lost response. The result sent is the time at which the successful request was sent; the TTL in
-// the store starts after this time.
+// grant creates a lease. It chooses the lease ID itself, so that a retry can find the lease after a lost response. The first return
+// value is the time at which the successful request was sent. The TTL in the store starts after this time.
 func grant(ctx context.Context, s kv.Leaser, ttl time.Duration) (sent time.Time, res kv.LeaseResult, err error) {
 	started, id, mine := time.Now(), randomLeaseID(), false
 	for {

@@ -95,8 +95,9 @@ func newLock(ctx context.Context, s kv.Store, o *options, keyOf func(kv.LeaseID)
 			return nil, kv.Errorf(kv.Exists, "lease %v is already in use for the key %q; use another lease", l.lease.id, keyOf(l.lease.id))
 		}
 	case kv.CallerOf(ctx) != nil || !reflect.ValueOf(s).Comparable():
-		// Create a lease only for this lock. A shared lease is not possible if ctx names a caller, because callers can have different
-		// permissions, or if s cannot be a map key.
+		// Create a lease only for this lock, instead of sharing one with other locks. Sharing is not possible if ctx names a caller,
+		// because callers can have different permissions. It is also not possible if the store s cannot be a map key, because shared
+		// leases are looked up by their store.
 		l.owned = true
 		l.lease, err = NewLease(ctx, s, o.ttl)
 	default:
@@ -257,15 +258,16 @@ func (l *Lock) deleteKey(ctx context.Context) error {
 	})
 }
 
-// deleteIf returns a transaction that deletes own.Key only if the condition own is true. An unconditional delete could remove the key
-// of a later holder, for two reasons: all workers use the same key to claim a job, and a delayed duplicate of the request can arrive
-// after this process has acquired the lock again.
+// deleteIf returns a transaction that deletes the key in the given comparison only if the comparison is true. An unconditional delete
+// could remove the key of a later holder, for two reasons. First, all workers use the same key to claim a job. Second, a delayed
+// duplicate of the request can arrive after this process has acquired the lock again.
 func deleteIf(own kv.Compare) kv.Txn {
 	return kv.Txn{Compare: []kv.Compare{own}, Success: []kv.Op{{Kind: kv.OpDelete, Key: own.Key}}}
 }
 
-// attachedTo returns the condition that key is attached to the given lease. Because locks share leases, a later lock could meet the
-// same condition. The caller must prevent this by keeping the key reserved; see [Lease.free].
+// attachedTo returns the transaction condition that the given key is attached to the given lease. Locks share leases, so a later lock
+// could create the same key with the same lease, and the condition would be true again. To prevent this, the caller must not let other
+// locks of the lease use the key yet; see [Lease.free].
 func attachedTo(key []byte, lease kv.LeaseID) kv.Compare {
 	return kv.Compare{Key: key, Target: kv.CompareLease, Number: int64(lease)}
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// throughOutages calls wait. With the option [KeepWaiting], it calls wait again after an outage or the loss of the lease. If the first
-// call fails because the store is out of space, throughOutages returns that error; in later calls, it retries.
+// throughOutages calls the function wait and returns its result. With the option [KeepWaiting], it calls the function again after an
+// outage of the store or the loss of the lease. If the store is out of space at the first call, throughOutages returns that error.
+// Once it has begun to retry, it also retries after this error.
 func throughOutages[T any](ctx context.Context, o *options, name string, wait func() (T, error)) (T, error) {
 	result, err := wait()
 	if !o.keepWaiting || o.try || o.lease != nil || !errors.Is(err, ErrLost) && !retry.Temporary(err) || ctx.Err() != nil {

@@ -75,7 +75,8 @@ func (p *place) enter(ctx context.Context, lease kv.LeaseID, value []byte, try b
 	return p.read(ctx)
 }
 
-// read returns the keys that block this waiter, or [ErrLost] if its own key was deleted.
+// read returns the keys of the clients that this client must wait for before it holds the lock. It returns [ErrLost] if this client's
+// own lock key was deleted.
 func (p *place) read(ctx context.Context) (blocking []kv.KeyValue, at kv.Revision, err error) {
 	return p.list(ctx, p.before(p.created, 1))
 }
@@ -138,9 +139,9 @@ func (p *place) ofLock(res *kv.RangeResult) (keys []kv.KeyValue, complete bool) 
 	return keys, !res.More
 }
 
-// blocking returns nil if this client holds the lock. Otherwise it returns a list of keys, and the
-// client must wait until one of them is deleted. keys contains the keys before this
-// client in the queue, newest first. Only the first p.limit of these keys are needed.
+// blocking returns nil if this client holds the lock. Otherwise it returns a list of keys, and the client must wait until one of them
+// is deleted. The parameter keys contains the lock keys of the clients that are ahead of this client in the wait queue, newest first.
+// It may be truncated after p.limit keys.
 func (p *place) blocking(keys []kv.KeyValue) []kv.KeyValue {
 	if len(keys) >= p.limit {
 		return keys[:p.limit]
@@ -185,8 +186,9 @@ func (p *place) waitDelete(ctx context.Context, key []byte, at kv.Revision) erro
 	return waitEvent(ctx, p.store, kv.WatchRequest{Key: key, Start: at + 1, NoPut: true, RequireLeader: true})
 }
 
-// waitLoss is like waitDelete for this client's key, but also reads the key after the watch has started. The read is necessary because
-// the watch would never report a deletion if the cluster was restored or created again before the watch started.
+// waitLoss waits until this client's lock key is deleted. Unlike waitDelete, it also reads the key after the watch has started. The
+// read is necessary because the cluster may have been restored or created again before the watch started. The key would then be gone
+// without a delete event.
 func (p *place) waitLoss(ctx context.Context, at kv.Revision) error {
 	var checked bool
 	var lost error

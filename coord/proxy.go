@@ -11,9 +11,9 @@ import (
 	"github.com/concord-kv/concord/kv"
 )
 
-// Proxy acquires locks and claims jobs for another process, which grants, renews and revokes the lease. The HTTP API uses it
-// for its clients. All state is in the store, so any Proxy with the same lease can repeat or continue a call. After the end
-// of the lease, the error is [ErrLost] or [kv.ErrLeaseNotFound].
+// Proxy acquires locks and claims jobs on behalf of another process. That process grants, renews and revokes the lease itself. The
+// HTTP API uses a Proxy for its clients. All state is in the store, so any Proxy with the same lease can repeat or continue a call.
+// After the lease has expired or was revoked, the methods return [ErrLost] or [kv.ErrLeaseNotFound].
 type Proxy struct {
 	Store kv.Store
 	Lease kv.LeaseID
@@ -137,9 +137,10 @@ func (p Proxy) enter(ctx context.Context, own *place, value []byte) error {
 	return own.put(ctx, p.Lease, value)
 }
 
-// leave removes p.Lease from the wait queue of the lock, and returns [ErrHeld]. If one of the blocking keys has been deleted
-// meanwhile, leave changes nothing and returns nil. The lease may hold the lock in that case, and a concurrent duplicate of the
-// request may already have reported this to the client.
+// leave removes p.Lease from the wait queue of the lock, because other clients hold the lock. It returns [ErrHeld] to report that the
+// lock was not acquired. The parameter blocking contains the keys of the clients that the lease waits for. If one of these keys has
+// been deleted meanwhile, the lease may now hold the lock. A concurrent duplicate of the request may even have told the client so. In
+// that case, leave keeps the lease in the queue and returns nil.
 func (p Proxy) leave(ctx context.Context, own *place, blocking []kv.KeyValue) error {
 	t := kv.Txn{Success: []kv.Op{{Kind: kv.OpTxn, Txn: new(deleteIf(createdAt(own.key, own.created)))}}}
 	for _, k := range blocking {

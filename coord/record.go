@@ -115,7 +115,8 @@ func parseRecord(value []byte) (r record, ok bool) {
 	return record{}, false
 }
 
-// limit returns the maximum number of concurrent holders that the value of a lock key allows.
+// limit decodes the value of a client's lock key. It returns how many clients may hold the lock at the same time, according to that
+// client.
 func limit(value []byte) int {
 	r, _ := parseRecord(value)
 	switch r.Lock {

@@ -63,7 +63,8 @@ func (p *retryPolicy) isLast(attempt int64) bool {
 // [MaxAttempts] apply. The error is [ErrLost] if another worker may already have received the job.
 func (j *Job) Return(ctx context.Context) error { return j.Fail(ctx, "a worker has returned the job") }
 
-// Interrupt puts the job at the end of the queue without a delay, and does not count the attempt. It is for a worker that stops.
+// Interrupt puts the job at the end of the queue without a delay. The current attempt does not count towards [MaxAttempts]. Call it if
+// the worker shuts down before the job is done.
 func (j *Job) Interrupt(ctx context.Context) error { return j.requeue(ctx, j.Attempt-1, 0, "") }
 
 // Fail is like [Job.Return], and stores the first 500 bytes of a reason; see [JobInfo.Reason].
@@ -77,8 +78,9 @@ func (j *Job) Fail(ctx context.Context, reason string) error {
 	return j.requeue(ctx, j.Attempt, 0, reason)
 }
 
-// fail puts a failed job back into the queue, or makes it a dead letter. cause is the error that the function passed to [Queue.Work]
-// has returned. It returns an error if the worker should pause. stopped is true if the context of Work has ended.
+// fail puts a failed job back into the queue, or makes it a dead letter. The parameter cause is the error of the job's handler, the
+// function that was passed to [Queue.Work]. The parameter stopped is true if the context of Work has ended. fail returns an error if
+// the worker should pause before its next job.
 func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	p := &j.queue.opts.retries
 	switch {
@@ -104,9 +106,10 @@ func (j *Job) fail(ctx context.Context, cause error, stopped bool) error {
 	return nil
 }
 
-// requeue moves the job to a new key at the end of the queue. To delay the job, it also creates a claim key that has a TTL instead of
-// a lease. The store ends the delay by deleting this key. The delay therefore does not depend on the clock of any worker, and workers
-// of the first release, which know only claims, also respect it.
+// requeue moves the job to a new key at the end of the queue. To delay the job, it also creates the job's claim key, which normally
+// shows that a worker is running the job. This key has a TTL instead of a lease, and the delay ends when the store deletes it. The
+// delay therefore does not depend on the clock of any worker. Workers of Concord's first release do not know delays, but they also
+// skip the job, because it looks claimed.
 func (j *Job) requeue(ctx context.Context, attempts int64, delay time.Duration, reason string) error {
 	name, entry := j.queue.name, queuekey.NewEntry(time.Now().Add(delay), j.ID, attempts)
 	if entry == j.entry { // the clock is coarse
@@ -154,9 +157,10 @@ func (j *Job) beginMove(ctx context.Context) (context.Context, context.CancelFun
 // fullDelay is the minimum delay of a failed job that cannot be moved to another key because the store is out of space.
 const fullDelay = 5 * time.Second
 
-// endMove releases the lock of a job after an attempt to move the job to another key. moved is the error of that attempt. If the store
-// was out of space, endMove delays the job under its old key. The job would otherwise be delivered again at once, and block the later
-// jobs, whose completion would free space.
+// endMove releases the lock of a job after an attempt to move the job to another key. The parameter moved is the error of that
+// attempt. If the move has failed because the store is out of space, endMove leaves the job under its old key and delays its next
+// delivery. Otherwise the job would be delivered again at once and block the later jobs. Those jobs must run, because finishing them
+// frees space.
 func (j *Job) endMove(ctx context.Context, moved error, delay time.Duration, reason string) error {
 	if l := j.lock; errors.Is(moved, kv.ErrNoSpace) {
 		t := kv.Txn{Compare: []kv.Compare{l.Held()}, Success: []kv.Op{delayClaim(l.place.key, max(delay, fullDelay), reason)}}

@@ -148,9 +148,9 @@ type AuthConfig struct {
 	// Required makes the server reject all calls except health and version until authentication is
 	// on. It also rejects calls that disable authentication. The member must support users.
 	Required bool
-	// IssuerSecretsDir is a directory that can contain one file per OpenID Connect issuer, with the name of the issuer. For
-	// an issuer for browsers, the file contains the client secret. For other issuers, it contains a bearer token with which
-	// the server requests the issuer's keys. The server reads the file at each use.
+	// IssuerSecretsDir is a directory with the secrets for OpenID Connect issuers. Each file is optional, and has the name of its
+	// issuer. If people log in at the issuer with a browser, the file contains the OAuth client secret. For other issuers, it contains
+	// a bearer token with which the server requests the issuer's keys. The server reads the file at each use.
 	IssuerSecretsDir string
 }
 

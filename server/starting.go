@@ -31,5 +31,6 @@ func (s *Starting) Live(context.Context) error { return nil }
 // Ready returns the reason why the member does not serve requests yet.
 func (s *Starting) Ready(context.Context) error { return errors.New(s.server.Reason()) }
 
-// Stop closes all connections, but not the listeners. It first responds to their requests, for at most two seconds.
+// Stop closes all client connections, but not the listeners. Before it closes a connection, it responds to the requests in progress,
+// which takes at most two seconds.
 func (s *Starting) Stop() { s.server.Stop() }

@@ -24,7 +24,8 @@ func isAlertOfClient(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// recordUnlessRetried calls record after retryTime, unless a handshake from the same address succeeds before.
+// recordUnlessRetried waits in the background for the duration retryTime, and then calls the function record to report an aborted TLS
+// handshake. It omits the call if a handshake from the same address succeeds in the meantime.
 func (d *distrust) recordUnlessRetried(remote net.Addr, record func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -40,8 +40,8 @@ func Unwrap(l net.Listener, fallback *tls.Config) (net.Listener, *tls.Config) {
 	return l, fallback
 }
 
-// WithProtocols returns a copy of cfg that offers (with ALPN) only the HTTP versions that the argument what needs. It returns nil
-// if cfg is nil.
+// WithProtocols returns a copy of cfg that offers, with ALPN, only the HTTP versions that a listener with the given [Serving] value
+// needs. It returns nil if cfg is nil.
 func WithProtocols(cfg *tls.Config, what Serving) *tls.Config {
 	if cfg == nil {
 		return nil

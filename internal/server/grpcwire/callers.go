@@ -16,9 +16,9 @@ type Callers struct {
 	Check func(context.Context) error
 }
 
-// Registrar returns a registrar whose methods check the caller before they receive a message that is larger than
-// [StreamWindow]. Smaller messages reach their method, so that a login works, and an invalid request gets the same error as
-// in etcd.
+// Registrar returns a registrar that registers gRPC services with s. Their methods authenticate the caller before they receive a
+// message that is larger than [StreamWindow]. Smaller messages are not checked here, so that a client can log in, and so that an
+// invalid request gets the same error as in etcd.
 func (c Callers) Registrar(s grpc.ServiceRegistrar) grpc.ServiceRegistrar {
 	return grpcwrap.Wrap(s, c.wrapUnary, c.wrapStream)
 }

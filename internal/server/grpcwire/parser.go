@@ -110,7 +110,7 @@ type Parser struct {
 	calls  map[uint32]*pendingCall // calls in progress, by stream ID
 	spare  *pendingCall            // an ended call, for reuse
 	memory int64
-	// unannounced is the number of calls that have not sent the length of their first message.
+	// unannounced is the number of gRPC calls for which the client has not yet sent the length prefix of the first message.
 	unannounced int
 	// current is the call whose DATA frame is being read, or nil if this call has ended.
 	current *pendingCall

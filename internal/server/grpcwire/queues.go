@@ -91,9 +91,9 @@ func LimitQueues(stream grpc.ServerStream) grpc.ServerStream {
 	return stream
 }
 
-// queuedStream is a stream that updates the recorded queue sizes of its call after each message. To
-// save work, it does not record the first request, nor the first response if that is small. Many
-// streams have no other messages.
+// queuedStream wraps a gRPC stream. After each message, it tells the [Parser] how much memory the stream's queued messages use. It
+// skips this for the first request, and for the first response if that is small. This saves work, because many streams have no other
+// messages.
 type queuedStream struct {
 	grpc.ServerStream
 	conn                     *Parser

@@ -114,7 +114,8 @@ func (c *Account) Release() {
 // ID returns the ID of the connection.
 func (c *Account) ID() gate.ConnID { return gate.ConnID(c.id) }
 
-// A client must read at least maxWrite bytes of a blocked write within Config.SlowReader.
+// maxWrite is the minimum progress of a client that reads slowly. While a write to the client is blocked, the client must read this
+// many bytes within the duration Config.SlowReader.
 const maxWrite = 256 << 10
 
 // Write writes p to w, which must send it on the connection. If the client does not read the data in

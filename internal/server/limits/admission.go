@@ -87,7 +87,8 @@ func acquire(count *atomic.Int64, limit int64) bool {
 	return true
 }
 
-// checkMemory returns an error that matches kind if the connection c may not use more of the memory that all clients share.
+// checkMemory returns an error if the connection c may not use more of the memory that all clients share. For [errors.Is], the error
+// matches the parameter kind.
 func (l *Limits) checkMemory(c *Account, kind *kv.Error) error {
 	if l.open.admit(c) {
 		return nil
@@ -111,8 +112,8 @@ func (l *Limits) addStream(s sender) error {
 	return nil
 }
 
-// OpenEvents applies the limits for streams and watches to an event stream. The caller must call
-// release when the stream has ended, or pass the error to [Limits.Failed].
+// OpenEvents counts an event stream of the HTTP API as one stream and one watch of its caller. It returns an error if this exceeds a
+// limit; the caller must pass that error to [Limits.Failed]. Otherwise the caller must call release when the stream has ended.
 func (l *Limits) OpenEvents(ctx context.Context, client gate.Client) (release func(), err error) {
 	s := l.identify(ctx, client)
 	if err := l.addStream(s); err != nil {

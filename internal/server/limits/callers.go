@@ -16,7 +16,8 @@ const (
 	tableWays   = 8
 )
 
-// callerEntry is the state of one caller. See rateLimiter and loginLimiter for its fields.
+// callerEntry is the state of one caller in a callerTable. The meaning of its fields depends on whether a [rateLimiter] or a
+// [loginLimiter] uses the table; see those types.
 type callerEntry struct {
 	key   uint64
 	value int64
@@ -70,9 +71,9 @@ func (t *callerTable) addressKey(a address) uint64 {
 	return max(1, maphash.Bytes(t.seed, bytes[:]))
 }
 
-// rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371,
-// annex A, virtual scheduling). callerEntry.value is the time at which the caller has its full burst again.
-// callerEntry.extra is the time between two requests at the caller's rate; it reveals a change of that rate.
+// rateLimiter limits the request rate per caller with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling). It
+// stores two numbers per caller. callerEntry.value is the time from which the caller may again send a full burst of requests.
+// callerEntry.extra is the interval between two requests at the caller's rate. It is stored to detect that the rate has changed.
 type rateLimiter struct {
 	*callerTable
 	epoch           time.Time
@@ -100,8 +101,8 @@ func (r *rateLimiter) take(key uint64) (wait time.Duration) {
 }
 
 // reserve applies a rate limit of one request per interval to the caller with this key. It schedules a request after the caller's
-// earlier requests, and returns how long the request must wait. If the wait would exceed the argument longest, reserve schedules
-// nothing and ok is false.
+// earlier requests, and returns how long the request must wait. The parameter longest is the maximum wait. If the request would have
+// to wait longer, reserve does not schedule it, and ok is false.
 func (r *rateLimiter) reserve(key uint64, interval, burst, longest time.Duration) (wait time.Duration, ok bool) {
 	now := int64(time.Since(r.epoch))
 	p, lock := r.lock(key)

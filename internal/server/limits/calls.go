@@ -52,8 +52,9 @@ func (l *Limits) limitUnary(service string, m *grpc.MethodDesc) {
 		client := etcdapi.ClientOf(ctx)
 		s := l.identify(ctx, client)
 		s.class = class
-		// For a range request, apply the rate limit after decoding, because its content determines which rate applies. Apply it to
-		// other requests before they are received. Otherwise a large write would hold memory that all callers share while it waits.
+		// If the access token has its own rate limit, decode a range request before applying this limit, because the content of the
+		// request determines which rate applies. For other requests, apply the rate limit before they are received. Otherwise a large
+		// write would occupy the memory that all callers share while the rate limit delays it.
 		if isRange && l.hasOwnRate(s) {
 			decode = l.admitDecoded(ctx, s, decode)
 		} else if _, err := l.admitRequest(ctx, s); err != nil {
@@ -119,9 +120,9 @@ func (l *Limits) openStream(name string, serve func(grpc.ServerStream) error, st
 	return err
 }
 
-// ServeCalls serves a stream on which a client sends unary calls. Such a stream does not count towards Config.Streams. Both
-// arguments of serve wrap the same stream. Only the argument responses detects a slow reader. The argument requests has no
-// rate limit, because the handler of each call applies this limit.
+// ServeCalls serves a gRPC stream that carries many unary calls of a client. Such a stream does not count towards Config.Streams. The
+// function serve receives two views of this stream. It must read from the first, which applies no rate limit, because the handler of
+// each call does that. It must write to the second, which detects a client that does not read its responses.
 func (l *Limits) ServeCalls(name string, stream grpc.ServerStream, serve func(requests, responses grpc.ServerStream) error) error {
 	client := etcdapi.ClientOf(stream.Context())
 	s := l.identify(stream.Context(), client)

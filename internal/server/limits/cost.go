@@ -55,8 +55,9 @@ func (s sender) describe() string {
 	return s.name + " at " + s.address()
 }
 
-// report returns the resources that the caller has used. The result starts as a copy of measured, the last periodic measurement, which can
-// be nil. report then sets the caller's total time and bytes, recent addresses, and counts of refused requests.
+// report returns the resources that the caller has used. The result starts as a copy of the argument, which is the last periodic
+// measurement of the caller, or nil if there is none. report then fills in the total time and bytes, the recent addresses, and the
+// counts of refused requests.
 func (c *cost) report(measured *kv.CallerCost) *kv.CallerCost {
 	r := *cmp.Or(measured, new(kv.CallerCost))
 	r.Seconds, r.Bytes = time.Duration(c.nanos.Load()).Seconds(), c.bytes.Load()
@@ -158,8 +159,8 @@ func (c *cost) countDecoded(decode func(any) error) func(any) error {
 // for a long time on purpose.
 var meteredPaths = []string{"/v1/keys", "/v1/txn", "/v1/history", "/v3/kv/range", "/v3/kv/put", "/v3/kv/txn", "/v3/kv/deleterange"}
 
-// MeterHTTP passes a request to next. If the request accesses keys, MeterHTTP adds its bytes, those of its response, and the time until the
-// first byte of the response to the usage statistics of its caller.
+// MeterHTTP passes a request to the handler next. If the request accesses keys, MeterHTTP updates the usage statistics of its caller.
+// It adds the size of the request, the size of the response, and the time until the first byte of the response.
 func (l *Limits) MeterHTTP(next http.Handler, w http.ResponseWriter, r *http.Request, c gate.Client) {
 	i := slices.IndexFunc(meteredPaths, func(path string) bool { return strings.HasPrefix(r.URL.Path, path) })
 	if i < 0 || strings.Contains(r.URL.RawQuery, "wait=") || r.Header.Get("Upgrade") != "" {

@@ -19,8 +19,8 @@ import (
 	"github.com/concord-kv/concord/observe"
 )
 
-// Config contains the fields of the type ClientLimits of package server, which documents them. Its
-// defaults are already applied, and 0 means no limit.
+// Config contains the limits for clients. It has the same fields as the type ClientLimits of package server, which documents them.
+// Unlike there, the defaults are already filled in, and 0 means no limit.
 type Config struct {
 	InFlightBytes int64
 	ArrivingBytes int64

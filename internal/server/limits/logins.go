@@ -66,8 +66,8 @@ func (l *loginLimiter) addFailure(t *callerTable, key uint64) {
 	p.extra++
 }
 
-// backOff returns how long to reject or delay logins after count failed logins. The result is 0 if
-// count is less than free.
+// backOff returns how long to reject or delay logins after failed logins. The parameter count is the number of failed logins. The
+// parameter free is the number of failures at which the back-off starts; below it, the result is 0.
 func backOff(count, free int64, least, most time.Duration) time.Duration {
 	over := count - free
 	if over < 0 {

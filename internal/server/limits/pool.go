@@ -122,8 +122,9 @@ func (p *Pool) Reserve(ctx context.Context, c *Account, size int64) (*Reservatio
 	return p.add(c, size, share), nil
 }
 
-// joinQueue adds a call to the queue of a client address, until leave is called. The call must
-// acquire the returned semaphore before it waits for memory.
+// joinQueue adds a call to the queue of the calls from one client address that wait for memory. The call stays in the queue until it
+// calls the returned function. It must acquire the returned semaphore before it requests memory, so that only one call per address
+// competes for the pool.
 func (p *Pool) joinQueue(address uint64) (first *semaphore.Weighted, leave func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

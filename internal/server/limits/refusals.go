@@ -44,8 +44,9 @@ type episodes struct {
 	all map[[3]string]*episode
 }
 
-// add counts one occurrence of a problem. Recent occurrences with the same kind, subject and reason form one [episode]. The callback
-// describe sets the episode's problem text and advice, and returns true if [Limits.Findings] should include the episode.
+// add counts one occurrence of a problem for 'concord doctor'. Recent occurrences with the same kind, subject and reason are grouped
+// in one [episode]. add passes this episode to the callback, which must set its description and its advice. The callback returns true
+// if [Limits.Findings] should report the episode.
 func (s *episodes) add(kind, subject, reason string, amount int64, describe func(*episode) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -23,8 +23,8 @@ const (
 	rateInterval = 2 * time.Second
 	// forgetAfter is the time after which an inactive caller is removed.
 	forgetAfter = time.Hour
-	// lookupTimeout limits the lookup of an unknown token. The lookup needs a quorum, and must not block for long a request
-	// that itself needs no quorum.
+	// lookupTimeout is the timeout for verifying a token that the server has not seen before. It is short because the verification
+	// needs a quorum. Without a quorum, it would otherwise delay even the requests that need none.
 	lookupTimeout = time.Second
 	addressPrefix = "address:"
 )
@@ -91,7 +91,8 @@ func (r *callerRegistry) get(key uint64, name func() string) *caller {
 	return c
 }
 
-// evict removes the caller with the fewest requests in a random sample, except callers with streams.
+// evict removes one caller from the registry, and reports whether it could. It examines a random sample of callers, and chooses the
+// one with the fewest requests. It never removes a caller with open streams.
 func (r *callerRegistry) evict() bool {
 	var least *caller
 	examined := 0
@@ -181,8 +182,8 @@ func (l *Limits) identify(ctx context.Context, c gate.Client) sender {
 	return s
 }
 
-// recognize is like identify, but is for a request that was already admitted. It never verifies a token: a client with an unknown
-// token is identified by its address.
+// recognize returns who has sent a request that the limits have already admitted. Unlike [Limits.identify], it never verifies a token:
+// a client whose token was not verified earlier is identified by its address.
 func (l *Limits) recognize(c gate.Client) sender {
 	s := l.known(c)
 	if s.caller == nil {

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// The results of all calls together may use 1/resultShare of the member's memory limit, but a single result may be larger than that.
-	// For such a result, the process may exceed its memory limit by at most 1/singleShare of the limit.
+	// These divisors limit the memory for the results of reads. All results together may use 1/resultShare of the member's memory
+	// limit. A single larger result is still allowed if it makes the process exceed its memory limit by at most 1/singleShare of the
+	// limit.
 	resultShare, singleShare = 2, 8
 	// A result needs resultCopies times its size in memory, because the server holds both the
 	// copied keys and the encoded response. resultCopiesJSON is the factor for the JSON gateway. It
@@ -54,8 +55,8 @@ func (m clientMemory) ReserveEvents(ctx context.Context, bytes int64) (release f
 	return m.reserve(ctx, bytes, true, "watch fewer keys, watch without previous values, or raise --memory-limit")
 }
 
-// reserve reserves memory for the result of a read. If the result is too large for the member's memory limit, the error includes next,
-// which is advice for the client.
+// reserve reserves memory for the result of a read. It returns an error if the result is too large for the member's memory limit. The
+// parameter next is the advice for the client that this error contains.
 func (m clientMemory) reserve(ctx context.Context, bytes int64, wait bool, next string) (release func(), err error) {
 	p := m.limits.Results
 	size := bytes * resultCopies
@@ -112,8 +113,8 @@ type deferredCalls struct {
 	ended bool
 }
 
-// add stores f for the next call of the method run. If the final call, run(true), has already happened, add does not store f and returns
-// false.
+// add stores f, so that the next call of [deferredCalls.run] executes it. If run has already been called for the last time, f would
+// never be executed, so add does not store it and returns false.
 func (d *deferredCalls) add(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -106,8 +106,8 @@ func (t *connTable) busiest() *callerShare {
 	return most
 }
 
-// shedBusiest finds the caller that has the most connections with calls in progress. If the caller has more than tolerated such
-// connections, shedBusiest closes some of them. It returns the number of closed connections.
+// shedBusiest finds the caller that has the most connections with calls in progress. If their number exceeds the parameter tolerated,
+// shedBusiest closes some of them. It returns the number of closed connections.
 func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 	s := t.busiest()
 	if len(s.conns) <= tolerated {
@@ -120,7 +120,8 @@ func (t *connTable) shedBusiest(cause string, tolerated int) (closed int) {
 // all connections, and the pause keeps the rejection of a connection cheap.
 const searchPause = 100 * time.Millisecond
 
-// shedAtAddress closes some connections of each user or token whose number of connections from address exceeds tolerated.
+// shedAtAddress counts the connections of each user or token from the given client address. If a count exceeds the parameter
+// tolerated, it closes some connections of that user or token. It returns the number of closed connections.
 func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	if last := t.lastSearch.Load(); last != nil && time.Since(*last) < searchPause {
 		return 0
@@ -139,8 +140,8 @@ func (t *connTable) shedAtAddress(address uint64, tolerated int) (closed int) {
 	return closed
 }
 
-// shed closes connections of the caller s, in order to free size bytes of memory. If the caller has many small connections, shed closes the
-// newest ones. Otherwise it closes the connection that uses the most memory.
+// shed closes connections of the caller s, in order to free the given number of bytes of memory. If the caller has many connections
+// that each use little memory, shed closes the newest ones. Otherwise it closes the connection that uses the most memory.
 func (t *connTable) shed(s *callerShare, size int64) (closed int) {
 	if len(s.conns) > closeBatch && int64(len(s.conns))*connMemory > s.largestBytes {
 		closed = t.closeBusy(s.conns, size)
@@ -181,9 +182,9 @@ func newScarcity(shares callerShares, heaviest *callerShare) *scarcity {
 	return s
 }
 
-// admit reports whether the client may open another stream or watch on c. While memory is scarce, admit returns false for the
-// callers that use the most memory. It still admits those connections of such a caller that use little memory, because they may
-// belong to other programs with the same credentials.
+// admit reports whether the client may open another stream or watch on the connection c. While memory is scarce, it returns false for
+// the callers that use the most memory. There is an exception if c itself uses little memory, because c may then belong to another
+// program that only has the same credentials.
 func (t *connTable) admit(c *Account) bool {
 	if c == nil {
 		return true

@@ -35,8 +35,8 @@ type connTable struct {
 
 	mu   sync.Mutex
 	open map[uint64]*Account // by ID
-	// File descriptors with a number >= descriptors are reserved for files and for connections to
-	// other members. If descriptors is 0, none are reserved.
+	// descriptors is the lowest file descriptor number that is reserved for files and for connections to other members, instead of for
+	// client connections. 0 means that no file descriptors are reserved.
 	descriptors int
 
 	// budget is the number of bytes that all clients together may use, or 0 for no limit.
@@ -116,7 +116,8 @@ func (u *connUsage) add(counter *atomic.Int64, n int64) {
 }
 
 func (t *connTable) markChanged() {
-	// Store the flag only if it is not set yet, because a store in every call would move it back and forth between CPU caches.
+	// Read t.changed first, and set it only if it is false. An atomic write in every call would move its cache line back and forth
+	// between CPUs.
 	if !t.changed.Load() {
 		t.changed.Store(true)
 	}
@@ -174,9 +175,9 @@ const newConnTime = time.Second
 
 func (c *Account) isNew() bool { return time.Since(c.opened) < newConnTime }
 
-// closeBusy closes connections from conns until it has freed the given number of bytes. It starts
-// with the newest connection, so that the older clients of a host remain connected. But it does not
-// close connections that have existed for less than newConnTime.
+// closeBusy closes connections from the list conns until it has freed the given number of bytes. It skips connections that are younger
+// than newConnTime, so that short requests can finish. Of the others, it closes the newest first, so that the older clients of a host
+// remain connected.
 func (t *connTable) closeBusy(conns []*Account, size int64) (closed int) {
 	conns = slices.DeleteFunc(slices.Clone(conns), (*Account).isNew)
 	slices.SortFunc(conns, func(a, b *Account) int { return cmp.Compare(b.id, a.id) })

@@ -46,8 +46,9 @@ var methodClasses = map[string]class{
 	"/etcdserverpb.Maintenance/Status":   probeClass,
 }
 
-// of returns a copy of s with the rate limit class that applies to the decoded gRPC request. The class changes only for a count of a single
-// key and for a watch progress request; for other requests, the gRPC method has already determined it.
+// of returns a copy of s whose field class selects the rate limit for the decoded gRPC request. Normally the gRPC method alone
+// determines the class, and the copy is unchanged. The two exceptions are a count-only range request for a single key, and a watch
+// progress request.
 func (s sender) of(request any) sender {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
@@ -90,10 +91,10 @@ func (c class) rate(token int64) int64 {
 	return max(token, minUpkeepRate)
 }
 
-// reserveRate applies the rate limit of s to one request; see [rateLimiter.reserve] for the results. rate is the limit of the
-// sender's token. If rate is 0, the member's limit per caller applies, and ok is false whenever the request would have to wait. A
-// request is delayed for at most half of the time until its deadline. Otherwise it could time out during its execution, with an
-// unknown outcome.
+// reserveRate applies a rate limit to one request of the sender s. It returns how long the request must wait, and false if the request
+// must be rejected. The parameter rate is the rate limit of the sender's access token. If it is 0, the member's limit per caller
+// applies, which rejects requests instead of delaying them. A request is delayed for at most half of the time until its deadline.
+// Otherwise it could time out during its execution, with an unknown outcome.
 func (l *Limits) reserveRate(ctx context.Context, s sender, rate int64) (wait time.Duration, ok bool) {
 	if rate == 0 {
 		wait = l.requestRate.take(s.key)

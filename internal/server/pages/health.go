@@ -119,8 +119,9 @@ func NewReadiness(m Member) *Readiness {
 	return r
 }
 
-// learnerCheck returns the check that detects a learner. On a learner, the check fails, or only warns if warning is true. A
-// learner serves all requests, so the page /readyz fails on a learner only if the member uses etcd's membership rules.
+// learnerCheck returns the health check that detects whether the member is a learner. On a learner, the check fails. If the parameter
+// warning is true, it only warns instead. The page /readyz normally uses the warning, because a Concord learner serves all requests.
+// It uses the failure only if the member follows etcd's membership rules.
 func learnerCheck(m Member, warning bool) check {
 	return check{LearnerCheck, func(context.Context) checkResult {
 		switch {
@@ -139,8 +140,8 @@ func copiesData(m Member) bool {
 	return s.Member != 0 && s.Cluster == 0
 }
 
-// RequireAuth adds a check to /readyz that fails until authentication is on. It is for a server that rejects all calls except health checks
-// and version requests until then.
+// RequireAuth adds a check to /readyz that fails until authentication is enabled. Use it if the server is configured to require
+// authentication, because such a server answers only health checks and version requests before then.
 func (r *Readiness) RequireAuth(guard kv.Authorizer) {
 	r.ready = append(r.ready, check{"authentication", func(context.Context) checkResult {
 		if guard.Auth().Enabled {
@@ -214,9 +215,9 @@ func firstFailure(ctx context.Context, checks []check) error {
 	return nil
 }
 
-// installChecks adds pages for health checks: the page PATH shows the results of all checks, and the page PATH/NAME shows
-// the result of one check. The URL parameter "exclude" lists the checks to skip. On the page PATH/NAME, a check in the
-// argument alone replaces the check with the same name.
+// installChecks adds pages for health checks below the given path. The page PATH shows the results of all checks, and the page
+// PATH/NAME shows the result of one check. The URL parameter "exclude" lists the checks to skip. The last argument lists variants of
+// checks for the pages PATH/NAME: each replaces the check with the same name on that page only.
 func installChecks(routes *router.Router, path string, checks []check, alone ...check) {
 	routes.Public(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]

@@ -93,9 +93,9 @@ func (s *Starting) text() string {
 	return "the member does not serve requests yet: " + *s.reason.Load()
 }
 
-// refuseCall rejects all gRPC calls except health checks. A starting etcd accepts no connections, so etcd's clients use
-// other members or wait. This server accepts connections because of the health checks. It must therefore return a status
-// that makes etcd's clients repeat their writes.
+// refuseCall rejects all gRPC calls except health checks, with a status that makes etcd's clients repeat their writes. These clients
+// do not expect a rejection: a starting etcd accepts no connections, so they use other members or wait. This server must accept
+// connections while it starts, in order to answer health checks.
 func (s *Starting) refuseCall(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
 	if !wire.NeedsRepeatStatus(stream.Context(), method) {

@@ -182,8 +182,8 @@ func (p *Router) authorizeREST(route *httpapi.Route, r *http.Request) (context.C
 	return ctx, err
 }
 
-// errUnknownCaller is the error for valid credentials with a name that is not a user. It does not match
-// [kv.ErrUserNotFound], because the status 404 of that error refers to a user that the request names, not to the caller.
+// errUnknownCaller is the error for a caller whose credentials are valid, but name a user that does not exist. It deliberately does
+// not match [kv.ErrUserNotFound]. That error has the HTTP status 404, which would say that the requested resource is missing.
 var errUnknownCaller = kv.WithNextStep(
 	kv.Errorf(kv.PermissionDenied, "the caller is authenticated with a name that does not belong to a user: %w", kv.ErrPermissionDenied),
 	"add the user, or use a token")

@@ -19,8 +19,8 @@ type Access struct {
 	aclOf string
 }
 
-// setFile applies the mode, the owner and the access control list in a to an open file. It skips a mode or owner that the file already has,
-// so that the process needs no permission to set it.
+// setFile applies the mode, the owner and the access control list of the receiver to an open file. It skips a mode or owner that the
+// file already has, so that the process needs no permission to set it.
 func (a Access) setFile(f *os.File) error {
 	if a.aclOf != "" { // copy the list first, because that also changes the mode of the file
 		if err := copyACL(a.aclOf, f); err != nil {
@@ -49,7 +49,7 @@ func (a Access) setFile(f *os.File) error {
 	return nil
 }
 
-// Set applies the mode and the owner in a to an existing file or directory.
+// Set applies the mode and the owner of the receiver to an existing file or directory.
 func (a Access) Set(path string) error {
 	if a == (Access{}) {
 		return nil
@@ -62,8 +62,8 @@ func (a Access) Set(path string) error {
 	return a.setFile(f)
 }
 
-// HasDefaultOwner reports whether the file at path has the user and the group that a newly created file would get. It ignores the user
-// or the group if a specifies it.
+// HasDefaultOwner reports whether the file at path has the user and the group that a newly created file would get. If the receiver
+// specifies a user or a group, that part is not compared.
 func (a Access) HasDefaultOwner(path string) bool {
 	info, fileErr := os.Stat(path)
 	parent, err := os.Stat(filepath.Dir(path))
@@ -86,8 +86,8 @@ func accessOf(info fs.FileInfo) Access {
 	return a
 }
 
-// orThatOf returns a copy of a whose unset fields are taken from the existing file at path: its mode, its
-// owner and its access control list.
+// orThatOf returns a copy of the receiver. It fills the unset fields of the copy with the mode, the owner and the access control list
+// of the existing file at path.
 func (a Access) orThatOf(path string, info fs.FileInfo) Access {
 	kept := accessOf(info)
 	return Access{Mode: cmp.Or(a.Mode, kept.Mode), UID: cmp.Or(a.UID, kept.UID), GID: cmp.Or(a.GID, kept.GID), aclOf: path}

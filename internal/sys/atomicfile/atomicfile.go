@@ -29,7 +29,8 @@ type Options struct {
 
 var errSecondWriter = errors.New("another process writes the same file")
 
-// Write passes a temporary file to write, and renames it to path. It replaces a symbolic link, not its target.
+// Write replaces the file at the given path atomically. It calls the function write to fill a temporary file, and then renames that
+// file. If the path is a symbolic link, Write replaces the link, not its target.
 func Write(path string, o Options, write func(*os.File) error) error {
 	temporary, mode := filepath.Join(filepath.Dir(path), ".concord-"+rand.Text()+".tmp"), fs.FileMode(0o600)
 	if o.Suffix != "" {

@@ -4,13 +4,13 @@ package backoff
 
 import "time"
 
-// Next returns the pause after another failure: twice the previous pause last, but at least first. The
-// result never exceeds limit. The caller passes 0 as last after a success.
+// Next returns the pause after another failure, which is twice the previous pause. The parameter last is the previous pause, or 0
+// after a success. The parameters first and limit are the minimum and the maximum of the result.
 func Next(last, first, limit time.Duration) time.Duration {
 	return min(max(Doubled(last, 1, limit), first), limit)
 }
 
-// Doubled returns first after n doublings, but at most limit. n must not be negative.
+// Doubled returns min(first * 2^n, limit), without overflow. n must not be negative.
 func Doubled(first time.Duration, n int64, limit time.Duration) time.Duration {
 	if first > limit>>n {
 		return limit

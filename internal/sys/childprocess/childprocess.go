@@ -15,8 +15,8 @@ import (
 
 // Options configures [Run]. The zero value is valid.
 type Options struct {
-	// Grace is the time from SIGTERM to SIGKILL after the context has ended; 0 means 5 seconds. It does not limit a stop
-	// that the user has requested.
+	// Grace is the time from SIGTERM to SIGKILL when [Run] terminates the program because the context has ended; 0 means 5 seconds. It
+	// does not apply if the user stops the program with a signal.
 	Grace time.Duration
 	// Deadline, if not nil, returns the latest time for SIGKILL; it has priority over Grace. The
 	// result may increase until the context ends. A guard process enforces the deadline while this
@@ -61,8 +61,8 @@ type Status struct {
 	// Code is the exit code as a shell reports it: 128 plus the signal number if a signal ended the
 	// program, 127 if the program was not found, and 126 if it could not be executed.
 	Code int
-	// KeyPressed means that the program controlled the terminal and ended with the code of Ctrl-C or
-	// Ctrl-\. This process does not receive the signal of such a key.
+	// KeyPressed is true if the program controlled the terminal, and its exit code indicates Ctrl-C or Ctrl-\. The exit code is the
+	// only evidence, because the terminal sends the signal of such a key only to the program, not to this process.
 	KeyPressed bool
 
 	keyboard syscall.Signal // SIGINT or SIGQUIT if a key of the terminal ended the program; otherwise 0

@@ -39,10 +39,11 @@ func (f *family) adoptOrphans(guarded bool) {
 	}
 }
 
-// members returns the processes of the program and its descendants, or false if /proc is not available.
+// members returns the processes of the child program and its descendants, or false if /proc is not available.
 //
-// Zombies count as ended, because in many containers no process reaps orphans. The exception is a child of this process: it may have
-// started another process after /proc was listed, and is reaped soon.
+// It omits zombies, because in many containers no process reaps orphans, so they would never disappear. It does include a zombie child
+// of this process, which is reaped soon. That child may have started another process after /proc was listed, so the caller must look
+// again.
 func (f *family) members() ([]processInfo, bool) {
 	all, ok := listProcesses()
 	self := os.Getpid()

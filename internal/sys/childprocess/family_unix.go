@@ -16,8 +16,9 @@ type family struct {
 	group int // the process group; also the process ID of the program
 	// marker is an environment variable (NAME=VALUE) that only the program and its descendants have, or "".
 	marker string
-	// unrelated contains the process groups of those children of this process that do not descend from the program. Any other child of this
-	// process counts as a descendant of the program, for example an adopted orphan. If unrelated is nil, this rule is not used.
+	// unrelated contains the process groups of this process's children that have nothing to do with the child program. All other
+	// children of this process, such as adopted orphans, count as descendants of the program. If unrelated is nil, being a child of
+	// this process does not make a process count as a descendant.
 	unrelated map[int]bool
 }
 

@@ -28,8 +28,9 @@ const (
 	// remainingTime is the time from the end of the program to the call of OnRemaining. The delay avoids needless calls for helper
 	// processes that end just after their program, as in Python's multiprocessing.
 	remainingTime = time.Second
-	// signalWait is how long Run waits for this process to receive a signal too, after a signal has ended the program. A service manager
-	// such as systemd sends SIGTERM to both processes, and the stop must not look like a crash of the program.
+	// signalWait applies after a signal has ended the child program. It is how long Run waits to see whether this process receives a
+	// signal too. A service manager such as systemd sends SIGTERM to both processes, and such a stop must not look like a crash of the
+	// program.
 	signalWait = 200 * time.Millisecond
 )
 

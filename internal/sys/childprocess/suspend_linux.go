@@ -45,7 +45,8 @@ func restoreDefault(s syscall.Signal) {
 // action is a buffer that is large enough for the struct sigaction of any architecture. The zero value means SIG_DFL.
 type action [8]uintptr
 
-// swapHandler sets the action of s, unless next is nil, and returns the previous handler.
+// swapHandler returns the current handler of the signal s. If the parameter next is not nil, it also installs it as the new action for
+// s.
 func swapHandler(s syscall.Signal, next *action) uintptr {
 	var previous action
 	handler, setSize := 0, uintptr(8)

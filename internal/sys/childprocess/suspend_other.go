@@ -32,7 +32,8 @@ func catchSuspension(signals chan<- os.Signal) {
 // releaseSuspension lets signals suspend this process again.
 func releaseSuspension() { signal.Notify(idleSignals(), suspendSignals...) }
 
-// suspendProcess suspends this process, and with wholeGroup sends s to the rest of its process group.
+// suspendProcess suspends this process. If wholeGroup is true, it first sends the signal s to the other processes of its process
+// group.
 func suspendProcess(s syscall.Signal, wholeGroup bool, signals chan<- os.Signal) {
 	if wholeGroup {
 		signal.Ignore(s)

@@ -54,8 +54,9 @@ func (t *terminal) isClosed() bool {
 	return err != nil
 }
 
-// isShared reports whether other processes of the job may use the terminal while the program runs. This
-// is the case in a pipeline, and for a background command of a script, whose input is /dev/null.
+// isShared reports whether other processes of the same shell job may use the terminal while the child program runs. This is the case
+// if this process is part of a pipeline. It is also the case if a script has started this process in the background; standard input is
+// then /dev/null.
 func (t *terminal) isShared() bool {
 	if t == nil {
 		return false
@@ -72,7 +73,8 @@ func (t *terminal) isShared() bool {
 
 func (t *terminal) isLent() bool { return t != nil && t.lent }
 
-// checkLent updates t.lent if the shell has taken control of the terminal back from the program, as it does after SIGSTOP.
+// checkLent sets t.lent to false if the child program no longer controls the terminal. This happens when the shell takes the terminal
+// back, as it does after SIGSTOP.
 func (t *terminal) checkLent(group int) {
 	if !t.isLent() {
 		return

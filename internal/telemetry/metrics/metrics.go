@@ -57,7 +57,7 @@ type Metrics struct {
 	source   Source
 	events   *Events
 	registry *prometheus.Registry
-	// restricted is like handler, but its metrics contain no names or prefixes of keys.
+	// The field handler serves all metrics. The field restricted serves them without the names or prefixes of keys.
 	handler, restricted http.Handler
 
 	descs []*prometheus.Desc // descs[i] describes families[i]

@@ -90,7 +90,7 @@ func (c Config) protocolOf(signal string) string {
 	return "grpc"
 }
 
-// endpointURL returns the URL of the endpoint. If this URL has no path, endpointURL adds path.
+// endpointURL returns the URL of the collector, c.Endpoint. If this URL has no path, endpointURL appends the given default path.
 func (c Config) endpointURL(path string) (string, error) {
 	u, err := url.Parse(c.Endpoint)
 	if err != nil {

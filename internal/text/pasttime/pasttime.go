@@ -34,9 +34,9 @@ type Moment struct {
 	Ago      time.Duration
 }
 
-// Parse returns the moment that text describes. A time without a zone is in the zone local; if local is nil,
-// such a time is an error. A day without a time means its start. A number without a unit means seconds, and the
-// unit d means 24 hours.
+// Parse returns the moment that text describes. The parameter local is the time zone for a time without a zone; if it is nil, such a
+// time is an error. A day without a time means the start of that day. A number without a unit means seconds, and the unit d means 24
+// hours.
 func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 	if len(text) > maxLength {
 		return Moment{}, errSyntax
@@ -49,7 +49,7 @@ func Parse(text string, now time.Time, local *time.Location) (Moment, error) {
 	return Moment{Time: t}, err
 }
 
-// Format returns t with its zone, in a form that [Parse] accepts if local is the location of t.
+// Format returns t with its time zone. [Parse] accepts the result if it is given the location of t as the local time zone.
 func Format(t time.Time) string {
 	// With a rule such as TZ=UTC-3, the zone has the name UTC but another offset. Print the offset instead of the name.
 	if name, offset := t.Zone(); offset != 0 && (strings.EqualFold(name, "UTC") || strings.EqualFold(name, "GMT")) {

@@ -38,8 +38,8 @@ func unknownZone(text string) error {
 	return fmt.Errorf("the time zone %s is unknown or ambiguous; write UTC, an offset such as +01:00, or a name such as Europe/Paris", text)
 }
 
-// inZone interprets the date and the time of day in wall, which is in UTC, as a local time in zone. When
-// daylight saving time starts or ends, this local time can be missing or occur twice.
+// inZone returns the moment at which clocks in the given zone show the date and the time of day of the parameter wall. That parameter
+// is in UTC only as a placeholder. When daylight saving time starts or ends, a local time can be missing or occur twice.
 func inZone(wall time.Time, zone *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Duration{-48 * time.Hour, 0, 48 * time.Hour} {

@@ -31,7 +31,7 @@ func (r *Reader) Offset() int {
 	return len(r.text) - len(bytes.TrimLeft(r.text[r.dec.InputOffset():], " \t\r\n,:"))
 }
 
-// Raw reads a value, and returns it as a part of the text.
+// Raw reads the next JSON value, and returns its bytes as they appear in the input, without copying them.
 func (r *Reader) Raw() ([]byte, error) {
 	value, err := r.dec.ReadValue()
 	end := int(r.dec.InputOffset())
